@@ -100,7 +100,7 @@ impl GroupContact {
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         let number = |place: usize| words.get(place)?.parse::<u64>().ok();
         let users =
-            || Some(UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, joined_ms: number(14)? });
+            || Some(UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, started_ms: number(14)? });
         Some(GroupContact {
             name: name.to_owned(),
             origin: CopyId::parse(origin)?,
@@ -128,7 +128,7 @@ impl fmt::Display for GroupContact {
         }
         // Earlier releases read a tenth word as the time of this node's files, and 0 as none.
         write!(out, " {} 0 {}", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
-        let users = self.users.iter().flat_map(|users| [users.changes_digest, users.files_digest, users.joined_ms]);
+        let users = self.users.iter().flat_map(|users| [users.changes_digest, users.files_digest, users.started_ms]);
         self.deletions_digest.into_iter().chain(users).try_for_each(|number| write!(out, " {number}"))
     }
 }
@@ -323,7 +323,7 @@ mod tests {
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
                     deletions_digest: primary.map(|_| 5),
-                    users: primary.map(|_| UsersSummary { changes_digest: 6, files_digest: 7, joined_ms: 8 }),
+                    users: primary.map(|_| UsersSummary { changes_digest: 6, files_digest: 7, started_ms: 8 }),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }

@@ -185,6 +185,8 @@ fn the_files_of_new_members_count_when_all_members_are_replaced() {
         let mut operator = Operator::new(seed);
         operator.group.node(0).must("ACL SETUSER eve on >3");
         operator.wanted.insert("eve", 3);
+        // The edit is later than this command.
+        operator.group.node(0).must("ACL SETUSER bob +get");
         operator.in_files = Passwords::from([("ann", 4)]);
         operator.write_files();
         for member in operator.group.nodes() {

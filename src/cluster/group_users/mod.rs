@@ -47,8 +47,8 @@ pub struct UsersSummary {
     pub changes_digest: u64,
     /// Equal on members whose files have the same users.
     pub files_digest: u64,
-    /// When it has first read its files, in Unix milliseconds.
-    pub joined_ms: u64,
+    /// When its process has started, in Unix milliseconds.
+    pub started_ms: u64,
 }
 
 /// The users that this member's files had when it last read or wrote them. Times are Unix milliseconds.
@@ -56,13 +56,13 @@ pub struct UsersSummary {
 struct OwnFiles {
     lines: UserLines,
     digest: u64,
-    joined_ms: u64,
+    started_ms: u64,
     read_ms: u64,
 }
 
 impl OwnFiles {
-    fn new(lines: UserLines, joined_ms: u64, read_ms: u64) -> OwnFiles {
-        OwnFiles { digest: digest_of(lines.values().flatten().copied()), lines, joined_ms, read_ms }
+    fn new(lines: UserLines, started_ms: u64, read_ms: u64) -> OwnFiles {
+        OwnFiles { digest: digest_of(lines.values().flatten().copied()), lines, started_ms, read_ms }
     }
 }
 
@@ -111,8 +111,8 @@ impl GroupUsers {
     }
 
     pub fn summary(&self) -> UsersSummary {
-        let (files_digest, joined_ms) = self.files.as_ref().map_or((0, 0), |files| (files.digest, files.joined_ms));
-        UsersSummary { changes_digest: self.changes_digest, files_digest, joined_ms }
+        let (files_digest, started_ms) = self.files.as_ref().map_or((0, 0), |files| (files.digest, files.started_ms));
+        UsersSummary { changes_digest: self.changes_digest, files_digest, started_ms }
     }
 
     /// The digest by which earlier releases compare their deletions.
@@ -148,11 +148,7 @@ impl GroupUsers {
     /// Takes note of an event at this Unix time, and returns the changes that it has made.
     pub fn record(&mut self, event: UserEvent, now_ms: u64) -> Changes {
         let changes = match event {
-            UserEvent::Started(lines) => {
-                let edits = self.edits_in(&lines, now_ms);
-                self.note_files(lines, now_ms);
-                edits
-            }
+            UserEvent::Started(lines) => self.note_start(lines, now_ms),
             UserEvent::Changed(users) => self.new_changes(users, Source::Command, now_ms),
             UserEvent::Loaded(users) => self.note_load(users, now_ms),
             UserEvent::Saved(lines) => {
@@ -175,14 +171,16 @@ impl GroupUsers {
         unknown.map(|(name, line)| (name.clone(), first(line))).collect()
     }
 
-    /// The edits that no member could notice, because all were replaced: they have this member's files, and have joined at
-    /// `joined_ms` or later. The time of these edits is not known, so commands win over them.
-    pub fn edits_by_replacement(&self, joined_ms: u64) -> Changes {
+    /// The edits that no single member has reported, for example because it was replaced. All members have this one's
+    /// files, and the first of them has started at `started_ms`. The edits count from then.
+    pub fn edits_in_all_files(&self, started_ms: u64) -> Changes {
+        let version = started_ms.min(VERSION_MAX);
         let edit = |(name, history): (&Vec<u8>, &History)| {
-            let last = history.last_edit().filter(|last| last.version < joined_ms.min(VERSION_MAX))?;
             let line = self.files.as_ref()?.lines.get(name);
-            let change = || Change { version: last.version + 1, source: Source::Load, line: line.cloned() };
-            (last.line.as_ref() != line).then(|| (name.clone(), change()))
+            let last = history.last_edit().filter(|last| last.version < version && last.line.as_ref() != line)?;
+            let source = Source::Start { edited_after_ms: last.version };
+            let change = Change { version, source, line: line.cloned() };
+            (!history.is_repeated_by(&change)).then(|| (name.clone(), change))
         };
         self.histories.iter().filter_map(edit).collect()
     }
@@ -195,6 +193,12 @@ impl GroupUsers {
         let users = edited.map(|name| (name.clone(), lines.get(name).cloned())).collect();
         let mut edits = self.new_changes(users, Source::Start { edited_after_ms: before.read_ms }, now_ms);
         edits.retain(|(name, edit)| !self.histories.get(name).is_some_and(|history| history.is_repeated_by(edit)));
+        edits
+    }
+
+    fn note_start(&mut self, lines: UserLines, now_ms: u64) -> Changes {
+        let edits = self.edits_in(&lines, now_ms);
+        self.files = Some(OwnFiles::new(lines, now_ms, now_ms));
         edits
     }
 
@@ -221,8 +225,8 @@ impl GroupUsers {
     }
 
     fn note_files(&mut self, lines: UserLines, now_ms: u64) {
-        let joined_ms = self.files.as_ref().map_or(now_ms, |files| files.joined_ms);
-        self.files = Some(OwnFiles::new(lines, joined_ms, now_ms));
+        let started_ms = self.files.as_ref().map_or(now_ms, |files| files.started_ms);
+        self.files = Some(OwnFiles::new(lines, started_ms, now_ms));
     }
 
     /// Changes that are later than all known ones, whatever the clocks of the other members say.

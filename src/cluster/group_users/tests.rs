@@ -68,3 +68,24 @@ fn only_the_latest_deletions_and_those_of_configured_users_are_kept() {
     users.merge((2..DELETIONS_MAX as u64 + 2).map(deletion).collect());
     assert_eq!([b"a", b"2", b"3"].map(|name| users.latest_of(name).is_some()), [true, false, true]);
 }
+
+#[test]
+fn the_edit_of_a_lost_member_ends_when_all_have_started_without_it() {
+    let [mut one, mut lost] = [member(), member()];
+    lost.record(UserEvent::Started(file("wrong")), 20);
+    assert_eq!(exchange(&mut one, &mut lost), b"wrong");
+    assert!(one.edits_in_all_files(one.summary().started_ms).is_empty());
+    one.record(UserEvent::Started(file("first")), 30);
+    one.merge(one.edits_in_all_files(one.summary().started_ms));
+    assert_eq!(exchange(&mut one, &mut member()), b"first");
+}
+
+#[test]
+fn a_saved_file_on_all_members_undoes_no_later_command() {
+    let mut users = member();
+    users.record(UserEvent::Changed(user("saved")), 20);
+    users.record(UserEvent::Saved(file("saved")), 30);
+    users.record(UserEvent::Changed(user("later")), 40);
+    users.record(UserEvent::Started(file("saved")), 50);
+    assert!(users.edits_in_all_files(50).is_empty());
+}

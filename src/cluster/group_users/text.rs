@@ -4,7 +4,7 @@
 //! changes   change,change...
 //! change    [source/]version:name[:line]     name and line are hexadecimal; a deletion has no line
 //! source    `load`, `save`, or the time of `Source::Start`. A command has none, and earlier releases know only commands
-//! files     joined_ms/read_ms/changes
+//! files     started_ms/read_ms/changes
 //! ```
 
 use super::{Change, Changes, GroupUsers, OwnFiles, Source};
@@ -39,13 +39,13 @@ impl GroupUsers {
 impl OwnFiles {
     fn text(&self) -> String {
         let lines: Vec<String> = self.lines.iter().map(|(name, line)| format_entry(0, name, Some(line))).collect();
-        format!("{}/{}/{}", self.joined_ms, self.read_ms, lines.join(","))
+        format!("{}/{}/{}", self.started_ms, self.read_ms, lines.join(","))
     }
 
     fn parse(text: &str) -> Option<OwnFiles> {
-        let [joined_ms, read_ms, lines] = text.splitn(3, '/').collect::<Vec<_>>()[..] else { return None };
+        let [started_ms, read_ms, lines] = text.splitn(3, '/').collect::<Vec<_>>()[..] else { return None };
         let lines = parse_changes(lines)?.into_iter().map(|(name, change)| Some((name, change.line?)));
-        Some(OwnFiles::new(lines.collect::<Option<_>>()?, joined_ms.parse().ok()?, read_ms.parse().ok()?))
+        Some(OwnFiles::new(lines.collect::<Option<_>>()?, started_ms.parse().ok()?, read_ms.parse().ok()?))
     }
 }
 

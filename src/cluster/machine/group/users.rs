@@ -69,8 +69,8 @@ pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
         return;
     }
     let mut changes = users.first_versions();
-    if let Some(joined_ms) = first_join_with_same_files(scope.state).filter(|_| is_primary) {
-        changes.extend(users.edits_by_replacement(joined_ms));
+    if let Some(started_ms) = first_start_with_same_files(scope.state).filter(|_| is_primary) {
+        changes.extend(users.edits_in_all_files(started_ms));
     }
     let changes = scope.state.group_users.merge(changes);
     announce(scope, changes);
@@ -81,15 +81,15 @@ pub fn needs_users_in_stream(state: &ClusterState) -> bool {
     state.is_in_group() && other_members(state).any(|node| summary_of(node).is_none())
 }
 
-/// When the oldest member with data has joined, if all of them answer and have the same users in their files.
-fn first_join_with_same_files(state: &ClusterState) -> Option<u64> {
+/// When the longest-running member with data has started, if all of them answer and have the same users in their files.
+fn first_start_with_same_files(state: &ClusterState) -> Option<u64> {
     let own = state.group_users.summary();
     let has_data = |node: &&ClusterNode| {
         node.contact.group.as_ref().is_none_or(|told| told.starting_role != StartingRole::Witness)
     };
-    other_members(state).filter(has_data).try_fold(own.joined_ms, |first_ms, node| {
+    other_members(state).filter(has_data).try_fold(own.started_ms, |first_ms, node| {
         let told = summary_of(node).filter(|told| is_up(node) && told.files_digest == own.files_digest)?;
-        Some(first_ms.min(told.joined_ms))
+        Some(first_ms.min(told.started_ms))
     })
 }
 

@@ -255,3 +255,23 @@ fn the_files_of_a_witness_change_no_user_of_the_group() {
         assert!(primary.refuses("AUTH eve 3", "WRONGPASS"));
     });
 }
+
+#[test]
+fn a_group_keeps_its_password_until_all_members_have_started_without_it() {
+    simulate(2, |_| {
+        let group = Cluster::empty_group(3, "--include /data/password.conf");
+        let members = [(); 3].map(|()| group.add_host());
+        for member in &members {
+            write_file(member, "/data/password.conf", "requirepass word\nmasterauth word\n".to_owned());
+            member.start();
+        }
+        for member in &members {
+            sleep_ms(8000);
+            assert!(members.iter().all(|member| member.refuses("PING", "NOAUTH")));
+            member.kill();
+            write_file(member, "/data/password.conf", "# No password.\n".to_owned());
+            member.start();
+        }
+        members.iter().for_each(Node::wait_until_up);
+    });
+}

@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use history::History;
 
+/// The files of every member have this user.
+pub(super) const DEFAULT_USER: &[u8] = b"default";
 /// Only so many deletions are kept, because users with a short life would fill nodes.conf.
 const DELETIONS_MAX: usize = 10_000;
 /// Earlier releases read versions as signed numbers.
@@ -30,6 +32,9 @@ pub type NamedLines = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 pub enum UserEvent {
     /// It has started, and its files have these users.
     Started(UserLines),
+    /// The same, but the files would let clients in without the group's password. One member may only lack its secret,
+    /// so this edit of the default user waits until all have it.
+    StartedOpen(UserLines),
     /// A command has changed these users.
     Changed(NamedLines),
     /// ACL LOAD has set these users as the file has them.
@@ -149,6 +154,9 @@ impl GroupUsers {
     pub fn record(&mut self, event: UserEvent, now_ms: u64) -> Changes {
         let changes = match event {
             UserEvent::Started(lines) => self.note_start(lines, now_ms),
+            UserEvent::StartedOpen(lines) => {
+                self.note_start(lines, now_ms).into_iter().filter(|(name, _)| name != DEFAULT_USER).collect()
+            }
             UserEvent::Changed(users) => self.new_changes(users, Source::Command, now_ms),
             UserEvent::Loaded(users) => self.note_load(users, now_ms),
             UserEvent::Saved(lines) => {

@@ -65,7 +65,8 @@ pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
 pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &mut Config) {
     // A witness needs no users, so its files often lack them or are out of date.
     if !config.group_witness {
-        group.note_users(clock, UserEvent::Started(lines_of(users)));
+        let event = start_event(&group.state().group_users, users);
+        group.note_users(clock, event);
     }
     for (name, user) in group.state().group_users.latest().filter_map(|(name, change)| user_after(name, change)) {
         if users.get(&name).is_some_and(|configured| Some(configured) != user.as_ref()) {
@@ -105,6 +106,18 @@ pub fn end_needless_requirepass(core: &mut FirstCore<'_>) {
         core.node_mut().config.requirepass.clear();
         core.publish_settings(&["requirepass"]);
     }
+}
+
+fn start_event(group: &GroupUsers, configured: &Users) -> UserEvent {
+    let of_group = group.latest_of(DEFAULT_USER).and_then(|change| parse_line(change.line.as_deref()?));
+    if !configured[DEFAULT_USER].is_open() || of_group.is_none_or(|(_, user)| user.is_open()) {
+        return UserEvent::Started(lines_of(configured));
+    }
+    tracing::warn!(
+        "This member's configuration has no password, but its group asks for one. To open the group, use ACL SETUSER \
+         default on nopass."
+    );
+    UserEvent::StartedOpen(lines_of(configured))
 }
 
 fn change_and_report(

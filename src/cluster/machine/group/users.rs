@@ -6,7 +6,7 @@
 
 use super::{GroupState, voters};
 use crate::cluster::group::StartingRole;
-use crate::cluster::group_users::{Changes, UserEvent, UsersSummary, format_changes, parse_changes};
+use crate::cluster::group_users::{Changes, DEFAULT_USER, UserEvent, UsersSummary, format_changes, parse_changes};
 use crate::cluster::machine::Action;
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::message::Body;
@@ -14,9 +14,6 @@ use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::message::SyncMessage;
-
-/// The files of every member have this user.
-const DEFAULT_USER: &[u8] = b"default";
 
 /// Takes note of what has happened to this member's users at this Unix time.
 pub fn record_users(scope: &mut Scope<'_, GroupState>, event: UserEvent, now_ms: u64) {
@@ -60,16 +57,18 @@ pub fn users_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
 pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
     let users = &scope.state.group_users;
     let own = users.summary();
-    let Some(primary) = voters::serving_member(scope.state) else { return };
+    let primary = voters::serving_member(scope.state);
     let differs = |told: UsersSummary| told.changes_digest != own.changes_digest;
     let may_lack_changes = other_members(scope.state).filter(|node| is_up(node)).filter_map(summary_of).any(differs);
-    let is_primary = primary == NodeIndex::MYSELF;
+    let is_primary = primary == Some(NodeIndex::MYSELF);
     let is_witness = scope.state.outlook.starting_role == StartingRole::Witness;
     if is_witness || may_lack_changes || !is_primary && !users.was_in_files(DEFAULT_USER) {
         return;
     }
-    let mut changes = users.first_versions();
-    if let Some(started_ms) = first_start_with_same_files(scope.state).filter(|_| is_primary) {
+    let mut changes = if primary.is_some() { users.first_versions() } else { Vec::new() };
+    // Without the edit of a password, replicas may be unable to follow, and then no member may serve.
+    let may_decide = is_primary || primary.is_none() && scope.state.myself().slots_count() > 0;
+    if let Some(started_ms) = first_start_with_same_files(scope.state).filter(|_| may_decide) {
         changes.extend(users.edits_in_all_files(started_ms));
     }
     let changes = scope.state.group_users.merge(changes);

@@ -275,3 +275,14 @@ fn a_group_keeps_its_password_until_all_members_have_started_without_it() {
         members.iter().for_each(Node::wait_until_up);
     });
 }
+
+#[test]
+fn a_member_that_has_not_joined_makes_no_open_default_user() {
+    simulate(1, |_| {
+        let group = Cluster::empty_group(3, "--appendonly yes");
+        let [member, ..] = [(); 3].map(|()| group.add_host());
+        member.restart();
+        assert!(member.refuses("ACL SETUSER default -flushall", "TRYAGAIN"));
+        member.must("ACL SETUSER default >word");
+    });
+}

@@ -30,6 +30,7 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => CommandError::quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {}", fault.text())),
     })?;
+    group::check_change(&cx.core, name, &user)?;
     change_for(&mut cx.core, vec![(name.to_vec(), Some(user))], &cx.caller)?;
     if name == DEFAULT_USER {
         end_needless_requirepass(&mut cx.core);

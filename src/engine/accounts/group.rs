@@ -24,6 +24,18 @@ pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Call
     change_and_report(core, users, caller, UserEvent::Changed)
 }
 
+/// Checks the result of ACL SETUSER. On a new member, the rules were added to its own default user, not to the group's.
+///
+/// # Errors
+/// The change could remove a password of the group that this member does not know yet.
+pub fn check_change(core: &FirstCore<'_>, name: &[u8], user: &User) -> Result<(), CommandError> {
+    let is_unknown = core.config.is_in_group() && stored(core).is_some_and(|group| group.latest_of(name).is_none());
+    if name == DEFAULT_USER && user.is_open() && is_unknown {
+        return Err(CommandError::text_static("TRYAGAIN This member does not have the users of its group yet"));
+    }
+    Ok(())
+}
+
 /// ACL LOAD: makes `loaded` the only users. In a group, the default user stays unless the file `has_default`: this
 /// member's `requirepass` may be older than the group's password.
 ///

@@ -85,7 +85,7 @@ pub(super) struct Outlook {
     pub(super) is_unconfirmed: bool,
     /// This primary of a group holds its writes for a successor, or is shutting down.
     pub(super) is_handing_over: bool,
-    /// Another process has this node's id, so this one has left the bus for good.
+    /// Another process has this node's id, so this one has left the bus.
     pub(super) is_duplicate: bool,
     /// What this node brings to a failover group that has not formed yet.
     pub(super) starting_role: StartingRole,

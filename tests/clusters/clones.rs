@@ -176,3 +176,19 @@ fn a_member_that_restarts_at_a_new_address_is_no_clone() {
         wait_until("it is ready", || moving.info("readiness") == "ready");
     });
 }
+
+#[test]
+fn a_clone_joins_as_a_new_node_after_a_hard_reset() {
+    simulate(2, |_| {
+        let cluster = Cluster::joined(3, &[0], OPTIONS);
+        let primary = cluster.node(0);
+        let shard = Shard { cluster, is_group: false, members: Vec::new(), writes_count: 0 };
+        let clone = shard.clone_volume(&shard.cluster.node(3));
+        clone.restart();
+        clone.wait_for_log(ADVICE);
+        clone.must("CLUSTER RESET HARD");
+        clone.must(&format!("CLUSTER MEET {} {}", primary.host.ip(), primary.address().port()));
+        wait_until("it knows the primary", || clone.ask(&format!("CLUSTER REPLICATE {}", primary.id())) == "+OK");
+        wait_until("it follows", || clone.info("master_link_status") == "up");
+    });
+}

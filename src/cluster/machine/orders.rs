@@ -107,7 +107,7 @@ impl Machine {
     }
 
     /// CLUSTER RESET: forgets all; what a replica had copied goes, too.
-    pub fn reset(&mut self, _: Now, reset: Reset) {
+    pub fn reset(&mut self, now: Now, reset: Reset) {
         let was_replica = self.state.myself().is_replica();
         ownership::leave_shard_for_reset(&mut self.state, reset);
         for index in self.state.indexes().skip(1).rev() {
@@ -116,6 +116,9 @@ impl Machine {
         self.apply(peers::close_all_links);
         self.apply(failover::end_attempts);
         self.peers.lift_bans();
+        if matches!(reset, Reset::Hard { .. }) {
+            self.apply(|scope| peers::note_new_id(scope, now));
+        }
         self.ownership.reset_ownership(&mut self.state, reset);
         self.in_sync = SyncState::default();
         self.consensus = Consensus::default();

@@ -10,8 +10,8 @@
 //! it takes one, and is silent                    the same, when the member counts as failing: it may only stand still
 //! ```
 //!
-//! A duplicate leaves the bus and serves nothing until its process ends. The younger of two processes believes one member,
-//! and the older one only a majority. So a member that reaches only the copy cannot stop the original.
+//! A duplicate leaves the bus and serves nothing until its process ends or it gets a new id. The younger of two processes
+//! believes one member, and the older one only a majority. So a member that reaches only the copy cannot stop the original.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -133,6 +133,15 @@ pub fn next_released_packet(scope: &mut Scope<'_, Peers>, now: Now) -> Option<(L
 pub fn may_replicate(state: &ClusterState) -> bool {
     let has_answered = |primary| state.node(primary).contact.answered_ms > 0;
     !state.outlook.is_duplicate && (!state.map().is_on() || state.myself().primary().is_none_or(has_answered))
+}
+
+/// This node has got an id that no other process has.
+pub fn note_new_id(scope: &mut Scope<'_, Peers>, now: Now) {
+    scope.own.duplicates.refusers.clear();
+    if std::mem::take(&mut scope.state.outlook.is_duplicate) {
+        // A duplicate has no ticks, which is no standstill.
+        scope.own.ticked_ms = now.ms;
+    }
 }
 
 /// A member has answered a ping, so it takes this process for the node.

@@ -19,7 +19,7 @@ pub use faults::{BusFaults, PacketFilter};
 pub use links::{harmless_standstill_ms, standstill_ms};
 pub use meetings::MeetRefusal;
 
-pub(super) use duplicates::{may_replicate, next_released_packet, screen_packet};
+pub(super) use duplicates::{may_replicate, next_released_packet, note_new_id, screen_packet};
 pub(super) use failure::{handle_fail, note_pong, reports_count};
 pub(super) use faults::kill_links;
 pub(super) use gossip::{handle_bans, handle_member_gossip};

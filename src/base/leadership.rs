@@ -160,13 +160,15 @@ pub enum Files {
     Incomplete(Option<Extent>),
     /// Append-only files with every write that the node has acknowledged, unless the whole volume is an older one.
     Complete(Option<Extent>),
+    /// Append-only files that an operator has cut, to go back to them. No other copy counts as newer.
+    Rewound,
 }
 
 impl Files {
     /// Where the files end, if they tell.
     pub fn extent(self) -> Option<Extent> {
         match self {
-            Files::Absent { .. } => None,
+            Files::Absent { .. } | Files::Rewound => None,
             Files::Snapshot(place) => place.map(Extent::at),
             Files::Incomplete(extent) | Files::Complete(extent) => extent,
         }
@@ -253,7 +255,7 @@ impl DataCopy {
         let has_missed_last = last_history.is_some() && !self.place.is_some_and(is_last);
         match (files, self.place) {
             (Files::Complete(Some(saved)), Some(own)) => newer_if(is_last(own) && saved.ends_before(&own)),
-            (Files::Complete(_), _) => Err(Objection::NotNewer),
+            (Files::Complete(_) | Files::Rewound, _) => Err(Objection::NotNewer),
             // Within one history, the offsets are proof.
             (Files::Snapshot(Some(saved)), Some(own)) if own.history == saved.history => newer_if(!saved.covers(&own)),
             (Files::Incomplete(Some(saved)), Some(own)) if saved.ends_before(&own) => Ok(()),

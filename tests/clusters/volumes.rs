@@ -3,7 +3,7 @@
 //! Sixteen seeds in a row have clusters and groups, both modes of replication, each `appendfsync`, and snapshots alone.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use slotcore::base::random::Random;
@@ -311,5 +311,37 @@ fn a_primary_outlives_the_full_disks_of_its_replicas() {
             replica.host.set_disk(Disk::default());
         }
         assert!(shard.check() == primary);
+    });
+}
+
+#[test]
+fn an_operator_goes_back_on_purpose() {
+    simulate(4, |seed| {
+        let (is_group, rewinds) = (seed % 2 == 0, seed % 4 < 2);
+        let mut shard = Shard::new(seed, is_group, true, "--appendonly yes --aof-timestamp-enabled yes");
+        let primary = shard.wait_until_whole();
+        let volume = Volume::of(&primary);
+        let good_s = primary.must("TIME").items()[0].text().parse().unwrap();
+        sleep_ms(1100);
+        (0..30).for_each(|_| _ = primary.must("INCR b"));
+        sleep_ms(2500);
+        let replicas: Vec<Node> = shard.nodes.iter().filter(|node| **node != primary).cloned().collect();
+        replicas.iter().chain([&primary]).for_each(Node::shut_down);
+        if rewinds {
+            let manifest = Path::new("/data/appendonlydir/appendonly.aof.manifest");
+            primary
+                .host
+                .run(move || slotcore::runtime::check_aof::truncate_to_timestamp(manifest, good_s, &mut drop))
+                .unwrap();
+            primary.restart();
+        } else {
+            volume.restore(&primary);
+            primary.restart();
+            sleep_ms(1000);
+            primary.must(&format!("{}FAILOVER FORCE ACCEPT-DATA-LOSS", if is_group { "" } else { "CLUSTER " }));
+            sleep_ms(1000);
+        }
+        replicas.iter().for_each(Node::restart);
+        shard.check();
     });
 }

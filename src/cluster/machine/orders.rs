@@ -272,6 +272,14 @@ impl Machine {
         if self.state.own_set().is_some() && self.failover.is_recovering() {
             // It yields to a member, and now leaves that set for one of its own.
             self.apply(in_sync::renew_copy::<in_sync::SyncState>);
+        } else if self.state.own_set().is_some()
+            && self.data.uncompared_files().is_some()
+            && self.state.is_in_sync() == Some(true)
+        {
+            tracing::warn!("Keeping this node's data, even if another member has more (user request).");
+            self.data.note_comparison(false);
+            self.apply(in_sync::end_series);
+            return Ok(());
         }
         if !is_replica && self.state.is_in_sync() != Some(false) {
             return Err(FailoverRefusal::Primary);

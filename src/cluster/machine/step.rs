@@ -93,6 +93,9 @@ pub(super) fn start(machine: &mut Machine, now: Now, files: Files) {
     }
     orders::note_fsync_policy(machine);
     machine.apply(|scope| in_sync::note_start(scope, now, files, judgement.is_whole));
+    if files == Files::Rewound {
+        return;
+    }
     let is_complete = matches!(files, Files::Complete(_));
     machine.data.note_comparison(is_complete || judgement.is_whole);
     if !is_complete && machine.state.own_set().is_none() {

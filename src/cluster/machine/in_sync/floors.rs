@@ -83,6 +83,11 @@ pub(super) fn ends_series(state: &ClusterState, files: Files) -> bool {
     files.place().is_none() && state.sync.series != CopyId::NONE
 }
 
+/// An operator goes back to this node's files, so its earlier floors no longer count.
+pub fn end_series(scope: &mut Scope<'_, SyncState>) {
+    scope.state.sync.series = CopyId::NONE;
+}
+
 /// Another node remembers this floor of this one.
 pub fn check_floor(scope: &mut Scope<'_, SyncState>, floor: Floor) {
     note_received_data(scope);

@@ -21,7 +21,7 @@ mod status;
 
 pub use status::{SyncObstacle, SyncProgress, SyncStatus};
 
-pub(super) use floors::{check_floor, tick_floors};
+pub(super) use floors::{check_floor, end_series, tick_floors};
 pub(super) use leases::{confirm, copy_to_acknowledge, grant_lease, lease_until_ms};
 pub(super) use map_moves::{may_grant, revoke_grant, take_move_outcomes};
 pub(super) use status::{sync_obstacle, sync_status};
@@ -252,6 +252,7 @@ pub(super) fn judge_copy(reader: Reader<'_, SyncState>, files: Files) -> Judgeme
             let is_stricter = reader.state.sync.delays_fsync && reader.state.settings.fsyncs_always;
             stopped_at.is_some() || !is_stricter || reader.own.has_rebooted(reader.state) == Some(false)
         }
+        Files::Rewound => reader.state.myself().is_primary(),
         Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
         _ => false,
     };

@@ -5,6 +5,8 @@
 //!
 //! A member of an in-sync set then creates the empty file `<appenddirname>.stopped` beside the folder. If the next start finds
 //! that without the note, the folder has been replaced.
+//!
+//! A tool that has cut the files on purpose ends the note with the line `rewound`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -15,6 +17,8 @@ use std::path::{Path, PathBuf};
 use super::Folder;
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
+
+const REWOUND: &str = "rewound\n";
 
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void.
 ///
@@ -51,6 +55,15 @@ pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::R
     Ok(file)
 }
 
+/// Adds to the note of [`write_in`] that the files were cut on purpose.
+///
+/// # Errors
+/// The note cannot be written.
+pub fn mark_rewound(note: &mut File) -> io::Result<()> {
+    note.write_all(REWOUND.as_bytes())?;
+    note.sync_all()
+}
+
 /// What the note has said about the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note {
@@ -58,6 +71,8 @@ pub enum Note {
     /// It is absent, although the node has written it.
     Missing,
     Right,
+    /// It is right, and an operator has cut the files to go back to them.
+    Rewound,
     /// A file is smaller than noted, so somebody has cut it since.
     Shortened,
     /// More has been appended, or the note is damaged.
@@ -72,6 +87,7 @@ pub fn take(files: &Folder) -> Note {
     let is_removed = fs::remove_file(path).is_ok();
     match text_of(files.path(), &files.manifest().increments) {
         Ok(found) if found == noted && is_removed => Note::Right,
+        Ok(found) if noted.strip_prefix(&found) == Some(REWOUND) && is_removed => Note::Rewound,
         Ok(found) if is_shortened(&noted, &found) => Note::Shortened,
         _ => Note::Void,
     }
@@ -80,7 +96,7 @@ pub fn take(files: &Folder) -> Note {
 /// Whether there is a note, and these incremental files in the folder `path` are as it says. The note stays.
 pub fn is_right(path: &Path, file_name: &str, increments: &[FileEntry]) -> bool {
     let noted = fs::read_to_string(path_of(path, file_name));
-    noted.is_ok_and(|noted| text_of(path, increments).is_ok_and(|found| found == noted))
+    noted.is_ok_and(|noted| text_of(path, increments).is_ok_and(|found| found == noted.trim_end_matches(REWOUND)))
 }
 
 /// Whether a file has fewer bytes in the text `found` than in `noted`.

@@ -67,6 +67,9 @@ impl Inspection {
     /// once the node has cut their ends off or written to them. Also returns the marks that hold.
     pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> (Files, LastMarks) {
         let note = clean_stop::take(folder);
+        if note == Note::Rewound && !loaded.had_corrupt_tail {
+            return (Files::Rewound, loaded.marks.completed().without_limit());
+        }
         let is_changed =
             note == Note::Shortened || note == Note::Missing && self.expects_note || loaded.had_corrupt_tail;
         let found = match self.is_from_earlier_boot {

@@ -141,6 +141,8 @@ fn declare_complete(folder: &Path, file_name: &str, manifest: &Manifest, model: 
             _ => {}
         }
     }
-    owner::hand_over(&clean_stop::write_in(folder, file_name, &manifest.increments)?, model);
+    let mut note = clean_stop::write_in(folder, file_name, &manifest.increments)?;
+    clean_stop::mark_rewound(&mut note)?;
+    owner::hand_over(&note, model);
     folder::sync(folder)
 }

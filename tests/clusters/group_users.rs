@@ -62,6 +62,15 @@ const STEPS: &[(&str, Step)] = &[
         sleep_ms(10);
         member.restart();
     }),
+    ("an edit, later commands, and a restart", |operator, member| {
+        operator.load(member);
+        sleep_ms(50);
+        operator.edit();
+        sleep_ms(50);
+        (0..3).for_each(|_| operator.command(member));
+        member.shut_down();
+        member.restart();
+    }),
     ("ACL SAVE, whose file is copied to all", |operator, member| {
         member.must("ACL SAVE");
         operator.in_files = operator.wanted.clone();

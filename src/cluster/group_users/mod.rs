@@ -30,6 +30,8 @@ pub type NamedLines = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// What has happened to the users of this member.
 pub enum UserEvent {
+    /// It is about to start with these users, from an ACL file that was last changed at this Unix time in milliseconds.
+    Edited(UserLines, u64),
     /// It has started, and its files have these users.
     Started(UserLines),
     /// The same, but the files would let clients in without the group's password. One member may only lack its secret,
@@ -153,6 +155,7 @@ impl GroupUsers {
     /// Takes note of an event at this Unix time, and returns the changes that it has made.
     pub fn record(&mut self, event: UserEvent, now_ms: u64) -> Changes {
         let changes = match event {
+            UserEvent::Edited(lines, edited_ms) => self.dated_edits(&lines, edited_ms.min(now_ms)),
             UserEvent::Started(lines) => self.note_start(lines, now_ms),
             UserEvent::StartedOpen(lines) => {
                 self.note_start(lines, now_ms).into_iter().filter(|(name, _)| name != DEFAULT_USER).collect()
@@ -201,6 +204,19 @@ impl GroupUsers {
         let users = edited.map(|name| (name.clone(), lines.get(name).cloned())).collect();
         let mut edits = self.new_changes(users, Source::Start { edited_after_ms: before.read_ms }, now_ms);
         edits.retain(|(name, edit)| !self.histories.get(name).is_some_and(|history| history.is_repeated_by(edit)));
+        edits
+    }
+
+    /// The edits of an ACL file as of their time, so that later commands win. The default user may come from elsewhere.
+    fn dated_edits(&self, lines: &UserLines, edited_ms: u64) -> Changes {
+        // An old file that was put back has a time that tells nothing.
+        let is_dated = self.files.as_ref().is_some_and(|before| before.read_ms < edited_ms);
+        let mut edits = self.edits_in(lines, edited_ms);
+        edits.retain(|(name, _)| is_dated && name != DEFAULT_USER);
+        for (name, edit) in &mut edits {
+            let last = self.histories.get(name).and_then(|history| history.file_versions().pop());
+            edit.version = last.map_or(0, |last| last.version + 1).max(edited_ms).min(VERSION_MAX);
+        }
         edits
     }
 

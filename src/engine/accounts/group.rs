@@ -73,10 +73,14 @@ pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
     report(core, UserEvent::Saved(lines));
 }
 
-/// Reports the configured `users` of a member that starts, and replaces them by those of its group.
-pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &mut Config) {
+/// Reports the configured `users` of a member that starts, and replaces them by those of its group. `edited_ms` is the
+/// Unix time at which its `aclfile` was last changed.
+pub fn start(group: &mut Membership, clock: &Clock, edited_ms: Option<u64>, users: &mut Users, config: &mut Config) {
     // A witness needs no users, so its files often lack them or are out of date.
     if !config.group_witness {
+        if let Some(edited_ms) = edited_ms {
+            group.note_users(clock, UserEvent::Edited(lines_of(users), edited_ms));
+        }
         let event = start_event(&group.state().group_users, users);
         group.note_users(clock, event);
     }

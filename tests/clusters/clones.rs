@@ -93,6 +93,9 @@ fn assert_fenced(node: &Node) {
         let replies = node.try_ask_all(&["READONLY", command]).unwrap();
         assert!(replies[1].is_error(), "{node} serves {command}");
     }
+    if node.field("INFO group", "group_state").is_some() {
+        assert!(node.ask("ACL SETUSER new").is_error() && node.ask("CONFIG SET requirepass new").is_error());
+    }
     assert_ne!(node.info("readiness"), "ready");
     assert_ne!(node.info("master_link_status"), "up");
 }

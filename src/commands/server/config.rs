@@ -141,6 +141,9 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         changed.retain(|name| *name != "requirepass");
         config.file_rows.clone_from(&cx.core.config.file_rows);
     }
+    if changed.contains(&"requirepass") {
+        accounts::group::check_member(&cx.core)?;
+    }
     let node = cx.core.node_mut();
     if changed.contains(&"replication-mode") && config.replication_mode == ReplicationMode::Sync {
         check_sync_mode(node).map_err(|reason| refusal(SetError::failed("replication-mode", &reason)))?;

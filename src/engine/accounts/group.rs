@@ -24,6 +24,15 @@ pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Call
     change_and_report(core, users, caller, UserEvent::Changed)
 }
 
+/// # Errors
+/// This node is the clone of a member, so its changes of users would never reach the group.
+pub fn check_member(core: &FirstCore<'_>) -> Result<(), CommandError> {
+    match core.cluster.is_duplicate && core.config.is_in_group() {
+        true => Err(CommandError::text_static("ERR Another process has the id of this node. Change users there")),
+        false => Ok(()),
+    }
+}
+
 /// Checks the result of ACL SETUSER. On a new member, the rules were added to its own default user, not to the group's.
 ///
 /// # Errors
@@ -145,6 +154,7 @@ fn change_and_report(
     if caller.port == ClientPort::Group && !group_stream::may_write_stream(core) {
         return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
     }
+    check_member(core)?;
     // A user that stays as it is here is reported too: a member out of reach may have changed it before.
     let reported = users.iter().filter(|(name, _)| core.config.is_in_group() && acl::is_valid_name(name));
     let lines = reported.map(|(name, user)| (name.clone(), user.as_ref().map(|user| line_of(name, user)))).collect();

@@ -29,7 +29,7 @@ fn run(engine: &mut Engine, job: Job, ticks_max: usize, on_call: &dyn Fn(&Args<'
         assert!(ticks_count < ticks_max || matches!(demand, Demand::Done { .. }), "the script goes on after the kill");
         supply = match demand {
             Demand::Done { outcome, .. } => return outcome,
-            Demand::Tick => {
+            Demand::Tick { .. } => {
                 ticks_count += 1;
                 if ticks_count == ticks_max { Supply::Kill(KILLED.to_vec()) } else { Supply::GoOn }
             }

@@ -5,10 +5,13 @@
 
 use std::ops::Range;
 
+use super::connections::Connections;
+use super::limits::Limits;
 use super::tick::report;
-use super::{CoreServer, unread_pipelines};
+use super::unread_pipelines;
 use crate::engine::client::Client;
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, RoundSums};
+use crate::engine::core::Core;
 use crate::runtime::net::connection::Connection;
 
 const ROUND_MS: u64 = 1000;
@@ -21,7 +24,6 @@ const SHRINK_AFTER_MS: i64 = 2_000;
 const SHRINK_EVERY_MS: u64 = 2_000;
 const KEPT_OUTPUT_BYTES: usize = 4 << 10;
 
-
 /// The round under way.
 #[derive(Default)]
 pub struct ClientWalk {
@@ -32,6 +34,13 @@ pub struct ClientWalk {
     ticked_ms: u64,
     ended_ms: u64,
     round_ms: u64,
+}
+
+/// The parts of a server that a visit changes.
+pub struct Clients<'a> {
+    pub core: &'a mut Core,
+    pub connections: &'a mut Connections,
+    pub limits: &'a mut Limits,
 }
 
 /// The clients that a tick has visited, and those of them that have exceeded `timeout`.
@@ -64,8 +73,8 @@ impl ClientWalk {
 }
 
 /// Visits the watched clients, and the next part of the round. The last tick was `elapsed_ms` ago.
-pub fn visit_some(server: &mut CoreServer, elapsed_ms: u64) -> Visited {
-    let CoreServer { core, connections, limits, client_walk: walk, .. } = server;
+pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) -> Visited {
+    let Clients { core, connections, limits } = clients;
     let range = walk.advance(connections.indexes_end(), elapsed_ms);
     range.clone().for_each(|index| connections.watch(index as u32));
     let mut visited = Visited { indexes: connections.take_watched(), idle: Vec::new() };
@@ -85,7 +94,9 @@ pub fn visit_some(server: &mut CoreServer, elapsed_ms: u64) -> Visited {
             shrink(connection, quiet_ms, is_shrink_due(index as usize, walk.ticked_ms, walk.round_ms));
         }
         // What a client has sent since the last tick may not have been read: this core may have been busy.
-        let is_idle = has_timeout && quiet_ms > timeout_ms.saturating_add_unsigned(elapsed_ms) && may_time_out(client, connection);
+        let is_idle = has_timeout
+            && quiet_ms > timeout_ms.saturating_add_unsigned(elapsed_ms)
+            && may_time_out(client, connection);
         // It has a tick more, in which a reply leaves that has just been made.
         if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
             visited.idle.push(index);
@@ -103,7 +114,8 @@ pub fn visit_some(server: &mut CoreServer, elapsed_ms: u64) -> Visited {
         }
     }
     if range.end == connections.indexes_end() {
-        core.memory.client_sums = Some(walk.end_round()).filter(|round| round.clients_count >= MANY_CLIENTS).map(Box::new);
+        core.memory.client_sums =
+            Some(walk.end_round()).filter(|round| round.clients_count >= MANY_CLIENTS).map(Box::new);
         limits.end_round(core);
     }
     visited

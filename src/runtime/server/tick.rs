@@ -1,6 +1,6 @@
 //! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
 
-use super::client_walk::{self, Visited};
+use super::client_walk::{self, Clients, Visited};
 use super::waits::Until;
 use super::{CoreServer, congestion, limits, unread_pipelines};
 use crate::base::core_id::CoreId;
@@ -55,7 +55,8 @@ impl CoreServer {
         self.carry_out_effects();
         super::maintenance::begin_compacting(&mut self.core);
         hot_keys::stop_if_due(&mut self.core);
-        let Visited { indexes, idle } = client_walk::visit_some(self, unheard_ms);
+        let clients = Clients { core: &mut self.core, connections: &mut self.connections, limits: &mut self.limits };
+        let Visited { indexes, idle } = client_walk::visit_some(clients, &mut self.client_walk, unheard_ms);
         unread_pipelines::tick(&self.core, &mut self.connections);
         if let Some(client) = congestion::victim(&self.core, &self.connections, indexes.into_iter()) {
             limits::evict_client(self, client);

@@ -118,6 +118,8 @@ impl Kernel {
             && has(libc::O_TRUNC)
         {
             self.files().resize(inode, 0)?;
+            let now_ns = self.scheduler.now_ns().cast_signed() + self.host().clock_offset_ns;
+            self.files().file(inode)?.modified_ns = now_ns;
         }
         Ok(self.open(Object::File(OpenFile { inode, offset: 0, flags }), false))
     }

@@ -94,13 +94,21 @@ impl Life {
     }
 }
 
+fn run_episodes(seed: u64) {
+    let mut life = Life::found(seed, Plan::drawn(seed));
+    for _ in 0..EPISODES_COUNT {
+        life.run(life.plan.timeout_ms);
+        if life.draw(4) == 0 { life.fill_disks_of_replicas() } else { life.let_volume_go_back() }
+    }
+}
+
 #[test]
 fn older_volumes_and_full_disks_of_replicas_cost_no_write() {
-    crate::for_all_seeds(20, "in_sync::volumes", |seed| {
-        let mut life = Life::found(seed, Plan::drawn(seed));
-        for _ in 0..EPISODES_COUNT {
-            life.run(life.plan.timeout_ms);
-            if life.draw(4) == 0 { life.fill_disks_of_replicas() } else { life.let_volume_go_back() }
-        }
-    });
+    crate::for_all_seeds(20, "in_sync::volumes", run_episodes);
+}
+
+/// With these seeds two disks fill up together, and one replica leaves the set before the other.
+#[test]
+fn a_replica_that_cannot_store_the_latest_set_leaves_it_at_once() {
+    [26, 135].into_iter().for_each(run_episodes);
 }

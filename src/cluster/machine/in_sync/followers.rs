@@ -21,6 +21,8 @@ const DEPARTURE_WAIT_MS: u64 = 200;
 pub(super) struct Follower {
     pub member: Member,
     pub stage: Stage,
+    /// The first version of the set in which this primary has seen it as a member.
+    member_since: Option<Version>,
     /// The end of its lease, when the last one was asked for, and when the last one that it has granted was.
     pub lease_until_ms: u64,
     pub asked_ms: u64,
@@ -54,6 +56,7 @@ impl Follower {
         Follower {
             member,
             stage,
+            member_since: None,
             lease_until_ms: 0,
             lease_ms: 0,
             asked_ms: 0,
@@ -72,6 +75,14 @@ impl Follower {
             (self.offset, self.behind_since_ms) = (offset, None);
         }
         self.behind_since_ms = (self.offset < end).then(|| self.behind_since_ms.unwrap_or(now.ms));
+    }
+
+    /// Whether it knows that it is a member, and yet would not stand for election, as with a failing disk. Such a disk also
+    /// keeps it from learning later versions of the set.
+    fn stands_back(&self, node: &ClusterNode) -> bool {
+        let knows_membership =
+            self.member_since.zip(node.contact.sync).is_some_and(|(since, sync)| sync.version >= since);
+        knows_membership && node.contact.standing.stands_back
     }
 
     pub fn as_reserve(&self) -> Reserve {
@@ -116,7 +127,7 @@ impl SyncState {
             follower.note_offset(now, offset, end);
             // While nothing is written, such a replica has all writes and stays electable.
             let has_died = |node: &ClusterNode| link.is_none() && !node.is_connected && self.is_serving;
-            let is_unfit = |node: &ClusterNode| follower.stage == Stage::Member && stands_back_as_member(state, node);
+            let is_unfit = |node: &ClusterNode| follower.stands_back(node);
             let is_departing = node.is_some_and(|node| is_leaving(node) || has_died(node) || is_unfit(node));
             let holds_writes = follower.behind_since_ms.is_some_and(|since_ms| now.ms >= since_ms + DEPARTURE_WAIT_MS);
             follower.has_other_data |= has_other_data;
@@ -178,14 +189,11 @@ impl SyncState {
                 followers.push(Follower { is_failing, ..Follower::new(member, Stage::Member, now) });
             }
         }
+        for follower in followers.iter_mut().filter(|follower| follower.stage == Stage::Member) {
+            follower.member_since = follower.member_since.or(state.own_set().map(|shard| shard.version));
+        }
         self.followers = followers;
     }
-}
-
-/// Whether a replica that knows this primary's set would not stand for election, as with a failing disk.
-fn stands_back_as_member(state: &ClusterState, node: &ClusterNode) -> bool {
-    let knows_set = state.own_set().zip(node.contact.sync).is_some_and(|(shard, sync)| sync.version >= shard.version);
-    knows_set && node.contact.standing.stands_back
 }
 
 /// Whether a node is known, and answers.

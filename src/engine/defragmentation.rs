@@ -217,8 +217,11 @@ impl Defragmenter {
         now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
     }
 
-    /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one.
+    /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one, or in a nearly full container.
     fn effort_for(&self, reading: Reading, config: &Config) -> u32 {
+        if reading.spare_bytes.is_some_and(|bytes| bytes < reading.waste_bytes) {
+            return config.active_defrag_cycle_max;
+        }
         let percent = reading.waste_bytes.saturating_sub(self.floor_bytes) * 100 / reading.used_bytes.max(1);
         let (lower, most) = (config.active_defrag_threshold_lower, config.active_defrag_cycle_max);
         let range = config.active_defrag_threshold_upper.saturating_sub(lower).max(1);
@@ -326,6 +329,7 @@ mod tests {
         let (mut machine, config) = begun(101);
         assert_eq!(machine.effort_percent(), 1);
         assert_eq!(machine.on_reading(wasted(200), &config), Some(Order::Effort(13)));
+        assert_eq!(machine.effort_for(Reading { spare_bytes: Some(100 << 20), ..wasted(200) }, &config), 25);
         assert_eq!(machine.on_reading(wasted(5000), &config), Some(Order::Effort(25)));
     }
 

@@ -21,6 +21,7 @@ use libmimalloc_sys::{
     mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
 };
 
+use super::pages;
 use crate::base::account::{self, Account};
 use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
@@ -127,6 +128,20 @@ fn allocate_any(layout: Layout) -> *mut u8 {
     count_allocated(allocate(layout, account), counted_layout(layout), account)
 }
 
+/// Frees a block of any layout, and counts that.
+///
+/// # Safety
+/// As for `dealloc`.
+#[inline(never)]
+unsafe fn free_any(block: *mut u8, layout: Layout) {
+    count_freed(block, counted_layout(layout));
+    // SAFETY: the caller owns the block, and gives it up.
+    unsafe {
+        pages::discard_if_tight(block, layout.size());
+        mi_free(block.cast());
+    }
+}
+
 /// Counts the result of an allocation, unless that has failed.
 #[inline(always)]
 fn count_allocated(block: *mut c_void, bytes: usize, account: Account) -> *mut u8 {
@@ -139,8 +154,7 @@ fn count_allocated(block: *mut c_void, bytes: usize, account: Account) -> *mut u
 
 /// Counts a block before it is freed. After that, another thread may have its address.
 #[inline(always)]
-fn count_freed(block: *mut u8, layout: Layout) {
-    let bytes = counted_layout(layout);
+fn count_freed(block: *mut u8, bytes: usize) {
     count((bytes as i64).wrapping_neg());
     account::note_freed(block.addr(), bytes);
 }
@@ -164,9 +178,12 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count_freed(pointer, layout);
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { mi_free(pointer.cast()) }
+        unsafe {
+            let Some(bytes) = small_block_bytes(layout) else { return free_any(pointer, layout) };
+            count_freed(pointer, bytes);
+            mi_free(pointer.cast());
+        }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
@@ -183,7 +200,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         let account = account::account_of(pointer.addr(), counted_layout(layout));
-        count_freed(pointer, layout);
+        count_freed(pointer, counted_layout(layout));
         // SAFETY: the caller vouches that the new size makes a layout. The rest of its contract is mimalloc's.
         unsafe {
             let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();

@@ -5,13 +5,16 @@
 
 #![allow(unsafe_code)]
 
+use std::cell::OnceCell;
 use std::ffi::c_long;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use libmimalloc_sys::{
-    mi_heap_collect, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set, mi_option_set_default, mi_option_t,
-    mi_unsafe_heap_page_is_under_utilized,
+    mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
+    mi_option_set_default, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
 };
 
 use super::allocator::heap_of;
@@ -26,6 +29,13 @@ const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
 const SPARSE_PERCENT: usize = 90;
 /// Addresses belong to the windows of defragmentation in stripes of this size, which is eight times the largest shared page.
 const WINDOW_STRIPE_BYTES: u64 = 4 << 20;
+
+/// Whether memory is tight ([`EagerRelease`]).
+static IS_TIGHT: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static QUERY_HEAP: OnceCell<*mut mi_heap_t> = const { OnceCell::new() };
+}
 
 /// Makes mimalloc keep free pages for 100 ms before it returns them to the system, unless its environment variables say
 /// otherwise. With its default of 10 ms, the memory of a replaced large value is often gone before the next one arrives,
@@ -50,7 +60,48 @@ pub fn configure() {
 pub fn releasing_at_once(work: impl FnOnce()) {
     set_release_delay(false);
     work();
-    set_release_delay(true);
+    set_release_delay(!IS_TIGHT.load(Relaxed));
+}
+
+/// Runs a step of a query, whose blocks of work get pages of their own. Those are empty when the query ends. In the usual
+/// heap, a few lasting blocks between its rows, such as entries of the slow log, would keep them resident.
+pub fn in_query_heap<R>(step: impl FnOnce() -> R) -> R {
+    // SAFETY: both heaps are this thread's own, and live as long as it does. mimalloc ignores a null heap.
+    unsafe {
+        let usual = mi_heap_set_default(QUERY_HEAP.with(|heap| *heap.get_or_init(|| mi_heap_new())));
+        let result = step();
+        mi_heap_set_default(usual);
+        result
+    }
+}
+
+/// While memory is tight, returns the memory of a large block to the system. mimalloc would keep it until its owner thread
+/// runs again, and until all other blocks of its page are free.
+///
+/// # Safety
+/// The caller owns these bytes, and is about to free them.
+#[inline]
+pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
+    const BYTES_MIN: usize = 16 << 10;
+    if bytes >= BYTES_MIN && IS_TIGHT.load(Relaxed) {
+        // SAFETY: as above.
+        unsafe { discard(block, bytes) }
+    }
+}
+
+/// Returns the system's pages that lie wholly within these bytes. They read as zeros afterwards.
+///
+/// # Safety
+/// The caller owns these bytes.
+#[cold]
+unsafe fn discard(block: *mut u8, bytes: usize) {
+    // SAFETY: the range lies within the block. If the call fails, the memory only stays resident.
+    unsafe {
+        let page_bytes = libc::sysconf(libc::_SC_PAGESIZE) as usize;
+        let start = block.addr().next_multiple_of(page_bytes);
+        let length = (block.addr() + bytes).saturating_sub(start) / page_bytes * page_bytes;
+        libc::madvise(block.with_addr(start).cast(), length, libc::MADV_DONTNEED);
+    }
 }
 
 /// Sets for all threads whether empty pages stay for a moment, as they usually do.
@@ -86,32 +137,35 @@ impl EagerRelease {
             return;
         } else if now_us > self.end_us {
             self.end_us = 0;
+            IS_TIGHT.store(false, Relaxed);
             return set_release_delay(true);
         }
         set_release_delay(false);
         if now_us >= self.collect_at_us {
             self.collect_at_us = now_us + COLLECT_INTERVAL_US;
-            // SAFETY: the heap is this thread's own.
-            unsafe { mi_heap_collect(heap_of(Account::Work), false) }
+            IS_TIGHT.store(true, Relaxed);
+            collect_heaps(&[Account::Work], false);
         }
     }
 }
 
 /// Returns this thread's free pages to the system (MEMORY PURGE).
 pub fn purge() {
-    collect_heaps(true);
+    collect_heaps(&[Account::Data, Account::Work], true);
 }
 
 /// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
 /// that allocates does that by itself.
 pub fn collect() {
-    collect_heaps(false);
+    collect_heaps(&[Account::Data, Account::Work], false);
 }
 
-fn collect_heaps(returns_pages: bool) {
-    for account in [Account::Data, Account::Work] {
+/// Collects the heap of queries, and those of these accounts.
+fn collect_heaps(accounts: &[Account], returns_pages: bool) {
+    let of_queries = QUERY_HEAP.with(|heap| heap.get().copied());
+    for heap in of_queries.into_iter().chain(accounts.iter().copied().map(heap_of)) {
         // SAFETY: the heap is this thread's own.
-        unsafe { mi_heap_collect(heap_of(account), returns_pages) }
+        unsafe { mi_heap_collect(heap, returns_pages) }
     }
 }
 
@@ -165,6 +219,23 @@ unsafe fn is_sparse(block: *const u8, heap: *mut mi_heap_t, used_percent: usize)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn discarding_touches_nothing_outside_of_its_block() {
+        let mut bytes = vec![1u8; 400_000];
+        // SAFETY: the range lies within the vector.
+        unsafe { discard(bytes.as_mut_ptr().add(100_001), 200_000) };
+        assert!(!bytes[..100_001].contains(&0) && !bytes[300_001..].contains(&0));
+        assert_eq!(bytes[200_000], 0);
+    }
+
+    #[test]
+    #[cfg(not(system_allocator))]
+    fn blocks_of_queries_share_no_page_with_others() {
+        let page_of = |block: &[u8]| block.as_ptr().addr() >> 16;
+        let blocks = [(); 100].map(|()| (in_query_heap(|| vec![1u8; 96]), vec![1u8; 96]));
+        assert!(blocks.iter().all(|(row, _)| blocks.iter().all(|(_, other)| page_of(row) != page_of(other))));
+    }
 
     /// Fails if another version of mimalloc has other numbers or other defaults.
     #[test]

@@ -18,6 +18,7 @@ use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::FirstHost;
 use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::process::pages;
 use crate::search::error::SearchError;
 use crate::search::job::{Answers, Job, Need, Outcome, Round, Stand, Stop, Supply};
 use crate::search::scan::{Failure, Share};
@@ -298,7 +299,7 @@ fn resume(host: &mut impl FirstHost, number: u64) {
         State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
     };
     let before_bytes = core.memory.work_bytes();
-    let stand = running.job.resume(supply);
+    let stand = pages::in_query_heap(|| running.job.resume(supply));
     let grown_bytes = core.memory.work_bytes() - before_bytes;
     jobs.note_growth(number, grown_bytes);
     memory_limit::note_growth(core, grown_bytes);

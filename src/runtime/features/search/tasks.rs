@@ -14,6 +14,7 @@ use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::pace::Pace;
+use crate::runtime::process::pages;
 use crate::search::index::{GraphRequest, Indexes};
 use crate::search::scan::Failure;
 
@@ -135,7 +136,7 @@ pub fn run(host: &mut impl Host) -> bool {
         let result = match () {
             () if deletes && core.replication.role.is_replica() => Some(Err(Failure::Interrupted)),
             () if deletes && let Some(error) = search::write_refusal(core) => Some(Err(Failure::Refused(error))),
-            () if may_run => search::run_task(core, core.id, task, client, end_ns),
+            () if may_run => pages::in_query_heap(|| search::run_task(core, core.id, task, client, end_ns)),
             () => None,
         };
         if deletes {

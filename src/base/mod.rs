@@ -20,6 +20,7 @@ pub mod hash;
 pub mod hex;
 pub mod hyperloglog;
 pub mod immutable;
+pub mod index_set;
 pub mod leadership;
 pub mod long_double;
 pub mod lzf;

@@ -17,6 +17,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
+use crate::base::index_set::IndexSet;
 use crate::base::slot::SlotSet;
 use crate::base::stamp::Stamp;
 use crate::cluster::announced::ClientKind;
@@ -344,7 +345,9 @@ pub struct Traffic {
     pub reads_count: u64,
     pub requests_count: u64,
     /// The sum of the received and sent bytes when the load of the core was last measured.
-    pub measured_bytes: u64,
+    measured_bytes: u64,
+    /// Whether the client is among `Core::active_clients`.
+    is_active: bool,
     /// Bytes of requests received and not yet run.
     pub query_buffer_bytes: usize,
     /// Capacity beyond that.
@@ -360,6 +363,30 @@ pub struct Traffic {
     pub largest_output_bytes: usize,
     /// Requests that run on other cores now.
     pub elsewhere_count: usize,
+}
+
+impl Traffic {
+    /// Lists the client with this index for the next measurement of the load.
+    #[inline(always)]
+    pub fn note_activity(&mut self, index: u32, active_clients: &mut IndexSet) {
+        if !self.is_active {
+            self.list_as_active(index, active_clients);
+        }
+    }
+
+    /// Does that even if the client has been listed, which may have been on another core.
+    #[cold]
+    pub fn list_as_active(&mut self, index: u32, active_clients: &mut IndexSet) {
+        self.is_active = true;
+        active_clients.insert(index);
+    }
+
+    /// Returns the bytes that were sent and received since the last call.
+    pub fn measure(&mut self) -> u64 {
+        self.is_active = false;
+        let total_bytes = self.received_bytes + self.sent_bytes;
+        total_bytes.saturating_sub(std::mem::replace(&mut self.measured_bytes, total_bytes))
+    }
 }
 
 impl Client {

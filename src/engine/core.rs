@@ -12,6 +12,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, CoreClock, NanoClock};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
+use crate::base::index_set::IndexSet;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::cluster::view::{ClusterView, GroupRole, SlotOwners};
@@ -81,6 +82,8 @@ pub struct Core {
     pub facts: Rc<NodeFacts>,
     pub keyspace: Keyspace,
     pub clients: Slab<Client>,
+    /// Those that have sent or received anything since the load was last measured. Some may have gone.
+    pub active_clients: IndexSet,
     /// This core's copy of the settings. Core 0 replaces it as a whole.
     pub config: Box<Config>,
     /// This core's copy of the users.

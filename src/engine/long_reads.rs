@@ -14,6 +14,7 @@ use super::core_parts::CoreMemory;
 use super::error::CommandError;
 use super::execute::Call;
 use super::memory_limit::{self, LARGE_WORK_BYTES, Ledger, WorkBudget};
+use super::scheduler::TimeSlice;
 use super::spec::CommandResult;
 use super::table::CommandId;
 use crate::base::clock::monotonic_us;
@@ -23,8 +24,6 @@ use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
 
 /// How long a handler tries a read, before it pays for a copy and begins again.
 const TRY_US: u64 = 2000;
-/// How long all reads of a core run in a short turn.
-const SLICE_NS: u64 = 250_000;
 /// So many small blocks of a copy are freed in one step.
 const FREE_EFFORT_PER_STEP: usize = 2000;
 const TIMED_OUT: CommandError = CommandError::text_static("ERR Timeout limit was reached");
@@ -161,13 +160,13 @@ impl LongReads {
 
 /// Runs the next read of a core for one slice. If it ends, its answer is among the core's effects.
 pub fn run_slice(core: &mut Core) {
-    let slice_ns = memory_limit::job_slice_ns(core, SLICE_NS);
     let Core { long_reads: reads, nanos, memory, stats, ledger, .. } = core;
     let slice_begun_ns = nanos.now_ns();
+    let slice = TimeSlice::of_requests(slice_begun_ns, stats.turn_ns());
     // No read ends while a copy waits, so copies cannot pile up.
     while !reads.garbage.is_empty() {
         reads.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
-        if nanos.now_ns().saturating_sub(slice_begun_ns) >= slice_ns {
+        if !slice.lasts(nanos) {
             return;
         }
     }
@@ -181,7 +180,7 @@ pub fn run_slice(core: &mut Core) {
         }
         let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
         let has_grown = memory.work_bytes() >= end_bytes;
-        if result.is_some() || has_grown || now_ns.saturating_sub(slice_begun_ns) >= slice_ns {
+        if result.is_some() || has_grown || now_ns >= slice.end_ns() {
             break (result, now_ns);
         }
     };

@@ -31,7 +31,7 @@ pub use account::{counted_bytes, publish, reserve_for_idle_work};
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
 pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, limits_clients};
-pub use jobs::{job_slice_ns, may_job_grow};
+pub use jobs::may_job_grow;
 pub use ledger::{CutContents, Ledger};
 pub use queues::{is_queue_full, queued_bytes};
 pub use replies::{allowance_of, charge_reply, handle_overrun};

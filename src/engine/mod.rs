@@ -51,6 +51,7 @@ mod redact;
 pub mod relocation;
 pub mod replay;
 pub mod routing;
+pub mod scheduler;
 pub mod scripting;
 pub mod search;
 pub mod series_task;

@@ -10,6 +10,7 @@ use super::core::Core;
 use super::execute::Call;
 use super::keys;
 use super::loans;
+use super::scheduler::TimeSlice;
 use crate::base::hash::HashSet;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::keyspace::{Key, Lookup};
@@ -79,13 +80,13 @@ pub fn written(core: &mut Core, call: &Call<'_>) {
     });
 }
 
-/// Removes those whose time is over, for about so long at most. True when there is more to do before the next tick.
-pub fn expire(core: &mut Core, time_ns: u64) -> bool {
+/// Removes those whose time is over, for one slice. True when there is more to do before the next tick.
+pub fn expire(core: &mut Core, slice: TimeSlice) -> bool {
     if core.own_expiries.is_empty() {
         return false;
     }
     core.keyspace.set_clock(core.clock.unix(), false);
-    let (begun_ns, count) = (core.nanos.now_ns(), core.own_expiries.queue.len());
+    let count = core.own_expiries.queue.len();
     let (mut looked, mut gone, mut has_time) = (0, 0, true);
     while looked < count && has_time {
         let Some(name) = core.own_expiries.queue.pop_front() else { break };
@@ -97,7 +98,7 @@ pub fn expire(core: &mut Core, time_ns: u64) -> bool {
             gone += 1;
         }
         looked += 1;
-        has_time = looked % LOOKS_AT_ONCE != 0 || core.nanos.now_ns().saturating_sub(begun_ns) < time_ns;
+        has_time = looked % LOOKS_AT_ONCE != 0 || slice.lasts(&core.nanos);
     }
     core.keyspace.set_clock(core.clock.unix(), true);
     attention::settle_apart(core);

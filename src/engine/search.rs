@@ -12,6 +12,7 @@ use super::execute::{self, Call};
 use super::gate::rules;
 use super::migration::MigrationView;
 use super::node::FirstCore;
+use super::scheduler::TimeSlice;
 use super::series_task::SeriesTask;
 use super::{loans, memory_limit, routing};
 use crate::base::client_ref::ClientRef;
@@ -28,8 +29,6 @@ use crate::search::index::{Indexes, Sizes};
 use crate::search::job::{Answers, Cursors, Job, Need, Order, Outcome, Stand, Stop, Supply, Uses};
 use crate::search::scan::{self, Failure, Progress, Share, Slice, SlotView};
 
-/// How long a job runs in its handler, if it need not end there.
-const HANDLER_SLICE_NS: u64 = 250_000;
 /// For so long after a flush of this shard, flushes of all others drop the indexes.
 const FLUSH_MEMORY_MS: u64 = 60_000;
 
@@ -364,7 +363,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
     let may_defer = may_defer(&cx.core) && !(has_keys && (errand.needs_all_keys || cx.core.is_borrowing()));
     check_place(&cx.core)?;
     let end_ns = match errand.timeout_ms {
-        _ if may_defer => cx.core.stats.last_instant_ns + HANDLER_SLICE_NS,
+        _ if may_defer => TimeSlice::of_requests(cx.core.stats.last_instant_ns, 0).end_ns(),
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
     };
     // Only the driver can let a task wait for memory.

@@ -86,7 +86,7 @@ pub struct CoreStats {
     pub all_keys_stops: u64,
     /// Scripts and transactions that this core has undone, so that they run again with all keys.
     pub script_reruns: u64,
-    /// The time that the upkeep of search indexes has taken while no request waited. It is no load that needs more cores.
+    /// The time that paced background jobs have taken while no request waited. It is no load that needs more cores.
     pub idle_upkeep_ns: u64,
     pub defrag: DefragStats,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.

@@ -256,6 +256,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         facts: Rc::new(setup.facts.clone()),
         keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),
         clients: Slab::new(),
+        active_clients: Default::default(),
         accounts: Accounts::new(&setup.users),
         tls: setup.tls.clone(),
         owners: setup.slot_owners(),

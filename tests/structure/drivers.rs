@@ -8,12 +8,9 @@ use crate::source::{Source, leading_word, lines_with, sources};
 const ORDER: &[&str] = &[
     "replies",
     "host",
-    "pace",
-    "time_credit",
     "retired",
     "disk",
     "tls",
-    "tracking",
     "defragmentation",
     "packing",
     "busy_script",
@@ -119,7 +116,7 @@ fn features_do_not_name_the_server() {
 fn the_turn_loop_names_no_driver() {
     let sources = sources();
     let source = sources.iter().find(|source| source.path == "runtime/server/worker.rs").expect("the turn loop");
-    let drivers = ORDER.iter().skip_while(|name| **name != "pace");
+    let drivers = ORDER.iter().skip_while(|name| **name != "retired");
     let is_named = |name: &&&str| {
         source.code.contains(&format!("features::{name}::"))
             || source.paths().iter().any(|(_, path)| rank(path).is_some_and(|rank| ORDER[rank] == **name))

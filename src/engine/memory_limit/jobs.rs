@@ -5,10 +5,6 @@
 
 use super::ledger::Ledger;
 use super::work::{LARGE_WORK_BYTES, WorkBudget};
-use crate::engine::core::Core;
-
-/// The longest slice of a job. Requests that arrive meanwhile wait for it.
-const SLICE_NS_MAX: u64 = 5_000_000;
 
 /// Whether the job with this number, which has `own_bytes`, may take its next step.
 #[inline]
@@ -23,11 +19,4 @@ pub fn may_job_grow(work: &WorkBudget, ledger: &dyn Ledger, number: u64, own_byt
 /// Acts for a job that waits. `work` must have just been measured, so that it includes the reply of the last job.
 pub(super) fn handle_wait(work: &WorkBudget, ledger: &dyn Ledger, now_ms: u64) {
     if work.is_congested() { ledger.enter_job_wait(now_ms) } else { ledger.give_turn_to_oldest_job() }
-}
-
-/// How long jobs run in this turn: `usual_ns`, or half as long as its requests have taken. With a fixed slice, their share
-/// of the time would shrink as the load grows.
-#[inline]
-pub fn job_slice_ns(core: &Core, usual_ns: u64) -> u64 {
-    (core.stats.turn_ns() / 2).clamp(usual_ns, SLICE_NS_MAX)
 }

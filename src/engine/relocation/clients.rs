@@ -68,8 +68,12 @@ struct Costed {
 /// `has_central_writes` is as for [`Layout::client_cores`].
 pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim, has_central_writes: bool) -> Vec<(ClientRef, CoreId)> {
     let next = if let Aim::Change(next) = aim { next } else { layout };
-    let (mut loads, clients) = estimate(cores, layout, next);
     let client_cores = next.client_cores(has_central_writes);
+    let has_strays = |(index, core): (usize, &CoreLoad)| !client_cores.contains(&index) && !core.clients.is_empty();
+    if aim == Aim::Collect && !cores.iter().enumerate().any(has_strays) {
+        return Vec::new();
+    }
+    let (mut loads, clients) = estimate(cores, layout, next);
     let mean = loads[client_cores.start..].iter().sum::<f64>() / client_cores.len() as f64;
     loads.truncate(next.active_cores);
     loads[..client_cores.start].fill(f64::INFINITY);
@@ -84,13 +88,13 @@ pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim, has_central_writes: bo
         Aim::Improve => RELAXED.max(mean * GIVES_ABOVE),
         Aim::Change(_) => mean,
     };
-    let is_overloaded: Vec<bool> = loads.iter().map(|load| *load > limit).collect();
+    staying.retain(|one| loads[one.load.client.core.index()] > limit);
     // Clients that are with their keys leave last.
     let is_with_keys = |one: &Costed| layout.slot_cores > 1 && one.load.keys_core == Some(one.load.client.core);
     staying.compact_sort_by(|a, b| is_with_keys(a).cmp(&is_with_keys(b)).then(b.cost.total_cmp(&a.cost)));
     for one in staying {
         let core = one.load.client.core.index();
-        if is_overloaded[core] && loads[core] - mean > one.cost / 2.0 {
+        if loads[core] - mean > one.cost / 2.0 {
             loads[core] -= one.cost;
             floating.push(one);
         }

@@ -220,10 +220,11 @@ pub fn is_untidy(core: &Core) -> bool {
     excess(core) > 0 || core.keyspace.readers().has_discarded()
 }
 
-/// Does a slice of the work that a lower limit or a flush has left.
-pub fn tidy(core: &mut Core) {
+/// Does a step of the work that a lower limit or a flush has left. Returns true if there is more.
+pub fn tidy(core: &mut Core) -> bool {
     limit(core);
     core.keyspace.free_readers(FREED_AT_ONCE);
+    is_untidy(core)
 }
 
 /// What becomes of an invalidation on the core of its client.

@@ -8,16 +8,15 @@
 //! A function that needs the node's state takes a [`FirstHost`] instead, which exists only on core 0.
 //!
 //! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
-//! above it only through `events`, and never sees another's state. `disk`, `pace`, `replies`, `retired` and
-//! `time_credit` serve all.
+//! above it only through `events`, and never sees another's state. `disk`, `replies` and `retired` serve all.
 //!
 //! A new feature needs a driver that implements [`Feature`], a line in the table at the end of this file, and a place
-//! in the order.
+//! in the order. Its long work is a job in `server::background`.
 
 pub mod aof;
 pub mod bus;
 pub mod busy_script;
-mod defragmentation;
+pub mod defragmentation;
 pub mod disk;
 mod events;
 pub mod group;
@@ -27,19 +26,16 @@ pub mod loading;
 mod long_reads;
 pub mod metrics;
 pub mod migration;
-mod pace;
-mod packing;
+pub mod packing;
 pub mod relocation;
 pub mod replication;
 pub mod replies;
 mod retired;
-mod scaling;
+pub mod scaling;
 pub mod search;
 pub mod shutdown;
 pub mod snapshots;
-mod time_credit;
 pub mod tls;
-mod tracking;
 
 use aof::{manager, writer};
 use host::{FirstHost, Host};
@@ -49,7 +45,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::client::Client;
 use crate::runtime::io::backend::{Backend, Operation};
 
-/// One core's state of a feature, and its hooks. Those from `begin_turn` to `work_between_turns` run in that order in
+/// One core's state of a feature, and its hooks. Those from `begin_turn` to `after_turn` run in that order in
 /// each pass of the loop.
 pub trait Feature: Default {
     /// What the cores send each other about the feature.
@@ -137,8 +133,8 @@ pub trait Feature: Default {
         None
     }
 
-    /// Does a slice of long work, after the replies of a turn have left. `is_asked` is true if new requests wait.
-    fn work_between_turns(_: &mut impl Host, _is_asked: bool) {}
+    /// Runs when the replies of a turn have left, before the background jobs.
+    fn after_turn(_: &mut impl Host) {}
 
     /// Runs after the core's last turn. From then on, only the completions of the disk reach `on_completion`.
     fn begin_stop(_: &mut impl Host, _: &mut dyn Backend) {}
@@ -338,8 +334,8 @@ macro_rules! features {
         }
 
         #[inline]
-        pub fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-            $(<$feature>::work_between_turns(host, is_asked);)*
+        pub fn after_turn(host: &mut impl Host) {
+            $(<$feature>::after_turn(host);)*
         }
 
         pub fn begin_stop(host: &mut impl Host, backend: &mut dyn Backend) {
@@ -382,7 +378,6 @@ features! {
     long_reads: long_reads::LongReadsDriver,
     scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
-    tracking: tracking::TrackingDriver,
     defragmentation: defragmentation::DefragDriver,
     packing: packing::PackingDriver,
     metrics: metrics::MetricsDriver,

@@ -19,6 +19,7 @@ use libmimalloc_sys::{
 
 use super::allocator::heap_of;
 use crate::base::account::Account;
+use crate::base::simulated;
 use crate::engine::defragmentation::FOREIGN_WINDOWS_COUNT;
 use crate::keyspace::{Keyspace, MoveCounts};
 
@@ -57,10 +58,11 @@ pub fn configure() {
 
 /// Runs `work`, and returns each page that it empties to the system at once. Thousands of them at a later moment would
 /// stall the core.
-pub fn releasing_at_once(work: impl FnOnce()) {
+pub fn releasing_at_once<R>(work: impl FnOnce() -> R) -> R {
     set_release_delay(false);
-    work();
+    let result = work();
     set_release_delay(!IS_TIGHT.load(Relaxed));
+    result
 }
 
 /// Runs a step of a query, whose blocks of work get pages of their own. Those are empty when the query ends. In the usual
@@ -162,6 +164,10 @@ pub fn collect() {
 
 /// Collects the heap of queries, and those of these accounts.
 fn collect_heaps(accounts: &[Account], returns_pages: bool) {
+    // The allocator's system calls differ from run to run.
+    if simulated::must_repeat() {
+        return;
+    }
     let of_queries = QUERY_HEAP.with(|heap| heap.get().copied());
     for heap in of_queries.into_iter().chain(accounts.iter().copied().map(heap_of)) {
         // SAFETY: the heap is this thread's own.
@@ -169,7 +175,7 @@ fn collect_heaps(accounts: &[Account], returns_pages: bool) {
     }
 }
 
-/// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
+/// Moves arrays of the keyspace out of this thread's pages that are partly empty: one step of the round.
 pub fn compact(keyspace: &mut Keyspace) {
     const BUCKETS_COUNT: usize = 256;
     const USED_PERCENT: usize = 75;
@@ -187,6 +193,10 @@ pub fn defragment(
     counts: &mut MoveCounts,
     deferred_count: &mut u64,
 ) -> bool {
+    // Addresses differ from run to run, so a simulation moves every block.
+    if simulated::must_repeat() {
+        return keyspace.defragment(budget, &mut |_| true, counts);
+    }
     // SAFETY: the keyspace passes addresses within live allocations.
     let mut picks = |block: *const u8| unsafe {
         if !is_sparse(block, null_mut(), SPARSE_PERCENT) {

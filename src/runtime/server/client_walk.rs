@@ -12,6 +12,7 @@ use super::unread_pipelines;
 use crate::engine::client::Client;
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, RoundSums};
 use crate::engine::core::Core;
+use crate::runtime::features::tls::encryption::is_handshake_late;
 use crate::runtime::net::connection::Connection;
 
 const ROUND_MS: u64 = 1000;
@@ -43,7 +44,7 @@ pub struct Clients<'a> {
     pub limits: &'a mut Limits,
 }
 
-/// The clients that a tick has visited, and those of them that have exceeded `timeout`.
+/// The clients that a tick has visited, and those of them that have exceeded `timeout`, or the time for a TLS handshake.
 #[derive(Default)]
 pub struct Visited {
     pub indexes: Vec<u32>,
@@ -98,7 +99,9 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
             && quiet_ms > timeout_ms.saturating_add_unsigned(elapsed_ms)
             && may_time_out(client, connection);
         // It has a tick more, in which a reply leaves that has just been made.
-        if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
+        if std::mem::replace(&mut client.was_idle, is_idle) && is_idle
+            || is_handshake_late(client, connection, core.clock.monotonic())
+        {
             visited.idle.push(index);
         }
         connection.is_overdue = connection.has_output();

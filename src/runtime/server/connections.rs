@@ -5,6 +5,7 @@ use std::os::fd::RawFd;
 use super::unread_pipelines;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashSet;
+use crate::base::index_set::IndexSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::persistence::aof::budget::queue_bytes_max;
@@ -22,8 +23,8 @@ pub struct Connections {
     table: Vec<Option<Box<Connection>>>,
     /// Connections with output to send.
     pub dirty: Vec<u32>,
-    /// Connections that the next tick must visit, one bit each.
-    watched: Vec<u64>,
+    /// Connections that the next tick must visit.
+    watched: IndexSet,
     /// New connections, with their descriptors.
     pub added: Vec<(u32, RawFd)>,
     /// Connections to receive from again.
@@ -53,23 +54,12 @@ impl Connections {
     /// Lets the next tick visit a connection (`client_walk`).
     #[inline]
     pub fn watch(&mut self, index: u32) {
-        let word = (index / u64::BITS) as usize;
-        if word >= self.watched.len() {
-            self.watched.resize(word + 1, 0);
-        }
-        self.watched[word] |= 1 << (index % u64::BITS);
+        self.watched.insert(index);
     }
 
     /// The indexes that were watched since the last call. Their clients may have gone.
     pub fn take_watched(&mut self) -> Vec<u32> {
-        let mut indexes = Vec::new();
-        for (number, word) in (0..).zip(&mut self.watched) {
-            while *word != 0 {
-                indexes.push(number * u64::BITS + word.trailing_zeros());
-                *word &= *word - 1;
-            }
-        }
-        indexes
+        self.watched.take()
     }
 
     #[inline]
@@ -162,6 +152,7 @@ impl Connections {
         core.stats.sent_bytes += bytes;
         core.stats.writes_processed += 1;
         client.traffic.sent_bytes += bytes;
+        client.traffic.note_activity(index, &mut core.active_clients);
         if client.is_replica {
             core.stats.replication_sent_bytes += bytes;
         } else if !client.is_upstream {

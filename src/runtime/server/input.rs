@@ -315,6 +315,7 @@ fn count_input(core: &mut Core, index: u32, length: usize) -> Option<ClientRef> 
     own.last_interaction = core.clock.monotonic();
     own.traffic.received_bytes += length as u64;
     own.traffic.reads_count += 1;
+    own.traffic.note_activity(index, &mut core.active_clients);
     Some(ClientRef { core: core.id, index, id: own.id })
 }
 

@@ -1,126 +1,170 @@
-//! Maintenance between turns: active expiry, lazy free and compaction.
-//!
-//! It runs after the replies of a turn have left. [`Upkeep`] decides how long it may take.
+//! The `background` jobs that belong to no feature: active expiry, lazy free, compaction, and what removed keys leave behind.
 
 use super::CoreServer;
-use super::tick;
-use super::upkeep::{SLICE_NS, Upkeep};
 use crate::engine::core::Core;
+use crate::engine::own_expiries::{self, OwnExpiries};
+use crate::engine::scheduler::{TimeSlice, Trend, Urgency};
+use crate::engine::{flush, tracking};
 use crate::keyspace::ExpireRound;
 use crate::runtime::process::pages;
 
-/// Allocations freed between two looks at the clock: some microseconds.
-const FREED_PER_LOOK: usize = 64;
+/// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.
+const LOOKS_PER_TICK: u64 = 20_000;
+/// It goes on while one in so many has expired. About that part of the keys with a time to live is dead at most.
+const ONE_DEAD_IN: u64 = 10;
+/// The steps between two readings of the clock: looks of expiry, freed allocations, and keys of slots that have left.
+const LOOKS_PER_STEP: usize = 500;
+const FREED_PER_STEP: usize = 64;
+const DROPPED_PER_STEP: usize = 32;
+/// So many keys of slots that leave are reported in the same turn.
+const DROPPED_AT_ONCE: usize = 512;
 /// Of what is freed in the background, so much stays resident for a while, to be used again.
 const REUSED_BYTES_MAX: u64 = 8 << 20;
-/// Names told of keys that have left, the same.
-const TOLD_PER_LOOK: usize = 32;
 
-/// One core's state of this work.
+/// One core's state of these jobs.
 #[derive(Default)]
 pub struct Maintenance {
     /// The pass through the keys with an expiry that is under way.
     expiring: Option<ExpireRound>,
     /// A suspended script has prevented the last slice of expiry. The next tick may meet another one.
-    pub is_expiry_owed: bool,
-    expiry_upkeep: Upkeep,
-    garbage_upkeep: Upkeep,
+    is_expiry_owed: bool,
+    /// The last turn has had keys of slots that have left.
+    had_dropped_keys: bool,
+    expiry_trend: Trend,
+    garbage_trend: Trend,
 }
 
-impl Maintenance {
-    /// Whether keys may expire before the next turn.
-    pub fn is_expiring(&self) -> bool {
-        self.expiring.is_some()
+/// Begins another round through the keys with a time to live, unless one is under way. Most end within their first slice.
+pub fn begin_expiry(server: &mut CoreServer) {
+    match server.maintenance.expiring {
+        Some(_) => server.core.stats.expire_budget_reached += 1,
+        None => server.maintenance.expiring = Some(server.core.keyspace.begin_expire_round()),
     }
-
-    /// Whether there is something to work off: the core does not sleep then.
-    #[inline]
-    pub fn is_due(&self, core: &Core) -> bool {
-        self.expiring.is_some() || has_waste(core) || core.keyspace.is_compacting()
-    }
+    continue_expiry(server, TimeSlice::first(server.core.nanos.now_ns()));
 }
 
-/// Whether there is memory to free.
+/// Makes up for the round that a script has prevented.
 #[inline]
-fn has_waste(core: &Core) -> bool {
-    core.keyspace.has_garbage() || core.keyspace.leaving_slots().next().is_some()
+pub fn catch_up_on_expiry(server: &mut CoreServer) {
+    if server.maintenance.is_expiry_owed && !server.core.is_busy() {
+        begin_expiry(server);
+    }
 }
 
-/// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
-pub fn begin_compacting(core: &mut Core) {
-    core.keyspace.begin_compaction();
-    pages::compact(&mut core.keyspace);
+#[inline]
+pub fn expiry_urgency(server: &CoreServer) -> Option<Urgency> {
+    server.maintenance.expiring.map(|_| server.maintenance.expiry_trend.urgency())
 }
 
-impl CoreServer {
-    /// Works off what is due, for as long as requests may wait for it; `is_asked` when some do.
-    #[inline]
-    pub fn run_maintenance(&mut self, is_asked: bool) {
-        if self.maintenance.is_due(&self.core) {
-            self.pay(is_asked);
-        }
-    }
+/// Goes on with a round that has more keys than one slice removes.
+pub fn expire(server: &mut CoreServer, slice: TimeSlice) {
+    pages::releasing_at_once(|| continue_expiry(server, slice));
+}
 
-    fn pay(&mut self, is_asked: bool) {
-        let turn_ns = self.core.nanos.now_ns().saturating_sub(self.core.stats.turn_begun_ns);
-        if self.maintenance.expiring.is_some() {
-            let allowed_ns = self.maintenance.expiry_upkeep.allowance_ns(turn_ns, is_asked);
-            if allowed_ns > 0 {
-                // More keys have expired than one slice removes.
-                pages::releasing_at_once(|| self.expire_for(allowed_ns));
-            }
-        }
-        if has_waste(&self.core) {
-            let allowed_ns = self.maintenance.garbage_upkeep.allowance_ns(turn_ns, is_asked);
-            if allowed_ns > 0 && self.core.keyspace.garbage_bytes() > REUSED_BYTES_MAX {
-                pages::releasing_at_once(|| self.free_for(allowed_ns));
-            } else if allowed_ns > 0 {
-                self.free_for(allowed_ns);
-            }
-        }
-        if !is_asked {
-            pages::compact(&mut self.core.keyspace);
-        }
-    }
+fn continue_expiry(server: &mut CoreServer, slice: TimeSlice) {
+    let CoreServer { core, maintenance, .. } = server;
+    maintenance.is_expiry_owed = core.is_busy();
+    maintenance.expiring.take_if(|round| !remove_expired(core, round, slice));
+    // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
+    let count_in = |db| core.keyspace.volatile_len(db) + core.keyspace.expiring_hashes(db);
+    let keys_count = maintenance.expiring.map_or(0, |_| (0..core.keyspace.databases()).map(count_in).sum());
+    maintenance.expiry_trend.note(keys_count);
+    core.settle();
+    server.carry_out_effects();
+}
 
-    /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.
-    pub fn begin_expiring(&mut self) {
-        if self.maintenance.expiring.is_some() {
-            self.core.stats.expire_budget_reached += 1;
-        } else {
-            self.maintenance.expiring = Some(self.core.keyspace.begin_expire_round());
-        }
-        self.expire_for(SLICE_NS);
+/// Removes expired keys, unless they are being loaded or CLIENT PAUSE keeps them. A replica removes only its own ones.
+/// Returns true if there is more to do before the next tick.
+fn remove_expired(core: &mut Core, round: &mut ExpireRound, slice: TimeSlice) -> bool {
+    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix()) {
+        return false;
     }
+    if core.replication.role.is_replica() {
+        return own_expiries::expire(core, slice);
+    }
+    if core.config.import_mode {
+        return false;
+    }
+    if !core.own_expiries.is_empty() {
+        // They expire like all others now.
+        core.own_expiries = OwnExpiries::default();
+    }
+    let before = *round;
+    let expired_before = core.keyspace.stats.expired_keys;
+    let has_more = slice.repeat(&core.nanos, || core.keyspace.expire_some(round, LOOKS_PER_STEP, &mut |_, _, _| {}));
+    let spent_ns = slice.spent_ns(&core.nanos);
+    core.stats.expire_cycle_ns += spent_ns;
+    core.stats.expired_keys_active += core.keyspace.stats.expired_keys - expired_before;
+    core.note_latency("expire-cycle", spent_ns);
+    let are_many_dead = (round.expired - before.expired) * ONE_DEAD_IN >= round.looked - before.looked;
+    has_more && (round.looked < LOOKS_PER_TICK || are_many_dead)
+}
 
-    fn expire_for(&mut self, time_ns: u64) {
-        let Some(mut round) = self.maintenance.expiring.take() else { return };
-        self.maintenance.is_expiry_owed = self.core.is_busy();
-        let begun_ns = self.core.nanos.now_ns();
-        if tick::expire(&mut self.core, &mut round, time_ns) {
-            self.maintenance.expiring = Some(round);
-        }
-        self.core.settle();
-        self.carry_out_effects();
-        let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
-        // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
-        let keyspace = &self.core.keyspace;
-        let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db) + keyspace.expiring_hashes(db)).sum();
-        self.maintenance.expiry_upkeep.worked(spent_ns, if self.maintenance.expiring.is_some() { keys } else { 0 });
-    }
+#[inline]
+pub fn lazy_free_urgency(server: &CoreServer) -> Option<Urgency> {
+    server.core.keyspace.has_garbage().then(|| server.maintenance.garbage_trend.urgency())
+}
 
-    fn free_for(&mut self, time_ns: u64) {
-        let begun_ns = self.core.nanos.now_ns();
-        let spent_ns = loop {
-            match self.core.keyspace.has_garbage() {
-                true => _ = self.core.keyspace.free_slice(FREED_PER_LOOK),
-                false => _ = self.tell_dropped(TOLD_PER_LOOK),
-            }
-            let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
-            if !has_waste(&self.core) || spent_ns >= time_ns {
-                break spent_ns;
-            }
-        };
-        self.maintenance.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
+pub fn free_garbage(server: &mut CoreServer, slice: TimeSlice) {
+    let Core { keyspace, nanos, .. } = &mut server.core;
+    let is_much = keyspace.garbage_bytes() > REUSED_BYTES_MAX;
+    let step = || {
+        keyspace.free_slice(FREED_PER_STEP);
+        keyspace.has_garbage()
+    };
+    match is_much {
+        true => pages::releasing_at_once(|| slice.repeat(nanos, step)),
+        false => slice.repeat(nanos, step),
+    };
+    server.maintenance.garbage_trend.note(keyspace.garbage_bytes());
+}
+
+#[inline]
+pub fn compaction_urgency(server: &CoreServer) -> Option<Urgency> {
+    server.core.keyspace.is_compacting().then_some(Urgency::Low)
+}
+
+pub fn compact(server: &mut CoreServer, slice: TimeSlice) {
+    slice.repeat(&server.core.nanos, || {
+        pages::compact(&mut server.core.keyspace);
+        server.core.keyspace.is_compacting()
+    });
+}
+
+/// Replicas and tracking clients still have the keys of slots that have left this node. A half-done script may have written
+/// these keys, and their removal must be recorded after that.
+#[inline]
+pub fn dropped_keys_urgency(server: &CoreServer) -> Option<Urgency> {
+    let core = &server.core;
+    (core.keyspace.leaving_slots().next().is_some() && !core.is_any_script_half_done()).then_some(Urgency::Urgent)
+}
+
+pub fn report_dropped_keys(server: &mut CoreServer, slice: TimeSlice) {
+    while flush::tell_dropped(&mut server.core, DROPPED_PER_STEP) && slice.lasts(&server.core.nanos) {}
+    server.carry_out_effects();
+}
+
+/// Reports the first keys of slots that have just left, or all if the core is about to stop. Returns true if it has.
+#[inline]
+pub fn report_first_dropped_keys(server: &mut CoreServer) -> bool {
+    let has_keys = dropped_keys_urgency(server).is_some();
+    let had_keys = std::mem::replace(&mut server.maintenance.had_dropped_keys, has_keys);
+    let is_due = has_keys && !had_keys || server.stopped.is_some();
+    if is_due {
+        flush::tell_dropped(&mut server.core, if server.stopped.is_some() { usize::MAX } else { DROPPED_AT_ONCE });
+        server.carry_out_effects();
+        server.maintenance.had_dropped_keys = dropped_keys_urgency(server).is_some();
     }
+    is_due
+}
+
+/// The table of client-side caching is too large, or has memory to free.
+#[inline]
+pub fn tracking_urgency(server: &CoreServer) -> Option<Urgency> {
+    tracking::is_untidy(&server.core).then_some(Urgency::Urgent)
+}
+
+pub fn trim_tracking(server: &mut CoreServer, slice: TimeSlice) {
+    while tracking::tidy(&mut server.core) && slice.lasts(&server.core.nanos) {}
+    server.carry_out_effects();
 }

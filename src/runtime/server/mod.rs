@@ -20,11 +20,12 @@
 //! Only code that may run a request gets the whole server. The rest gets a view of the parts that it needs, such as
 //! `Waiting`, `Replies`, `Departures`, `HeldOutput` and `Pushes`.
 //!
-//! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
+//! `limits`, `background` and `tick` work beside the requests. The drivers of features see the server in
 //! `feature_host`.
 
 mod accepting;
 pub mod at_barrier;
+mod background;
 mod backlog;
 mod busy_script;
 mod client_walk;
@@ -63,7 +64,6 @@ mod subscriptions;
 mod tick;
 mod turn_progress;
 mod unread_pipelines;
-mod upkeep;
 mod waiting;
 mod waits;
 mod way;
@@ -77,6 +77,7 @@ use slab::Slab;
 
 use accepting::StandbyAcceptor;
 use at_barrier::AtBarrier;
+use background::Background;
 use backlog::Backlog;
 use busy_script::BusyScript;
 use connections::Connections;
@@ -98,7 +99,7 @@ use super::cores::mesh::Mesh;
 use super::features::{self, Features, loading, migration};
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
-use crate::engine::{blocking, flush, tracking};
+use crate::engine::{blocking, tracking};
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::{Lookahead, ReplyBuffer};
 
@@ -136,6 +137,7 @@ pub struct CoreServer {
     /// By core: the pushes for its clients that have gone into a full queue since it last confirmed envelopes.
     tallies: Vec<Tally>,
     limits: Limits,
+    background: Background,
     maintenance: Maintenance,
     client_walk: client_walk::ClientWalk,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
@@ -173,6 +175,7 @@ impl CoreServer {
             ended_link: None,
             busy_script: BusyScript::default(),
             limits: Limits::default(),
+            background: Background::default(),
             maintenance: Maintenance::default(),
             client_walk: Default::default(),
             stopped: None,
@@ -196,9 +199,7 @@ impl CoreServer {
         }
         features::after_poll(self);
         self.run_backlog();
-        if self.maintenance.is_expiry_owed && !self.core.is_busy() {
-            self.begin_expiring();
-        }
+        maintenance::catch_up_on_expiry(self);
         self.resume_clients();
         self.send_collected_invalidations();
     }
@@ -213,20 +214,9 @@ impl CoreServer {
         }
     }
 
-    /// Reports removed keys of slots that have left this node: `keys_max` of them, or all if the core is about to stop.
-    /// Returns true if there was anything to do.
-    pub fn tell_dropped(&mut self, keys_max: usize) -> bool {
-        let keys_max = match () {
-            () if self.stopped.is_some() => usize::MAX,
-            // The script may have written these keys, and their removal must be recorded after that.
-            () if self.core.is_any_script_half_done() => 0,
-            () => keys_max,
-        };
-        let worked = flush::tell_dropped(&mut self.core, keys_max);
-        if worked {
-            self.carry_out_effects();
-        }
-        worked | migration::import::report_dropped(self)
+    /// Reports the keys of slots that have just left, and the imports whose keys have all gone. Returns true if there were any.
+    pub fn tell_dropped(&mut self) -> bool {
+        maintenance::report_first_dropped_keys(self) | migration::import::report_dropped(self)
     }
 
     /// Whether a client waits on this core, or a request waits for other cores.
@@ -250,7 +240,6 @@ impl CoreServer {
             || writers::can_resume(self)
             || self.has_pause_changed
             || self.limits.is_evicting
-            || self.maintenance.is_due(&self.core)
             || features::has_work(self)
             || self.is_barrier_due()
     }

@@ -105,8 +105,7 @@ impl CoreServer {
         let is_obstructed =
             self.precautions.has_lockers() || self.core.key_moves.is_active() || self.core.is_under_script();
         self.mesh.order.show_obstacles(is_obstructed, self.backlog.is_stalled());
-        let goes_on = self.backlog.is_stalled() || self.maintenance.is_expiring();
-        let next_ns = goes_on.then(|| self.backlog.limit_ns().saturating_add(1));
+        let next_ns = self.backlog.is_stalled().then(|| self.backlog.limit_ns().saturating_add(1));
         next_ns.into_iter().chain(self.listeners.first_place_ns()).min()
     }
 

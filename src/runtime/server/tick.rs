@@ -2,26 +2,17 @@
 
 use super::client_walk::{self, Clients, Visited};
 use super::waits::Until;
-use super::{CoreServer, congestion, limits, unread_pipelines};
+use super::{CoreServer, congestion, limits, maintenance, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::ClientFigures;
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
-use crate::engine::own_expiries::{self, OwnExpiries};
 use crate::engine::readiness;
-use crate::keyspace::ExpireRound;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{self, metrics};
 use crate::runtime::net::connection::Connection;
 use crate::runtime::process::work_time::thread_work_ns;
-
-/// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.
-const LOOKS_PER_TICK: u64 = 20_000;
-/// It goes on while one in so many has: so that of all keys with a time to live about as many are dead at most.
-const ONE_DEAD_IN: u64 = 10;
-/// Looks between two at the clock.
-const LOOKS_AT_ONCE: usize = 500;
 
 impl CoreServer {
     /// Does the periodic work, `hz` times a second.
@@ -51,9 +42,8 @@ impl CoreServer {
             return;
         }
         let begun_ns = self.core.nanos.now_ns();
-        self.begin_expiring();
-        self.carry_out_effects();
-        super::maintenance::begin_compacting(&mut self.core);
+        maintenance::begin_expiry(self);
+        self.core.keyspace.begin_compaction();
         hot_keys::stop_if_due(&mut self.core);
         let clients = Clients { core: &mut self.core, connections: &mut self.connections, limits: &mut self.limits };
         let Visited { indexes, idle } = client_walk::visit_some(clients, &mut self.client_walk, unheard_ms);
@@ -90,38 +80,6 @@ fn follow_role_with_oom_score(core: &Core) {
     if let Some(Err(error)) = core.node.as_ref().map(|node| node.host.adjust_oom_score(&node.config, is_replica)) {
         tracing::warn!("Unable to write oom_score_adj: {error}");
     }
-}
-
-/// Goes on with a round through the keys with a time to live, for about so long, and deletes those whose time has come, unless they are
-/// loaded or CLIENT PAUSE keeps them as they are. A replica deletes its own ones alone. True when there is more to do before the next tick.
-pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
-    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix()) {
-        return false;
-    }
-    if core.replication.role.is_replica() {
-        return own_expiries::expire(core, time_ns);
-    }
-    if core.config.import_mode {
-        return false;
-    }
-    if !core.own_expiries.is_empty() {
-        // They expire like all others now.
-        core.own_expiries = OwnExpiries::default();
-    }
-    let (begun_ns, before) = (core.nanos.now_ns(), *round);
-    let expired_before = core.keyspace.stats.expired_keys;
-    let (more, duration_ns) = loop {
-        let more = core.keyspace.expire_some(round, LOOKS_AT_ONCE, &mut |_, _, _| {});
-        let duration_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-        if !more || duration_ns >= time_ns {
-            break (more, duration_ns);
-        }
-    };
-    core.stats.expire_cycle_ns += duration_ns;
-    core.stats.expired_keys_active += core.keyspace.stats.expired_keys - expired_before;
-    core.note_latency("expire-cycle", duration_ns);
-    let (looked, expired) = (round.looked - before.looked, round.expired - before.expired);
-    more && (round.looked < LOOKS_PER_TICK || expired * ONE_DEAD_IN >= looked)
 }
 
 /// Copies the connection's figures into its client.

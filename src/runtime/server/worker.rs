@@ -30,6 +30,7 @@ use self::polling::Polling;
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
+use super::background::{self, Place};
 use super::congestion;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -53,8 +54,6 @@ const RECORDS_POLL: Duration = Duration::from_micros(100);
 const STOP_NAP: Duration = Duration::from_millis(20);
 /// If requests of a connection wait for the next turn, its replies wait too, until there are this many bytes.
 const GATHERED_BYTES: usize = 16 * 1024;
-/// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
-const DROPPED_KEYS_PER_TURN: usize = 512;
 
 /// How often a core polls a meeting or a loan before it sleeps. Most take less time than a wake-up.
 const SPINS_MAX: u32 = 50;
@@ -230,7 +229,10 @@ impl<B: Backend> Worker<B> {
             acceptor.borrow().stop_listening();
         }
         self.server.end_pass();
-        let is_busy = !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do();
+        let is_busy = background::end_turn(&mut self.server)
+            || !self.completions.is_empty()
+            || self.starved.is_active()
+            || self.server.has_more_to_do();
         if let Some(options) = self.server.stopped.take() {
             return self.begin_stop(options);
         }
@@ -240,9 +242,12 @@ impl<B: Backend> Worker<B> {
 
     /// Does a slice of background work. The replies of the last turn have been submitted, so it does not delay them.
     fn work_between_turns(&mut self) {
-        let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
-        self.server.run_maintenance(has_events);
-        features::work_between_turns(&mut self.server, has_events);
+        features::after_turn(&mut self.server);
+        if self.server.background.has_work() {
+            let has_events = self.completions.iter().any(|event| event.operation != Operation::Timer(Timer::Nap));
+            self.server.background.begin_pass(has_events || self.server.mesh.has_mail());
+            background::run(&mut self.server, Place::BeforeTurn);
+        }
     }
 
     /// Whether the core first takes what its primary has sent during a slow turn. The barrier may be for a promotion, which
@@ -309,10 +314,11 @@ impl<B: Backend> Worker<B> {
         if self.completions.is_empty() {
             worked |= self.server.take_messages();
         }
+        worked |= self.server.background.has_work() && background::run(&mut self.server, Place::InTurn);
         worked |= features::poll(&mut self.server);
         worked |= self.server.end_disk_waits();
         self.server.settle();
-        worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
+        worked |= self.server.tell_dropped();
         if worked || self.server.limits.is_due(&self.server.core, &self.server.connections) {
             worked = true;
             self.server.keep_limits();
@@ -345,6 +351,7 @@ impl<B: Backend> Worker<B> {
         let is_busy = is_busy || is_rare && !self.timers.is_napping;
         if !self.timers.is_napping
             && (sends.count > 0 && !is_rare
+                || self.server.background.has_work()
                 || features::needs_short_timer(&self.server)
                 || self.server.wants_loan()
                 || congestion::has_waiters(&self.server))

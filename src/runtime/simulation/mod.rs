@@ -45,7 +45,8 @@ use crate::engine::table;
 use crate::tls::{self, Credentials};
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
-const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\nactive-cores all\n";
+const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\nactive-cores all\n\
+    activedefrag no\n";
 /// A cluster of one node that has all slots.
 const NODES_CONF: &str = "0000000000000000000000000000000000000001 127.0.0.1:6379@16379 myself,master - 0 0 1 connected \
     0-16383\nvars currentEpoch 1 lastVoteEpoch 0\n";

@@ -51,6 +51,7 @@ const SETTINGS: &Settings = &[
         )],
     ),
     (40, &[("compress-all", "--debug-compress-all yes")]),
+    (40, &[("defragmentation", "--active-defrag-ignore-bytes 8")]),
     // These widen the moments in which a fault can meet something half done.
     (40, &[("slow-disks", "")]),
     (30, &[("slow-snapshots", "--rdb-key-save-delay 5000 --key-load-delay 1000")]),

@@ -4,6 +4,7 @@
 
 mod accepting;
 mod all_keys;
+mod background;
 mod barrier;
 mod blocking;
 mod buffers;

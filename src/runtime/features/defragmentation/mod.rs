@@ -4,10 +4,10 @@ mod releaser;
 
 use releaser::Releaser;
 
-use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
 use crate::runtime::process::pages;
@@ -50,13 +50,14 @@ pub struct DefragDriver {
     /// The last tick, and the last reading with its count of changes. Times are monotonic milliseconds.
     ticked_ms: u64,
     last_reading: (u64, u64),
+    /// The count of changes at the end of the last round.
+    defragmented_changes_count: u64,
 }
 
 /// One core's part in a round.
 struct Round {
     window: u64,
     effort_percent: u32,
-    credit: TimeCredit,
     outcome: Outcome,
 }
 
@@ -79,8 +80,7 @@ impl Feature for DefragDriver {
             }
             DefragMessage::Order(Order::Round { number, effort_percent }) => {
                 let (window, now_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
-                let credit = TimeCredit::new(now_ns);
-                own.round = Some(Round { window, effort_percent, credit, outcome: Outcome::default() });
+                own.round = Some(Round { window, effort_percent, outcome: Outcome::default() });
                 own.collect_at_ns = (core.facts.cores_count > 1).then_some(now_ns);
             }
             DefragMessage::Order(Order::Effort(percent)) => {
@@ -129,23 +129,6 @@ impl Feature for DefragDriver {
         }
         has_ended
     }
-
-    #[inline]
-    fn has_work(host: &impl Host) -> bool {
-        host.state::<Self>().round.as_ref().is_some_and(|round| round.credit.has_slice())
-    }
-
-    #[inline]
-    fn needs_short_timer(host: &impl Host) -> bool {
-        host.state::<Self>().round.is_some()
-    }
-
-    #[inline]
-    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-        if Self::needs_short_timer(host) {
-            work(host, is_asked);
-        }
-    }
 }
 
 /// Tells core 0 that this core has just moved many values to smaller blocks.
@@ -153,30 +136,28 @@ pub fn expect_waste(host: &mut impl Host) {
     DefragDriver::send(host, CoreId::FIRST, DefragMessage::ExpectWaste);
 }
 
-/// Does a slice of the round, if there is credit for one.
-#[cold]
-fn work(host: &mut impl Host, is_asked: bool) {
-    let (core, own) = host.split::<DefragDriver>();
-    let (Some(round), begun_ns) = (&mut own.round, core.nanos.now_ns()) else { return };
-    let percent = if is_asked { round.effort_percent } else { core.config.active_defrag_cycle_max };
-    let slice_ns = round.credit.slice_ns(begun_ns, percent, core.config.active_defrag_cycle_us, is_asked);
+#[inline]
+pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
+    let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
+    let idle_percent = host.core().config.active_defrag_cycle_max;
     // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
-    let Some(slice_ns) = slice_ns.filter(|_| !core.keyspace.is_snapshot_awaited()) else { return };
-    let (mut counts, mut has_more, mut spent_ns) = (MoveCounts::default(), core.config.activedefrag, 0);
-    pages::releasing_at_once(|| {
-        while has_more && spent_ns < slice_ns {
-            let deferred_count = &mut round.outcome.deferred_count;
-            has_more =
-                pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
-            spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-        }
-    });
-    round.credit.spend(spent_ns);
+    (!host.core().keyspace.is_snapshot_awaited()).then_some(Urgency::Configured { busy_percent, idle_percent })
+}
+
+pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {
+    let (core, own) = host.split::<DefragDriver>();
+    let Some(round) = &mut own.round else { return };
+    let slice = slice.at_most_us(core.config.active_defrag_cycle_us);
+    let mut counts = MoveCounts::default();
+    let deferred_count = &mut round.outcome.deferred_count;
+    let step = || pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
+    let has_more = core.config.activedefrag && pages::releasing_at_once(|| slice.repeat(&core.nanos, step));
     round.outcome.counts.add(counts);
     core.stats.defrag.counts.add(counts);
-    core.note_latency("active-defrag-cycle", spent_ns);
+    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.nanos));
     if let Some(round) = own.round.take_if(|_| !has_more) {
         own.has_ended_round = true;
+        own.defragmented_changes_count = core.ledger.changes();
         core.keyspace.rewind_defragmentation();
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
     }
@@ -200,30 +181,37 @@ fn watch(host: &mut impl Host) {
     }
 }
 
-/// `None` if the node must not defragment now. Simulated nodes share one process, whose size tells nothing about them.
+/// `None` if the node must not defragment now.
 fn read(host: &mut impl Host) -> Option<Reading> {
     let (core, own) = host.split::<DefragDriver>();
     let used_bytes = u64::try_from(core.ledger.settle(core.allocated_bytes())).unwrap_or(0);
     own.peak_bytes = own.peak_bytes.max(used_bytes);
-    let may_have_waste = own.peak_bytes > core.config.active_defrag_ignore_bytes;
-    if !may_have_waste || !core.config.activedefrag || core.disk.loading || simulated::must_repeat() {
+    let reading = Reading {
+        now_ms: core.clock.monotonic_us() / 1000,
+        changes_count: core.ledger.changes(),
+        ..Reading::default()
+    };
+    if !core.config.activedefrag || core.disk.loading {
+        return None;
+    }
+    if simulated::must_repeat() {
+        // Simulated nodes share one process, whose size tells nothing about them. There, each change wastes one byte.
+        let waste_bytes = reading.changes_count.saturating_sub(own.defragmented_changes_count);
+        return Some(Reading { waste_bytes, ..reading });
+    }
+    if own.peak_bytes <= core.config.active_defrag_ignore_bytes {
         return None;
     }
     let resident_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?;
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
-    Some(Reading {
-        now_ms: core.clock.monotonic_us() / 1000,
-        used_bytes,
-        waste_bytes,
-        spare_bytes: core.memory.system_bytes.checked_sub(resident_bytes),
-        changes_count: core.ledger.changes(),
-    })
+    let spare_bytes = core.memory.system_bytes.checked_sub(resident_bytes);
+    Some(Reading { used_bytes, waste_bytes, spare_bytes, ..reading })
 }
 
 fn give(host: &mut impl Host, order: Option<Order>) {
     let Some(order) = order else { return };
-    if order == Order::Release {
+    if order == Order::Release && !simulated::is_active() {
         let (waker, own) = (host.waker(), host.split::<DefragDriver>().1);
         own.releaser = own.releaser.take().or_else(|| Releaser::start(waker));
         // Without the thread, the first core that releases its own pages does its work too.

@@ -1,4 +1,4 @@
-//! The driver of MIGRATE and of large RESTOREs (`engine::key_moves`). It gives them their share of the core's time.
+//! The driver of MIGRATE and of large RESTOREs (`engine::key_moves`). Both are background jobs.
 //!
 //! Requests that wait for their keys are in the server.
 
@@ -6,26 +6,22 @@ mod links;
 
 use std::convert::Infallible;
 
-use super::pace::Pace;
 use super::replies::ReplyScope;
 use super::{Feature, Host};
 use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::runtime::net::dial::Dialer;
 use links::Links;
 
-/// Keys are dumped or made for so long before others have their turn.
-const SLICE_NS: u64 = 200_000;
-
 /// One core's state.
 #[derive(Default)]
 pub struct KeyMovesDriver {
     mover: Mover<Links>,
     links: Links,
-    pace: Option<Pace>,
 }
 
 impl Feature for KeyMovesDriver {
@@ -45,28 +41,18 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let has_restored = makes_values(host.core()) && restore_slice(host);
         let has_ended = (host.core().key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
-        if has_ended || has_restored {
+        if has_ended {
             host.carry_out_effects();
             host.resume_key_waiters();
         }
         // The connections of jobs that have ended are free for those that wait.
-        has_restored || has_ended && state(host).mover.has_line()
+        has_ended && state(host).mover.has_line()
     }
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        let own = state(host);
-        host.core().key_moves.has_fresh() && may_begin(host.core())
-            || Self::needs_short_timer(host) && own.pace.is_none_or(|pace| pace.has_time())
-            || !own.links.orders.is_empty()
-    }
-
-    #[inline]
-    fn needs_short_timer(host: &impl Host) -> bool {
-        let own = state(host);
-        makes_values(host.core()) || own.mover.wants_to_dump(host.core(), &own.links)
+        host.core().key_moves.has_fresh() && may_begin(host.core()) || !state(host).links.orders.is_empty()
     }
 
     #[inline]
@@ -119,7 +105,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
     if state(host).links.waker.is_none() {
         state_mut(host).links.waker = Some(host.waker());
     }
-    let (core, KeyMovesDriver { mover, links, pace }) = host.split();
+    let (core, KeyMovesDriver { mover, links }) = host.split();
     links.dialer = Dialer::new(core, core.config.tls_cluster).with_any_source();
     if may_begin(core) {
         core.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
@@ -128,12 +114,6 @@ fn go_on_moving(host: &mut impl Host) -> bool {
         mover.call_off(links);
     }
     mover.connect_waiting(core, links);
-    if mover.wants_to_dump(core, links) {
-        for_a_slice(core, pace, |core| mover.dump_step(core, links));
-        // Keys may have been found to have expired.
-        core.settle();
-        core.journal.close_unit();
-    }
     mover.send(core, links);
     core.key_moves.sockets_count = links.len();
     may_end(core) && answer_ended(host)
@@ -151,12 +131,36 @@ fn answer_ended(host: &mut impl Host) -> bool {
     has_ended
 }
 
-/// Goes on with the values that RESTORE is making. Returns true if one is complete, and its client has been answered.
-fn restore_slice(host: &mut impl Host) -> bool {
+#[inline]
+pub fn dump_urgency(host: &impl Host) -> Option<Urgency> {
+    let own = state(host);
+    (own.mover.wants_to_dump(host.core(), &own.links) && !are_called_off(host.core())).then_some(Urgency::Normal)
+}
+
+/// Dumps keys for MIGRATE. The poll of this turn sends them.
+pub fn dump(host: &mut impl Host, slice: TimeSlice) {
+    let (core, KeyMovesDriver { mover, links }) = host.split();
+    while mover.dump_step(core, links) && slice.lasts(&core.nanos) {}
+    // Keys may have been found to have expired.
+    core.settle();
+    core.journal.close_unit();
+}
+
+/// RESTORE makes values only while they may become keys.
+#[inline]
+pub fn restore_urgency(host: &impl Host) -> Option<Urgency> {
+    let core = host.core();
+    (core.key_moves.has_restores() && (are_called_off(core) || !core.holds_late_writes())).then_some(Urgency::Normal)
+}
+
+/// Goes on with the values that RESTORE is making, and answers the clients of those that are complete.
+pub fn restore(host: &mut impl Host, slice: TimeSlice) {
     let mut made = Vec::new();
-    let (core, KeyMovesDriver { pace, .. }) = host.split();
-    for_a_slice(core, pace, |core| Restore::go_on(core).map(|restore| made.extend(restore)).is_some());
-    let has_made = !made.is_empty();
+    let core = host.core_mut();
+    while Restore::go_on(core).map(|restore| made.extend(restore)).is_some() && slice.lasts(&core.nanos) {}
+    if made.is_empty() {
+        return;
+    }
     for restore in made {
         let sequence = restore.sequence;
         host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
@@ -164,26 +168,8 @@ fn restore_slice(host: &mut impl Host) -> bool {
         host.run_call(&call.as_call(), sequence);
         Restore::done(host.core_mut());
     }
-    has_made
-}
-
-/// Repeats `step` until it returns false, or a slice is over. Does nothing if the share of the time is used up.
-fn for_a_slice(core: &mut Core, pace: &mut Option<Pace>, mut step: impl FnMut(&mut Core) -> bool) {
-    let (begun_ns, requests_count) = (core.nanos.now_ns(), core.stats.commands_processed);
-    let pace = pace.get_or_insert_with(|| Pace::begin(core));
-    pace.earn(begun_ns, requests_count);
-    let slice_ns = pace.slice_ns(SLICE_NS, core.stats.turn_ns());
-    let mut spent_ns = 0;
-    while pace.has_time() && spent_ns < slice_ns && step(core) {
-        spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-    }
-    pace.spend(spent_ns);
-}
-
-/// Whether RESTORE is making values that may become keys now.
-#[inline]
-fn makes_values(core: &Core) -> bool {
-    core.key_moves.has_restores() && (are_called_off(core) || !core.holds_late_writes())
+    host.carry_out_effects();
+    host.resume_key_waiters();
 }
 
 /// Whether this node has another role by now, or other data.

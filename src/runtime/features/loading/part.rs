@@ -12,6 +12,7 @@ use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
+use crate::engine::scheduler::TimeSlice;
 use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
 use crate::engine::search;
@@ -19,8 +20,6 @@ use crate::keyspace::{Disposal, Key, LoadedValue, Lookup, Object};
 use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
 
-/// Longest that a core loads before it serves its clients again.
-const SLICE_NS: u64 = 1_000_000;
 /// Items whose memory is fetched at once.
 const GROUP_ITEMS: usize = 16;
 /// A large value is decoded in steps of so many elements.
@@ -93,10 +92,10 @@ impl Part {
         self.inbox.shared.compression()
     }
 
-    /// Works for a millisecond at most, or until `loading-process-events-interval-bytes` are done.
+    /// Works for one slice, or until `loading-process-events-interval-bytes` are done.
     pub fn slice(&mut self, core: &mut Core) -> Slice {
-        let (begun_ns, mut bytes_left) =
-            (core.nanos.now_ns(), u64::from(core.config.loading_process_events_interval_bytes));
+        let time = TimeSlice::of_requests(core.nanos.now_ns(), core.stats.turn_ns());
+        let mut bytes_left = u64::from(core.config.loading_process_events_interval_bytes);
         let mut came_to = Slice::Idle;
         loop {
             let mut current = match self.current.take() {
@@ -117,7 +116,7 @@ impl Part {
                 false => self.inbox.give_back(current.parcel),
             }
             bytes_left = bytes_left.saturating_sub(done_bytes);
-            if bytes_left == 0 || core.nanos.now_ns().saturating_sub(begun_ns) >= SLICE_NS {
+            if bytes_left == 0 || !time.lasts(&core.nanos) {
                 return came_to;
             }
         }

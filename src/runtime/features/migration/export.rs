@@ -1,4 +1,4 @@
-//! The source's side: the attempts to connect, the time for every core's walks, what waits for a target, and the grant.
+//! The source's side: the attempts to connect, what waits for a target, and the grant.
 
 use std::time::Duration;
 
@@ -11,25 +11,20 @@ use super::{
 };
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
-use crate::base::slot::SlotSet;
 use crate::cluster::machine::{Event as ClusterEvent, Grant};
 use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
 use crate::engine::compression;
-use crate::engine::core::Core;
 use crate::engine::migration::bundle;
 use crate::engine::migration::export::{Exports, WINDOW_BYTES};
 use crate::resp::write_request;
-use crate::runtime::features::pace::Pace;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::allocator::Uncounted;
 
-/// How long a walk goes on between two turns.
-const SLICE_NS: u64 = 100_000;
 /// Beyond the windows of the walks, so many bytes of writes may wait for a target before further ones are held.
 const TOLERATED_BYTES: u64 = 4 << 20;
 /// A chunk of at least this size is sent without a copy.
@@ -42,38 +37,10 @@ const TOO_SLOW: &str = "Connection lost to target. It reads too slowly: more wai
 #[derive(Default)]
 pub(super) struct Exporting {
     pub exports: Exports,
-    pace: Pace,
     /// Core 0 only.
     attempts: Vec<(HexId, TargetAttempt)>,
     /// Jobs whose target has asked for the grant, and does not know this node's epoch yet.
     asking: Vec<HexId>,
-}
-
-impl Exporting {
-    pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
-        if self.exports.is_empty() {
-            self.pace = Pace::begin(core);
-        }
-        self.exports.begin(core, job, slots);
-    }
-
-    /// Whether a walk can go on, and has time for it.
-    #[inline]
-    pub fn is_due(&self) -> bool {
-        self.exports.has_work() && self.pace.has_time()
-    }
-
-    /// Goes on with the walk for a slice, like the walk of a snapshot.
-    pub fn walk(&mut self, core: &mut Core, is_asked: bool) {
-        let begun_ns = core.nanos.now_ns();
-        self.pace.earn(begun_ns, core.stats.commands_processed);
-        if !self.pace.has_time() || is_asked && !self.pace.is_behind() {
-            return;
-        }
-        let slice_ns = self.pace.slice_ns(SLICE_NS, core.stats.turn_ns());
-        while core.nanos.now_ns().saturating_sub(begun_ns) < slice_ns && self.exports.step(core) {}
-        self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
-    }
 }
 
 fn exporting(host: &mut impl Host) -> &mut Exporting {

@@ -43,6 +43,7 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::{Awaited, Verdict};
 use crate::engine::migration::{MigrationMessage, MigrationView, Order, bundle};
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
 
@@ -123,7 +124,7 @@ impl Feature for MigrationDriver {
             Said::Discard(discard) => return discards::carry_out(host, discard),
             Said::KeysLeft(slot) => return ownership::on_keys_left(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
-            Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
+            Said::Walk { job, slots } => return own.exporting.exports.begin(core, job, &slots),
             Said::UseBundles(job) => return own.exporting.exports.use_bundles(job),
             Said::Sent(job) => return own.exporting.exports.sent(job),
             Said::Quiesce(job) => return Self::send_behind_requests(host, || Said::Mark(job)),
@@ -190,24 +191,16 @@ impl Feature for MigrationDriver {
             tell_first(host, Said::Left(client.caller(host.core().id).client));
         }
     }
+}
 
-    #[inline]
-    fn has_work(host: &impl Host) -> bool {
-        state(host).exporting.is_due()
-    }
+#[inline]
+pub fn walk_urgency(host: &impl Host) -> Option<Urgency> {
+    state(host).exporting.exports.has_work().then_some(Urgency::Normal)
+}
 
-    #[inline]
-    fn needs_short_timer(host: &impl Host) -> bool {
-        state(host).exporting.exports.has_work()
-    }
-
-    #[inline]
-    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-        if Self::needs_short_timer(host) {
-            let (core, own) = host.split::<Self>();
-            own.exporting.walk(core, is_asked);
-        }
-    }
+pub fn continue_walk(host: &mut impl Host, slice: TimeSlice) {
+    let (core, own) = host.split::<MigrationDriver>();
+    while own.exporting.exports.step(core) && slice.lasts(&core.nanos) {}
 }
 
 #[inline]

@@ -12,11 +12,11 @@ mod trainer;
 use trainer::Trainer;
 
 use super::defragmentation;
-use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
 use crate::engine::compression::{budget, limit_bytes, setting, survey_bytes};
 use crate::engine::core::Core;
 use crate::engine::memory_limit::counted_bytes;
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::settings::pack_settings;
 use crate::engine::stalls::Stall;
 use crate::keyspace::packing::{Encoder, Progress, Sample};
@@ -35,10 +35,6 @@ const PAUSE_FACTOR: u64 = 10;
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
 /// A pass counts as so long for each key. Its real time would include the packing, and whatever else has had the CPU.
 const VISIT_NS: u64 = 200;
-
-/// The longest packing after one turn's writes. While memory is short it must keep up with any pipeline.
-const CALM_SLICE_NS: u64 = 300_000;
-const URGENT_SLICE_NS: u64 = 25_000_000;
 
 /// What a sweep has found is out of date when the node's memory is this fraction of the limit away from where it was then.
 const DRIFT_DIVISOR: u64 = 16;
@@ -65,8 +61,7 @@ pub enum PackingMessage {
 /// One core's state.
 #[derive(Default)]
 pub struct PackingDriver {
-    /// The time that the pass under way has earned.
-    pass: Option<TimeCredit>,
+    is_in_pass: bool,
     /// Monotonic milliseconds.
     next_pass_ms: u64,
     vain_passes_count: u32,
@@ -139,39 +134,23 @@ impl Feature for PackingDriver {
         }
         if !packing.has_work() {
             own.vain_passes_count = 0;
-        } else if own.pass.is_none() && now_ms >= own.next_pass_ms {
-            own.pass = Some(TimeCredit::new(core.nanos.now_ns()));
+        } else if now_ms >= own.next_pass_ms {
+            own.is_in_pass = true;
         }
-    }
-
-    #[inline]
-    fn has_work(host: &impl Host) -> bool {
-        host.state::<Self>().pass.as_ref().is_some_and(TimeCredit::has_slice) || is_over_budget(host.core())
     }
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         // Other cores do not say when they have made room.
-        host.state::<Self>().pass.is_some() || host.core().stalls.has(Stall::Compression)
+        host.core().stalls.has(Stall::Compression)
     }
 
     #[inline]
-    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+    fn after_turn(host: &mut impl Host) {
         if host.core().keyspace.packing.has_copies() {
             host.core_mut().keyspace.packing.end_turn();
         }
-        if is_over_budget(host.core()) {
-            pack_recent(host);
-        }
-        if host.state::<Self>().pass.is_some() {
-            continue_pass(host, is_asked);
-        }
     }
-}
-
-#[inline]
-fn is_over_budget(core: &Core) -> bool {
-    core.keyspace.packing.is_over_budget() && !core.is_busy()
 }
 
 /// The source of a slot migration has said that it compresses its values.
@@ -195,50 +174,58 @@ fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
     }
 }
 
+/// While memory is short, packing must keep up with any pipeline.
+#[inline]
+pub fn recent_urgency(host: &impl Host) -> Option<Urgency> {
+    let core = host.core();
+    (core.keyspace.packing.is_over_budget() && !core.is_busy()).then(|| {
+        let is_short = core.disk.loading || counted_bytes(core) >= limit_bytes(core) / 2;
+        if is_short { Urgency::Critical } else { Urgency::Urgent }
+    })
+}
+
 /// Compresses the oldest of the recently written values until the others are within their budget, or the time is over.
-#[inline(never)]
-fn pack_recent(host: &mut impl Host) {
+pub fn pack_recent(host: &mut impl Host, slice: TimeSlice) {
     let core = host.core_mut();
-    let data_bytes = counted_bytes(core);
-    core.keyspace.packing.set_budget(budget(core, data_bytes));
-    let is_short = core.disk.loading || data_bytes >= limit_bytes(core) / 2;
-    let slice_ns = if is_short { URGENT_SLICE_NS } else { CALM_SLICE_NS };
-    let (begun_ns, mut spent_ns) = (core.nanos.now_ns(), 0);
-    while core.keyspace.packing.is_over_budget() && spent_ns < slice_ns {
+    let budget = budget(core, counted_bytes(core));
+    core.keyspace.packing.set_budget(budget);
+    while core.keyspace.packing.is_over_budget() {
         core.keyspace.packer().pack_oldest(true);
-        spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+        if !slice.lasts(&core.nanos) {
+            break;
+        }
     }
-    core.note_latency("packing-cycle", spent_ns);
+    core.note_latency("packing-cycle", slice.spent_ns(&core.nanos));
     send_sample(host, false);
 }
 
-/// Does a slice of the pass, if there is credit for one.
-#[cold]
-fn continue_pass(host: &mut impl Host, is_asked: bool) {
+#[inline]
+pub fn pass_urgency(host: &impl Host) -> Option<Urgency> {
+    host.state::<PackingDriver>().is_in_pass.then(|| {
+        let idle_percent = host.core().config.active_defrag_cycle_max;
+        Urgency::Configured { busy_percent: idle_percent.min(BUSY_PERCENT), idle_percent }
+    })
+}
+
+pub fn continue_pass(host: &mut impl Host, slice: TimeSlice) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<PackingDriver>());
-    if !core.keyspace.packing.has_work() {
-        own.pass = None;
-    }
-    let (Some(credit), begun_ns) = (&mut own.pass, core.nanos.now_ns()) else { return };
-    let percent = core.config.active_defrag_cycle_max.min(if is_asked { BUSY_PERCENT } else { 100 });
-    let Some(slice_ns) = credit.slice_ns(begun_ns, percent, core.config.active_defrag_cycle_us, is_asked) else {
+    own.is_in_pass = core.keyspace.packing.has_work();
+    if !own.is_in_pass {
         return;
+    }
+    let mut ended_pass = None;
+    let step = || {
+        ended_pass = core.keyspace.packer().step(VISITS_PER_LOOK);
+        ended_pass.is_none()
     };
-    let (mut ended_pass, mut spent_ns) = (None, 0);
-    pages::releasing_at_once(|| {
-        while ended_pass.is_none() && spent_ns < slice_ns {
-            ended_pass = core.keyspace.packer().step(VISITS_PER_LOOK);
-            spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-        }
-    });
-    credit.spend(spent_ns);
-    core.note_latency("packing-cycle", spent_ns);
+    pages::releasing_at_once(|| slice.at_most_us(core.config.active_defrag_cycle_us).repeat(&core.nanos, step));
+    core.note_latency("packing-cycle", slice.spent_ns(&core.nanos));
     if let Some(Progress { visits_count, packed_count, .. }) = ended_pass {
         let is_fruitful = packed_count > visits_count / FRUITFUL_DIVISOR;
         let pass_ns = visits_count * VISIT_NS;
         let pause_ns = if is_fruitful { 0 } else { (pass_ns * PAUSE_FACTOR) << own.vain_passes_count };
         own.vain_passes_count = if is_fruitful { 0 } else { (own.vain_passes_count + 1).min(PAUSE_DOUBLINGS_MAX) };
-        (own.pass, own.next_pass_ms) = (None, now_ms + pause_ns / 1_000_000);
+        (own.is_in_pass, own.next_pass_ms) = (false, now_ms + pause_ns / 1_000_000);
         if is_fruitful && packed_count >= MANY_PACKED_COUNT {
             defragmentation::expect_waste(host);
         }

@@ -12,6 +12,7 @@ use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::runtime::process::pages;
 use crate::runtime::process::scheduler::{self, IdleCpus};
 use crate::runtime::process::work_time::thread_work_ns;
@@ -25,6 +26,10 @@ const IMPROVE_EVERY_MS: u64 = 1000;
 const COLLECT_EVERY_MS: u64 = 1000;
 /// All cores stand still while so many clients move at most. More clients take several relocations.
 const CLIENTS_PER_RELOCATION: usize = 256;
+/// A survey visits so many clients between two readings of the clock.
+const CLIENTS_PER_STEP: usize = 256;
+/// A core that must have no clients looks at so many indexes in each period, to find the idle ones too.
+const STRAYS_PER_PERIOD: usize = 1024;
 /// With `active-cores auto`, a replica spreads its slots when so much of a snapshot is coming.
 const LARGE_SNAPSHOT_BYTES: u64 = 16 << 20;
 
@@ -49,12 +54,21 @@ struct Reading {
     all_keys_count: u64,
 }
 
+/// A core's load, while it is still adding its clients.
+struct Survey {
+    load: CoreLoad,
+    unvisited: std::vec::IntoIter<u32>,
+}
+
 /// One core's state.
 #[derive(Default)]
 pub struct ScalingDriver {
     reading: Reading,
     /// How long the thread had waited for a CPU at that reading, if that was asked.
     queued_ns: Option<u64>,
+    survey: Option<Survey>,
+    /// Where the search for idle clients goes on.
+    next_stray_index: usize,
     has_had_slots: bool,
     /// When the core last released empty pages, in monotonic milliseconds.
     collected_ms: u64,
@@ -77,10 +91,7 @@ impl Feature for ScalingDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: ScalingMessage) {
         match message {
-            ScalingMessage::AskLoad => {
-                let load = measure(host);
-                Self::send(host, CoreId::FIRST, ScalingMessage::Load(load));
-            }
+            ScalingMessage::AskLoad => begin_survey(host),
             ScalingMessage::Load(load) => {
                 let own = state_mut(host);
                 own.loads[from.index()] = load;
@@ -152,14 +163,58 @@ fn gets_clients(core: &Core) -> bool {
     core.layout().client_cores(core.has_central_writes()).contains(&core.id.index())
 }
 
-/// Whether this core has clients that must go to another one, and can.
+/// Whether this core may have clients that must go to another one, and can. Among many, only a survey finds out.
 fn has_stray_clients(host: &impl Host) -> bool {
     let is_movable =
         |(_, client): (usize, &Client)| host.connection(client.index).is_some_and(|own| can_move(client, own));
-    !gets_clients(host.core()) && host.core().clients.iter().any(is_movable)
+    let core = host.core();
+    !gets_clients(core) && (core.clients.len() > CLIENTS_PER_STEP || core.clients.iter().any(is_movable))
 }
 
-/// Returns what this core has done since the last call.
+/// Measures this core and the clients that have had traffic. If they are many, that goes on in the background.
+fn begin_survey(host: &mut impl Host) {
+    let load = measure(host);
+    let (core, own) = host.split::<ScalingDriver>();
+    if !gets_clients(core) {
+        let end = core.clients.capacity().min(own.next_stray_index + STRAYS_PER_PERIOD);
+        (own.next_stray_index..end).for_each(|index| core.active_clients.insert(index as u32));
+        own.next_stray_index = if end == core.clients.capacity() { 0 } else { end };
+    }
+    own.survey = Some(Survey { load, unvisited: core.active_clients.take().into_iter() });
+    survey_step(host);
+}
+
+#[inline]
+pub fn survey_urgency(host: &impl Host) -> Option<Urgency> {
+    state(host).survey.as_ref().map(|_| Urgency::Normal)
+}
+
+pub fn continue_survey(host: &mut impl Host, slice: TimeSlice) {
+    while survey_step(host) && slice.lasts(&host.core().nanos) {}
+}
+
+/// Returns false when the survey has ended, and core 0 has been sent the load.
+fn survey_step(host: &mut impl Host) -> bool {
+    let Some(mut survey) = state_mut(host).survey.take() else { return false };
+    let keeps_clients = gets_clients(host.core());
+    for index in survey.unvisited.by_ref().take(CLIENTS_PER_STEP) {
+        let Some(client) = host.core_mut().clients.get_mut(index as usize) else { continue };
+        let bytes = client.traffic.measure();
+        let client = &host.core().clients[index as usize];
+        if (bytes > 0 || !keeps_clients) && host.connection(index).is_some_and(|own| can_move(client, own)) {
+            let keys_core = client.affinity.core();
+            survey.load.clients.push(ClientLoad { client: client.caller(host.core().id).client, bytes, keys_core });
+        }
+    }
+    let has_more = survey.unvisited.len() > 0;
+    match has_more {
+        true => state_mut(host).survey = Some(survey),
+        false => ScalingDriver::send(host, CoreId::FIRST, ScalingMessage::Load(survey.load)),
+    }
+    has_more
+}
+
+/// Returns what this core has done since the last call, without its clients.
 fn measure(host: &mut impl Host) -> CoreLoad {
     let (core, own) = host.split::<ScalingDriver>();
     let now = Reading {
@@ -186,19 +241,6 @@ fn measure(host: &mut impl Host) -> CoreLoad {
     };
     let busy = (busy.min(1.0) - per_ns(|reading| reading.idle_upkeep_ns)).max(0.0);
     let cpu = cpu.min(busy);
-    let id = core.id;
-    let keeps_clients = gets_clients(core);
-    let mut clients = Vec::new();
-    for (_, client) in &mut core.clients {
-        let total_bytes = client.traffic.received_bytes + client.traffic.sent_bytes;
-        let bytes = total_bytes.saturating_sub(std::mem::replace(&mut client.traffic.measured_bytes, total_bytes));
-        if bytes > 0 || !keeps_clients {
-            clients.push(ClientLoad { client: client.caller(id).client, bytes, keys_core: client.affinity.core() });
-        }
-    }
-    clients.retain(|ClientLoad { client, .. }| {
-        host.connection(client.index).is_some_and(|found| can_move(&host.core().clients[client.index as usize], found))
-    });
     CoreLoad {
         busy,
         cpu,
@@ -206,7 +248,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         commands_per_s: per_ns(|reading| reading.commands_count) * 1e9,
         all_keys_requests_per_s: per_ns(|reading| reading.all_keys_count) * 1e9,
         turns_per_s: per_ns(|reading| reading.turns_count) * 1e9,
-        clients,
+        clients: Vec::new(),
     }
 }
 

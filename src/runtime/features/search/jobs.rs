@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use super::links::{self, Ask};
 use super::sleepers::Allowance;
-use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
+use super::{SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::memory_limit;
+use crate::engine::scheduler::TimeSlice;
 use crate::engine::search::{self, Attempt, Deferred, Errand, Halt};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::RespVersion;
@@ -228,7 +229,7 @@ pub fn run(host: &mut impl FirstHost) -> bool {
     if state(host).jobs.ready.is_empty() {
         return has_woken;
     }
-    let end_ns = host.core().nanos.now_ns() + memory_limit::job_slice_ns(host.core(), SLICE_NS);
+    let end_ns = TimeSlice::of_requests(host.core().nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
     while let Some(place) = state(host).jobs.next_ready(host.core()) {
         let number = state_mut(host).jobs.ready.remove(place).expect("the place is in the line");
         resume(host, number);

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod graph_files;
+mod indexing;
 mod jobs;
 mod links;
 mod sleepers;
@@ -11,6 +12,7 @@ mod tasks;
 
 use cluster::Gossip;
 use graph_files::GraphFiles;
+pub use indexing::{index_writes, indexing_urgency, keep_indexes_up, upkeep_urgency};
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
@@ -30,9 +32,6 @@ use crate::search::catalog::Definitions;
 use crate::search::index::{GraphName, GraphRequest};
 use crate::search::job::Order;
 use crate::search::scan::{Failure, Share};
-
-/// How long a core runs tasks or jobs in a short turn.
-const SLICE_NS: u64 = 400_000;
 
 /// What the cores tell each other about search. A number is that of a job.
 pub enum SearchMessage {
@@ -126,14 +125,7 @@ impl Feature for SearchDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
-        own.is_used && (own.tasks.waits(host.core()) || own.jobs.waits() || own.links.awaits_name())
-    }
-
-    #[inline]
-    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-        if state(host).is_used {
-            index(host, is_asked);
-        }
+        own.is_used && (own.tasks.waits() || own.jobs.waits() || own.links.awaits_name())
     }
 
     fn client_left(host: &mut impl Host, client: &Client) {
@@ -153,14 +145,6 @@ fn state(host: &impl Host) -> &SearchDriver {
 
 fn state_mut(host: &mut impl Host) -> &mut SearchDriver {
     host.split().1
-}
-
-#[inline(never)]
-fn index(host: &mut impl Host, is_asked: bool) {
-    let (core, own) = host.split::<SearchDriver>();
-    for request in own.tasks.index(core, is_asked) {
-        SearchDriver::send(host, CoreId::FIRST, SearchMessage::GraphFile(Box::new(request)));
-    }
 }
 
 /// Jobs run before and after the tasks, so that a command whose keys are all on core 0 ends in one turn.

@@ -1,6 +1,6 @@
 //! Core 0 runs the short tasks of sleeping cores itself (`cores::sleepers`).
 
-use super::{SLICE_NS, state};
+use super::state;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::search::{self, Task};
@@ -13,6 +13,8 @@ use crate::search::scan::{Failure, Share};
 const WAKE_NS: u64 = 40_000;
 /// A task that takes longer is dropped, and its core does it again.
 const TASK_MAX_NS: u64 = 2 * WAKE_NS;
+/// After so long, the cores that are left are woken.
+const ROUND_MAX_NS: u64 = 10 * WAKE_NS;
 
 /// Whether a core that is about to sleep may leave its keys to queries. A reply about them must wait for nothing that
 /// only this core knows of.
@@ -42,7 +44,7 @@ impl Allowance {
         let may_run = is_alone && order.has_short_steps() && !host.core().is_busy();
         Allowance {
             left_ns: if may_run { TASK_MAX_NS - WAKE_NS } else { 0 },
-            end_ns: host.core().nanos.now_ns() + SLICE_NS,
+            end_ns: host.core().nanos.now_ns() + ROUND_MAX_NS,
         }
     }
 

@@ -1,30 +1,19 @@
-//! Every core's time for its indexes and for the tasks of commands.
+//! Every core's time for the tasks of commands.
 
 use std::collections::VecDeque;
 
-use super::graph_files::place_of;
-use super::{SLICE_NS, SearchDriver, SearchMessage, state_mut};
+use super::{SearchDriver, SearchMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::memory_limit::{self, LARGE_WORK_BYTES};
+use crate::engine::scheduler::TimeSlice;
 use crate::engine::search::{self, Task};
-use crate::keyspace::search::{indexes, with_indexes};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
-use crate::runtime::features::pace::Pace;
 use crate::runtime::process::pages;
-use crate::search::index::{GraphRequest, Indexes};
 use crate::search::scan::Failure;
-
-/// How long the queued writes are indexed between two turns, unless they are too many.
-const INDEXING_NS: u64 = 500_000;
-/// With more queued writes, the core indexes until they are so few again. Clients are slowed down long before, but a
-/// script, a primary or very many clients can still write more in a turn than a slice indexes.
-const BACKLOG_MAX: usize = 16_384;
-/// A slice of the work that nobody waits for.
-const UPKEEP_NS: u64 = 200_000;
 
 struct Assigned {
     job: u64,
@@ -40,7 +29,6 @@ pub struct Tasks {
     queue: VecDeque<Assigned>,
     /// The last job whose task has taken more than a waiting one should, while memory was short.
     last_large_job: u64,
-    pace: Option<Pace>,
 }
 
 impl Tasks {
@@ -60,52 +48,16 @@ impl Tasks {
     /// Whether the core has something to do at once.
     pub fn has_work(&self, core: &Core) -> bool {
         self.queue.iter().any(|assigned| self.may_run(core, assigned))
-            || indexes(&core.keyspace).is_some_and(|indexes| {
-                indexes.backlog() > 0 || indexes.has_upkeep() && self.pace.is_none_or(|pace| pace.has_time())
-            })
     }
 
     /// Whether it has something to do soon.
-    pub fn waits(&self, core: &Core) -> bool {
-        !self.queue.is_empty() || indexes(&core.keyspace).is_some_and(Indexes::has_upkeep)
+    pub fn waits(&self) -> bool {
+        !self.queue.is_empty()
     }
 
-    /// Indexes the queued writes, and gives the other work its share of the time. `is_asked` is true if requests wait.
-    /// Returns what the indexes want done with the files of their graphs.
-    pub fn index(&mut self, core: &mut Core, is_asked: bool) -> Vec<GraphRequest> {
-        if !indexes(&core.keyspace).is_some_and(|indexes| indexes.backlog() > 0 || indexes.has_upkeep()) {
-            return Vec::new();
-        }
-        let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
-        let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.on_index()?.query_number()).min();
-        let place = place_of(core);
-        let Core { keyspace, nanos, stats, .. } = core;
-        let begun_ns = nanos.now_ns();
-        let requests = with_indexes(keyspace, |indexes, documents| {
-            while indexes.index_next(documents)
-                && (indexes.backlog() > BACKLOG_MAX || nanos.now_ns() < begun_ns + INDEXING_NS)
-            {}
-            indexes.set_core_place(place);
-            let upkeep_begun_ns = nanos.now_ns();
-            pace.earn(upkeep_begun_ns, stats.commands_processed);
-            if pace.has_time() && (!is_asked || pace.is_behind()) {
-                let end_ns = upkeep_begun_ns + UPKEEP_NS;
-                // Segments that a query still reads are work that no step can do, and a simulated clock stands still.
-                for _ in (0..1024).take_while(|_| nanos.now_ns() < end_ns) {
-                    if !indexes.has_upkeep() {
-                        break;
-                    }
-                    indexes.keep_up(documents, oldest_query);
-                }
-                let upkeep_ns = nanos.now_ns().saturating_sub(upkeep_begun_ns);
-                pace.spend(upkeep_ns);
-                stats.idle_upkeep_ns += if is_asked { 0 } else { upkeep_ns };
-            }
-            indexes.take_graph_requests()
-        });
-        let spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-        core.note_latency("search-indexing", spent_ns);
-        requests
+    /// The number of the oldest query that reads an index.
+    pub fn oldest_query(&self) -> Option<u64> {
+        self.queue.iter().filter_map(|assigned| assigned.task.on_index()?.query_number()).min()
     }
 
     /// No task sees half of a script, and none deletes while writes are held. A large one may have to wait for memory. So does
@@ -125,7 +77,7 @@ pub fn run(host: &mut impl Host) -> bool {
     if count == 0 {
         return false;
     }
-    let end_ns = host.core().nanos.now_ns() + memory_limit::job_slice_ns(host.core(), SLICE_NS);
+    let end_ns = TimeSlice::of_requests(host.core().nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
     for _ in 0..count {
         let (core, own) = host.split::<SearchDriver>();
         let Some(mut assigned) = own.tasks.queue.pop_front() else { break };

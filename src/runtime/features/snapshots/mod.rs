@@ -5,7 +5,7 @@
 //! anything that was sent after another core's. No reply leaves until all cores have begun.
 //!
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
-//! slices, as the `pace` allows. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
+//! slices, as a background job. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
 //! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas. `file_stream` sends
 //! replicas a finished file. `flush` replaces the file after `FLUSHALL`.
 
@@ -32,6 +32,7 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
 use crate::engine::memory_limit::CutContents;
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
@@ -173,23 +174,28 @@ impl Feature for SnapshotsDriver {
             && !host.core().is_any_script_half_done()
             && !host.has_pending(Pending::Backlog)
             && !Condition::ApplyingStream.holds(host);
-        let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
-        can_begin || is_due || machine(host).is_over()
+        can_begin || machine(host).is_over()
     }
 
     #[inline]
-    fn needs_short_timer(host: &impl Host) -> bool {
-        state(host).walk.has_work()
-    }
-
-    #[inline]
-    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+    fn after_turn(host: &mut impl Host) {
         if is_walk_under_way(host) {
             let (core, own) = host.split::<Self>();
-            let chunks = own.walk.turn(core, is_asked);
+            let chunks = own.walk.take_full_chunks(core);
             send_chunks(host, chunks);
         }
     }
+}
+
+#[inline]
+pub fn walk_urgency(host: &impl Host) -> Option<Urgency> {
+    state(host).walk.urgency(host.core())
+}
+
+pub fn continue_walk(host: &mut impl Host, slice: TimeSlice) {
+    let (core, own) = host.split::<SnapshotsDriver>();
+    let chunks = own.walk.work(core, slice);
+    send_chunks(host, chunks);
 }
 
 #[inline]

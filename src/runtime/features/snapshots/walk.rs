@@ -1,14 +1,14 @@
 //! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
 //!
-//! The driver begins the cut, gives the walk a slice after each turn, and sends the chunks. The encoded bytes are in
+//! The driver begins the cut, runs the walk as a background job, and sends the chunks. The encoded bytes are in
 //! the [`Recorder`], which the keyspace owns until the walk ends.
 
 use std::mem::take;
 
 use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
 use crate::engine::core::Core;
+use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
-use crate::runtime::features::pace::Pace;
 use crate::runtime::process::allocator::Uncounted;
 
 /// Larger buffers are not kept for the next chunk.
@@ -19,17 +19,14 @@ pub const WINDOW_BYTES: usize = 2 << 20;
 const MAXMEMORY_DIVISOR: usize = 64;
 /// Encoded bytes between two looks at the clock.
 const STEP_BYTES: usize = 8 << 10;
-/// How long the walk goes on at the end of a short turn. Requests that come meanwhile wait for it.
-const SLICE_NS: u64 = 100_000;
-/// While writes wait for it, the walk goes on for as long as the turn has taken, up to this.
-const AWAITED_SLICE_NS_MAX: u64 = 1_000_000;
 
 /// Where one core stands in a snapshot.
 #[derive(Default)]
 pub struct CoreWalk {
     number: u64,
     is_under_way: bool,
-    pace: Pace,
+    /// Somebody waits for the end.
+    is_hurried: bool,
     /// Sent off and not yet written.
     unwritten_bytes: usize,
     window_bytes: usize,
@@ -48,16 +45,19 @@ impl CoreWalk {
     pub fn begin(&mut self, core: &mut Core, cut: Cut) -> AtCut {
         assert!(!self.is_under_way, "one snapshot at a time");
         let begun_us = core.clock.monotonic_us();
-        let mut pace = Pace::begin(core);
-        if cut.plan.is_hurried {
-            pace.hurry();
-        }
+        let is_hurried = cut.plan.is_hurried;
         let window_bytes = match core.config.maxmemory.bytes as usize {
             0 => WINDOW_BYTES,
             bytes => (bytes / MAXMEMORY_DIVISOR / core.owners.cores_count()).clamp(2 * CHUNK_BYTES, WINDOW_BYTES),
         };
-        *self =
-            CoreWalk { number: cut.number, is_under_way: true, window_bytes, pace, begun_us, ..CoreWalk::default() };
+        *self = CoreWalk {
+            number: cut.number,
+            is_under_way: true,
+            window_bytes,
+            is_hurried,
+            begun_us,
+            ..CoreWalk::default()
+        };
         core.keyspace.begin_snapshot(Box::new(Recorder::new(&cut.plan)));
         AtCut::of(&core.keyspace)
     }
@@ -66,21 +66,20 @@ impl CoreWalk {
         self.is_under_way
     }
 
-    /// Whether a slice would get on, now or when there is time for it.
+    /// `None` if a slice would not get on. A slow reader does not hold up the values for which writes wait.
     #[inline]
-    pub fn has_work(&self) -> bool {
-        self.is_under_way && !self.is_delayed && self.unwritten_bytes < self.window_bytes
-    }
-
-    /// Whether there is time for a slice now.
-    #[inline]
-    pub fn is_due(&self) -> bool {
-        self.has_work() && self.pace.has_time()
+    pub fn urgency(&self, core: &Core) -> Option<Urgency> {
+        match () {
+            () if !self.is_under_way => None,
+            () if core.keyspace.is_snapshot_awaited() => Some(Urgency::Urgent),
+            () if self.is_delayed || self.unwritten_bytes >= self.window_bytes => None,
+            () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::Normal }),
+        }
     }
 
     /// From now on somebody waits for the end.
     pub fn hurry(&mut self) {
-        self.pace.hurry();
+        self.is_hurried = true;
     }
 
     /// The snapshot is given up: what is left to do is to clear it away, which takes slices too.
@@ -88,7 +87,7 @@ impl CoreWalk {
         if self.is_under_way && self.number == number {
             core.keyspace.abandon_snapshot();
             (self.unwritten_bytes, self.is_delayed, self.is_abandoned) = (0, false, true);
-            self.pace.hurry();
+            self.is_hurried = true;
             self.spare = Vec::new();
         }
     }
@@ -111,43 +110,30 @@ impl CoreWalk {
         output(core).filter(|output| output.has_any()).map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
-    /// Walks for a slice, if there is time. Only while the walk is under way. Returns what there is to send off. Requests that wait (`is_asked`) go first, as
-    /// long as the walk does not fall behind.
-    ///
+    /// Encodes the values for which writes wait, or else walks on. Returns what there is to send off.
+    pub fn work(&mut self, core: &mut Core, slice: TimeSlice) -> Vec<Chunk<Uncounted>> {
+        if core.keyspace.is_snapshot_awaited() {
+            slice.repeat(&core.nanos, || {
+                core.keyspace.snapshot_slice(STEP_BYTES);
+                core.keyspace.is_snapshot_awaited()
+            });
+        } else if let Some(mut rest) = self.walk(core, slice) {
+            self.is_under_way = false;
+            return self.take_chunks(&mut rest, true);
+        }
+        self.take_full_chunks(core)
+    }
+
     /// What writes and evictions hand out does not wait for the walk, which may stand still until its reader has got on:
     /// whoever bounds what waits for that reader has to see it.
-    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Vec<Chunk<Uncounted>> {
-        if core.keyspace.is_snapshot_awaited() {
-            self.awaited_slice(core);
-        } else if self.has_work() {
-            let begun_ns = core.nanos.now_ns();
-            self.pace.earn(begun_ns, core.stats.commands_processed);
-            if self.pace.has_time() && (!is_asked || self.pace.is_behind()) {
-                let rest = self.slice(core, begun_ns);
-                self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
-                if let Some(mut rest) = rest {
-                    self.is_under_way = false;
-                    return self.take_chunks(&mut rest, true);
-                }
-            }
-        }
+    pub fn take_full_chunks(&mut self, core: &mut Core) -> Vec<Chunk<Uncounted>> {
         let full = output(core).filter(|output| output.has_enough());
         full.map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
-    /// Encodes the values for which writes wait. Neither the pace nor a slow reader holds this up.
-    fn awaited_slice(&mut self, core: &mut Core) {
-        let begun_ns = core.nanos.now_ns();
-        let slice_ns = begun_ns.saturating_sub(core.stats.turn_begun_ns).clamp(SLICE_NS, AWAITED_SLICE_NS_MAX);
-        while core.keyspace.is_snapshot_awaited() && core.nanos.now_ns().wrapping_sub(begun_ns) < slice_ns {
-            core.keyspace.snapshot_slice(STEP_BYTES);
-        }
-    }
-
     /// Walks for one slice. If the walk ends, returns the output that has not been sent off.
-    fn slice(&mut self, core: &mut Core, begun_ns: u64) -> Option<Output> {
+    fn walk(&mut self, core: &mut Core, slice: TimeSlice) -> Option<Output> {
         let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
-        let slice_ns = self.pace.slice_ns(SLICE_NS, core.stats.turn_ns());
         loop {
             self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
             if self.is_delayed {
@@ -160,7 +146,7 @@ impl CoreWalk {
                 );
             }
             let has_enough = output(core).is_some_and(|output| output.has_enough());
-            if has_enough || core.nanos.now_ns().saturating_sub(begun_ns) >= slice_ns {
+            if has_enough || !slice.lasts(&core.nanos) {
                 return None;
             }
         }

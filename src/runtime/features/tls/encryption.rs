@@ -8,10 +8,11 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use super::loan::Loan;
 use crate::base::client_ref::ClientRef;
+use crate::base::clock::MonotonicMillis;
 use crate::engine::accounts;
 use crate::engine::client::{Client, CloseReason};
 use crate::runtime::features::{Feature, Host};
-use crate::runtime::net::connection::Encryption;
+use crate::runtime::net::connection::{Connection, Encryption};
 use crate::tls::{Fault, Flow, Session};
 
 /// A client that sends more while its handshake waits is closed. Only requests right behind the end of a handshake can be
@@ -38,24 +39,6 @@ pub struct EncryptionDriver {
 
 impl Feature for EncryptionDriver {
     type Message = std::convert::Infallible;
-
-    fn tick(host: &mut impl Host) {
-        if host.core().tls.is_none() {
-            return;
-        }
-        let now = host.core().clock.monotonic();
-        let is_late = |client: &&Client| {
-            let limit_ms = if client.closing.is_some() { REFUSED_HANDSHAKE_MAX_MS } else { HANDSHAKE_MAX_MS };
-            client.is_tls && client.traffic.received_bytes == 0 && now.since(client.created) > limit_ms
-        };
-        let is_unfinished = |client: &&Client| {
-            let encryption = host.connection(client.index).and_then(|found| found.encryption.as_ref());
-            encryption.and_then(|own| own.session()).is_some_and(|session| !session.is_established())
-        };
-        let late = host.core().clients.iter().map(|(_, client)| client).filter(is_late).filter(is_unfinished);
-        let late: Vec<u32> = late.map(|client| client.index).collect();
-        late.into_iter().for_each(|index| host.close(index, CloseReason::Timeout));
-    }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
@@ -84,6 +67,16 @@ fn state_mut(host: &mut impl Host) -> &mut EncryptionDriver {
 
 fn encryption(host: &mut impl Host, index: u32) -> Option<&mut Encryption> {
     host.connection_mut(index)?.encryption.as_deref_mut()
+}
+
+/// Whether a client must be closed because its handshake takes too long.
+#[inline]
+pub fn is_handshake_late(client: &Client, connection: &Connection, now: MonotonicMillis) -> bool {
+    let Some(encryption) = &connection.encryption else { return false };
+    let limit_ms = if client.closing.is_some() { REFUSED_HANDSHAKE_MAX_MS } else { HANDSHAKE_MAX_MS };
+    client.traffic.received_bytes == 0
+        && now.since(client.created) > limit_ms
+        && encryption.session().is_some_and(|session| !session.is_established())
 }
 
 /// Takes bytes that a client with TLS has sent.

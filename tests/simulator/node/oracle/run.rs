@@ -80,12 +80,15 @@ pub fn time_until(time: UnixMillis) -> Duration {
 
 /// Fills `history`. Panics if a check fails.
 pub fn run(workload: &Workload, history: &mut History) {
-    // The replay never compresses, so a difference shows.
+    // The replay never compresses or defragments, so a difference shows.
     let compresses = if workload.seed.is_multiple_of(3) { "yes" } else { "no" };
+    let defragments = if workload.seed.is_multiple_of(2) { "yes" } else { "no" };
+    let background =
+        format!("debug-compress-all {compresses}\nactivedefrag {defragments}\nactive-defrag-ignore-bytes 8");
     let node = TestNode::with(&Options {
         seed: workload.seed,
         cores_count: workload.cores_count,
-        directives: &format!("{}\ndebug-compress-all {compresses}", workload.directives()),
+        directives: &format!("{}\n{background}", workload.directives()),
         has_short_io: workload.has(Feature::ShortIo),
         clock_reading_ns: 5_000,
     });

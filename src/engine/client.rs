@@ -332,6 +332,10 @@ pub struct Client {
     pub output_soft_since: Option<MonotonicMillis>,
     /// Its part in what the core's clients take together; kept while memory is limited.
     pub charge: Charge,
+    /// The large argument that it sends has been let in.
+    pub may_upload: bool,
+    /// The bytes that had been sent to it at each of the last two ticks that found its socket full.
+    pub sent_at_ticks: [u64; 2],
     pub traffic: Traffic,
     pub affinity: Affinity,
 }
@@ -440,6 +444,8 @@ impl Client {
             last_command: None,
             output_soft_since: None,
             charge: Charge::default(),
+            may_upload: false,
+            sent_at_ticks: [0; 2],
             traffic: Traffic::default(),
             affinity: Affinity::default(),
         }

@@ -22,7 +22,7 @@ pub struct RoundSums {
 pub fn recent(core: &Core) -> Option<&RoundSums> {
     let is_usable =
         |last: &&RoundSums| core.clients.len() >= MANY_CLIENTS && core.clock.monotonic_us() < last.made_us + RECENT_US;
-    core.memory.client_sums.as_deref().filter(is_usable)
+    core.client_sums.as_deref().filter(is_usable)
 }
 
 /// All clients together.

@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
 use crate::engine::client::Client;
+use crate::engine::client_figures::RoundSums;
 use crate::engine::commits::Commits;
 use crate::engine::journal::{Journal, JournalReader, Route};
 use crate::engine::key_moves::KeyMoves;
@@ -45,8 +46,9 @@ use crate::replication::state::ReplicationView;
 use crate::resp::{Args, LOOKAHEAD_MAX};
 use crate::tls::Credentials;
 
-pub use crate::engine::core_parts::{Caching, CoreMemory, DebugSwitches, MemoryFigures, Observations, RunningCommand};
+pub use crate::engine::core_parts::{Caching, DebugSwitches, Observations, RunningCommand};
 pub use crate::engine::effect::{Effect, StateUpdate};
+pub use crate::engine::memory_limit::{CoreMemory, MemoryFigures};
 
 /// Facts about the process that never change and are the same on every core.
 #[derive(Clone, Debug)]
@@ -84,6 +86,8 @@ pub struct Core {
     pub clients: Slab<Client>,
     /// Those that have sent or received anything since the load was last measured. Some may have gone.
     pub active_clients: IndexSet,
+    /// Their sums in the last round of visits, if they were many.
+    pub client_sums: Option<Box<RoundSums>>,
     /// This core's copy of the settings. Core 0 replaces it as a whole.
     pub config: Box<Config>,
     /// This core's copy of the users.
@@ -123,6 +127,8 @@ pub struct Core {
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
     pub key_moves: KeyMoves,
     pub long_reads: LongReads,
+    /// Memory of the results that this core holds for queries and cursors, as reported by the runtime.
+    pub search_results_bytes: usize,
     pub watches: Watches,
     /// Whether this core works with the keys of others.
     pub keys_at_hand: KeysAtHand,
@@ -135,6 +141,8 @@ pub struct Core {
     pub stalls: Stalls,
     pub debug: DebugSwitches,
     pub memory: CoreMemory,
+    /// Whether any limit applies to a reply while it grows.
+    pub limits_replies: bool,
     pub running: RunningCommand,
     pub observed: Observations,
     pub caching: Caching,

@@ -340,7 +340,7 @@ fn timed_with(
     core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
-    let is_limited = core.observed.limits_replies;
+    let is_limited = core.limits_replies;
     if is_limited {
         output.allow(memory_limit::allowance_of(core, call));
     }

@@ -100,7 +100,7 @@ impl KeysAtHand {
 impl Loan {
     /// Takes the keys out of a core. It must run nothing until [`Loan::put_back`].
     pub fn take(core: &mut Core) -> Loan {
-        core.memory.has_shared_keys = true;
+        core.memory.transfers.note_loan();
         let mut users = KeyUsers::default();
         users.swap_with(core);
         Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, units: Vec::new() }
@@ -217,7 +217,7 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
     } else if spanning_units::has_file_per_core(core) {
         core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id, spanning_units::run_of(core)));
     }
-    core.memory.has_shared_keys = true;
+    core.memory.transfers.note_loan();
     core.keyspace.borrow_all(core.owners.table(), lenders, keyspaces);
     super::attention::settings_changed(core);
 }

@@ -10,10 +10,9 @@ use std::rc::Rc;
 
 use super::client::Caller;
 use super::core::{Core, Effect};
-use super::core_parts::CoreMemory;
 use super::error::CommandError;
 use super::execute::Call;
-use super::memory_limit::{self, LARGE_WORK_BYTES, Ledger, WorkBudget};
+use super::memory_limit::{self, CoreMemory, LARGE_WORK_BYTES, Ledger, WorkBudget};
 use super::scheduler::TimeSlice;
 use super::spec::CommandResult;
 use super::table::CommandId;

@@ -24,13 +24,14 @@ mod queues;
 mod replies;
 mod room;
 mod shares;
+mod state;
 mod work;
 
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{counted_bytes, publish, reserve_for_idle_work};
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
-pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, limits_clients};
+pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, clients_limit_bytes, limits_clients};
 pub use jobs::may_job_grow;
 pub use ledger::{CutContents, Ledger};
 pub use queues::{is_queue_full, queued_bytes};
@@ -38,6 +39,7 @@ pub use replies::{allowance_of, charge_reply, handle_overrun};
 pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
+pub use state::{CoreMemory, MemoryFigures};
 pub use work::{
     LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_waiting_request, budget_bytes,
     hard_limit_bytes, lua_limit_bytes, note_growth, pipeline_limit_bytes, update_budget,
@@ -123,8 +125,7 @@ pub fn lacks_memory(core: &mut Core) -> bool {
 /// that refuses each large value is below its limit between them.
 pub fn was_full(core: &Core) -> bool {
     const LATELY_US: u64 = 2_000_000;
-    let full_at_us = core.stats.memory_full_at_us;
-    full_at_us != 0 && core.clock.monotonic_us().saturating_sub(full_at_us) < LATELY_US
+    core.memory.full_at_us.is_some_and(|at_us| core.clock.monotonic_us().saturating_sub(at_us) < LATELY_US)
 }
 
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
@@ -186,7 +187,7 @@ fn relieve(core: &mut Core) -> Pressure {
     let pressure = ease(core, begun_ns);
     note_exceeded(core, pressure);
     if pressure == Pressure::Full {
-        core.stats.memory_full_at_us = core.clock.monotonic_us().max(1);
+        core.memory.full_at_us = Some(core.clock.monotonic_us());
     }
     // What this took is no part of the command that follows.
     let ended_ns = core.nanos.now_ns();
@@ -476,7 +477,7 @@ fn offer_own(core: &mut Core) {
 
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
-    core.stats.memory_full_at_us = 0;
+    core.memory.full_at_us = None;
     core.memory.work.configure(&core.config);
     update_budget(core);
     core.keyspace.packing.forget_sweeps();

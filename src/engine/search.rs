@@ -52,7 +52,7 @@ pub struct SearchFigures {
 impl SearchFigures {
     /// Visits all segments of the core's indexes.
     pub fn of(core: &Core) -> SearchFigures {
-        let mut figures = SearchFigures { results_bytes: core.memory.results_bytes, ..SearchFigures::default() };
+        let mut figures = SearchFigures { results_bytes: core.search_results_bytes, ..SearchFigures::default() };
         if let Some(node) = &core.node {
             figures.indexes_count = node.search.catalog.definitions().count();
             figures.cursors_count = node.search.cursors.count(None);

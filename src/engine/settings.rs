@@ -96,8 +96,7 @@ impl Core {
             true => memory_limit::CHARGED_REPLY_BYTES_MIN,
             false => memory_limit::budget_bytes(&self.config).map_or(OFF, |_| memory_limit::NOTED_REPLY_BYTES_MIN),
         };
-        self.observed.limits_replies =
-            charged_bytes != OFF || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
+        self.limits_replies = charged_bytes != OFF || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
         self.observed.reply_bytes =
             if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
         self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);

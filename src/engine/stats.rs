@@ -115,8 +115,6 @@ pub struct CoreStats {
     /// Time that the node was above maxmemory, and since when it is (monotonic; 0: it is not). Kept by core 0.
     pub eviction_exceeded_us: u64,
     pub eviction_exceeded_since_us: u64,
-    /// When this core has last found the node above maxmemory with nothing to evict (monotonic; 0: never).
-    pub memory_full_at_us: u64,
     pub turn_begun_ns: u64,
     turn_begun_commands: u64,
     /// When the log was last told of HTTP.

@@ -1,10 +1,11 @@
 //! Holds the shape of the source tree: which folder may import which (`imports`), what drivers may name (`drivers`),
-//! how large a struct may grow (`sizes`), and what stays inside `runtime/`.
+//! who may change what (`ownership`), which structs may be large (`sizes`), and what stays inside `runtime/`.
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
 mod drivers;
 mod imports;
+mod ownership;
 mod sizes;
 mod source;
 

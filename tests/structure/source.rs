@@ -195,6 +195,21 @@ fn read_paths<'t>(text: &'t str, mut path: Vec<String>, found: &mut Vec<Vec<Stri
     rest
 }
 
+/// The items at the top level of a file that begin with this word, each from behind that word.
+pub fn items<'s>(source: &'s Source, word: &'s str) -> impl Iterator<Item = &'s str> {
+    source.code.match_indices(word).filter_map(move |(at, _)| {
+        let before = source.code[..at].rsplit('\n').next().unwrap_or_default();
+        let rest = &source.code[at + word.len()..];
+        let begins_line = before.is_empty() || before.starts_with("pub") && before.split(' ').count() == 2;
+        (begins_line && rest.starts_with([' ', '<'])).then(|| rest[..item_length(rest)].trim_start())
+    })
+}
+
+/// The lines of an item's members. The code is formatted, so these have four spaces in front.
+pub fn members(item: &str) -> impl Iterator<Item = &str> {
+    item.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| !line.starts_with(' '))
+}
+
 pub fn leading_word(text: &str) -> &str {
     &text[..text.bytes().take_while(|byte| is_word(*byte)).count()]
 }

@@ -3,9 +3,9 @@
 //! Removed keys and documents that a snapshot or a search index still has are no data any more. The keyspace says how much
 //! of that it *retains*.
 
+use super::state::CoreMemory;
 use crate::base::account;
 use crate::engine::core::Core;
-use crate::engine::core_parts::CoreMemory;
 use crate::engine::loans;
 use crate::keyspace::retained_bytes;
 
@@ -17,7 +17,7 @@ const LARGE_STEP_BYTES: i64 = 64 << 10;
 /// One core's part of what counts, with what its keyspace retains.
 #[inline]
 pub(super) fn own_bytes(memory: &CoreMemory) -> i64 {
-    account::data_bytes() + memory.startup_bytes + memory.reserved_bytes
+    account::data_bytes() + memory.fixed_bytes()
 }
 
 /// The bytes of the whole node that count against `maxmemory`.

@@ -5,6 +5,36 @@
 
 use crate::engine::core::Core;
 
+/// The memory that has changed its core, which the allocator does not see.
+#[derive(Default)]
+pub struct Transfers {
+    message_bytes: i64,
+    slot_bytes: i64,
+    has_shared_keys: bool,
+}
+
+impl Transfers {
+    /// Sets the memory that other cores have allocated and sent here, minus the reverse.
+    pub fn set_messages(&mut self, bytes: i64) {
+        self.message_bytes = bytes;
+    }
+
+    /// Adds about the memory of slots that have come from another core. It is negative for slots that have left.
+    pub fn add_slots(&mut self, bytes: i64) {
+        self.slot_bytes += bytes;
+    }
+
+    /// This core lends or borrows keys.
+    pub fn note_loan(&mut self) {
+        self.has_shared_keys = true;
+    }
+
+    /// What this core has gained in all.
+    pub fn bytes(&self) -> i64 {
+        self.message_bytes + self.slot_bytes
+    }
+}
+
 /// What one core knows about its memory.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldMemory {
@@ -21,11 +51,11 @@ impl HeldMemory {
         let estimate = || {
             let log_bytes = core.node.as_ref().map_or(0, |node| node.replication.log.memory_bytes() as u64);
             let keys_bytes = core.keyspace.estimate_bytes() + core.keyspace.garbage_bytes();
-            memory.startup_bytes.max(1) + (keys_bytes + core.recording_bytes() + log_bytes).cast_signed()
+            memory.startup_bytes().max(1) + (keys_bytes + core.recording_bytes() + log_bytes).cast_signed()
         };
         HeldMemory {
-            counted_bytes: allocated_bytes + memory.gained_bytes + memory.relocated_bytes,
-            estimated_bytes: memory.has_shared_keys.then(estimate),
+            counted_bytes: allocated_bytes + memory.transfers.bytes(),
+            estimated_bytes: memory.transfers.has_shared_keys.then(estimate),
         }
     }
 

@@ -19,10 +19,6 @@ pub struct Charge {
     pub transit_bytes: i64,
     /// Its large transaction (`queues`).
     pub queued_bytes: i64,
-    /// The large argument that it sends has been let in.
-    pub may_upload: bool,
-    /// The bytes that had been sent to it at each of the last two ticks that found its socket full.
-    pub sent_at_ticks: [u64; 2],
 }
 
 /// The replies that a core has made in one turn, for clients of any core. None of them has been sent yet.

@@ -2,8 +2,8 @@
 
 use super::Ledger;
 use super::account::own_bytes;
+use super::state::CoreMemory;
 use crate::config::Config;
-use crate::engine::core_parts::CoreMemory;
 use crate::keyspace::{EvictionRule, Keyspace};
 
 /// Fewer bytes in one command are like those of any write, which are refused once the node is above its limit.

@@ -39,6 +39,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::view::{self, SlotOwners};
 use crate::config::{ActiveCores, Config};
+use crate::engine::client_figures::ClientFigures;
 use crate::keyspace::MovedTables;
 
 /// Which cores work. In both cases they are the first ones.
@@ -205,7 +206,7 @@ impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
         let tables = core.keyspace.take_slots(slots);
         let memory_bytes = leaving_bytes(core, &tables);
-        core.memory.relocated_bytes -= memory_bytes;
+        core.memory.transfers.add_slots(-memory_bytes);
         let costs = slots.iter().map(|slot| (slot, core.observed.slot_usage.take(slot)));
         Moved {
             slots_count: slots.count(),
@@ -222,7 +223,7 @@ impl Moved {
     pub fn put(self, core: &mut Core) {
         core.stats.slots_relocated += self.slots_count as u64;
         core.keyspace.put_slots(self.tables);
-        core.memory.relocated_bytes += self.memory_bytes;
+        core.memory.transfers.add_slots(self.memory_bytes);
         core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(&mut core.keyspace, self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
@@ -233,11 +234,11 @@ impl Moved {
 /// The memory that goes with these tables. A core that gives away its last keys gives all that it has counted for keys, so
 /// that errors of the estimates do not add up.
 fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
-    let buffers_bytes = core.clients.iter().map(|(_, client)| client.memory_bytes() as u64).sum::<u64>()
-        + core.recording_bytes()
-        + core.keyspace.garbage_bytes();
-    let held_bytes = core.allocated_bytes() + core.memory.gained_bytes + core.memory.relocated_bytes
-        - core.memory.startup_bytes
+    let clients = ClientFigures::of(core);
+    let buffers_bytes =
+        clients.memory_bytes + clients.replicas_memory_bytes + core.recording_bytes() + core.keyspace.garbage_bytes();
+    let held_bytes = core.allocated_bytes() + core.memory.transfers.bytes()
+        - core.memory.startup_bytes()
         - buffers_bytes.cast_signed();
     let are_last = core.id != CoreId::FIRST && (0..core.keyspace.databases()).all(|db| core.keyspace.len(db) == 0);
     if are_last { held_bytes } else { tables.estimate_bytes().cast_signed().min(held_bytes).max(0) }

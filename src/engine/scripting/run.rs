@@ -76,7 +76,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
 }
 
 fn take_machine(core: &mut Core) -> Result<Box<Interpreter>, CommandError> {
-    core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory.counter))
+    core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory.counter()))
 }
 
 /// The time, which does not stand still while a script runs.

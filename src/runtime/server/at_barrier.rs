@@ -137,7 +137,7 @@ impl CoreServer {
     /// Handles the messages that have come, sends this core's, and arrives at the next meeting. `has_served` is true if the
     /// core comes from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool) -> BarrierStep {
-        self.core.memory.gained_bytes = self.mesh.gained_bytes();
+        self.core.memory.transfers.set_messages(self.mesh.gained_bytes());
         let sent = |server: &CoreServer| (server.mesh.order.batch(), server.mesh.records.published_count);
         let sent_before = sent(self);
         self.catch_up();

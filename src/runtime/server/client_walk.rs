@@ -117,8 +117,7 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
         }
     }
     if range.end == connections.indexes_end() {
-        core.memory.client_sums =
-            Some(walk.end_round()).filter(|round| round.clients_count >= MANY_CLIENTS).map(Box::new);
+        core.client_sums = Some(walk.end_round()).filter(|round| round.clients_count >= MANY_CLIENTS).map(Box::new);
         limits.end_round(core);
     }
     visited

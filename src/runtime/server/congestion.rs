@@ -102,18 +102,18 @@ pub fn transit_bytes(client: &Client, connection: &Connection) -> usize {
         (connection.output_memory_bytes() - connection.pending.memory_bytes())
             .saturating_sub(connection.borrowed_output_bytes())
     };
-    let is_uploading = client.charge.may_upload && !connection.is_waiting;
+    let is_uploading = client.may_upload && !connection.is_waiting;
     (if is_sending { output_bytes() } else { 0 }) + if is_uploading { upload_bytes(connection) } else { 0 }
 }
 
 /// What a client must wait for after a run of its requests. Lets it go on with a large argument if there is room for that.
 pub fn wait_after_run(work: &WorkBudget, client: &mut Client, connection: &Connection) -> Option<Until> {
     let has_upload = upload_bytes(connection) >= LARGE_REQUEST_BYTES;
-    client.charge.may_upload = has_upload && (client.charge.may_upload || !work.is_congested());
+    client.may_upload = has_upload && (client.may_upload || !work.is_congested());
     if !asks_for_output(client) || client.closing.is_some() {
         return None;
     }
-    if has_upload && !client.charge.may_upload {
+    if has_upload && !client.may_upload {
         work.note_waiter(client.id);
         return Some(Until::WorkHasRoom);
     }
@@ -147,7 +147,7 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
     let is_in_the_way = |client: &Client, connection: &Connection| {
         let is_silent = core.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
         client.charge.transit_bytes > 0
-            && (connection.is_stalled || client.charge.may_upload)
+            && (connection.is_stalled || client.may_upload)
             && waited_ms(client) >= if is_silent { PATIENCE_MS } else { WAIT_MS_MAX }
     };
     let hoards = |client: &Client, connection: &Connection| {

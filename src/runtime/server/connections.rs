@@ -4,7 +4,6 @@ use std::os::fd::RawFd;
 
 use super::unread_pipelines;
 use crate::base::client_ref::ClientRef;
-use crate::base::hash::HashSet;
 use crate::base::index_set::IndexSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
@@ -37,8 +36,6 @@ pub struct Connections {
     pub moved_away: Vec<u32>,
     /// Clients whose `closing` is set.
     closing: Vec<u32>,
-    /// The ids of those that stay open after their last reply.
-    lingering: HashSet<u64>,
     /// Whether a client's `closing` has changed since `take_closable` was called.
     has_closing_changed: bool,
     /// No output leaves for clients, because some core has not begun the cut of a snapshot yet.
@@ -182,12 +179,9 @@ impl Connections {
         true
     }
 
-    /// Keeps the socket of the client with this id open after its last reply, or ends that.
-    pub fn set_lingering(&mut self, id: u64, lingers: bool) {
-        match lingers {
-            true => _ = self.lingering.insert(id),
-            false => self.has_closing_changed |= self.lingering.remove(&id),
-        }
+    /// Keeps the socket of a client open after its last reply, or ends that.
+    pub fn set_lingering(&mut self, index: u32, lingers: bool) {
+        self.has_closing_changed |= std::mem::replace(&mut self.at(index).is_lingering, lingers) && !lingers;
     }
 
     /// Returns the clients whose sockets must be shut down now. Those that wait for their last reply stay in the list.
@@ -195,13 +189,11 @@ impl Connections {
     pub fn take_closable(&mut self, core: &Core) -> Vec<u32> {
         self.has_closing_changed = false;
         if self.closing.is_empty() {
-            self.lingering.clear();
             return Vec::new();
         }
         let is_closable = |index: &u32| {
             let client = core.clients.get(*index as usize).filter(|it| it.closing == Some(CloseReason::AfterReply));
-            let is_done = |client: &Client, own: &Connection| own.is_drained() && !self.lingering.contains(&client.id);
-            client.zip(self.get(*index)).is_none_or(|(client, own)| is_done(client, own) || own.is_shut)
+            client.and(self.get(*index)).is_none_or(|own| own.is_drained() && !own.is_lingering || own.is_shut)
         };
         let closable;
         (closable, self.closing) = self.closing.iter().copied().partition(is_closable);

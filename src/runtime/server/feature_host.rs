@@ -152,7 +152,7 @@ impl Clients for CoreServer {
     }
 
     fn set_lingering(&mut self, index: u32, lingers: bool) {
-        self.connections.set_lingering(self.core.clients[index as usize].id, lingers);
+        self.connections.set_lingering(index, lingers);
     }
 
     fn close(&mut self, index: u32, reason: CloseReason) {

@@ -236,7 +236,7 @@ impl CoreServer {
     /// Does this core's share of a command.
     pub(super) fn run_share(&mut self, call: &Call<'_>) -> Share {
         let spec = call.command.spec();
-        self.core.memory.gained_bytes = self.mesh.gained_bytes();
+        self.core.memory.transfers.set_messages(self.mesh.gained_bytes());
         if commands::shows_client_buffers(&self.core, spec, &call.args) {
             for (index, client) in &mut self.core.clients {
                 tick::report(client, self.connections.at(index as u32));

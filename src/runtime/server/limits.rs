@@ -115,7 +115,6 @@ impl Limits {
                 limited_bytes: client.memory_bytes() as i64,
                 transit_bytes: congestion::transit_bytes(client, connection) as i64,
                 queued_bytes: memory_limit::queued_bytes(&core.memory.work, client) as i64,
-                ..client.charge
             };
         }
         let old = std::mem::replace(&mut client.charge, charge);
@@ -156,7 +155,7 @@ impl CoreServer {
     pub fn keep_limits(&mut self) {
         self.limits.follow_settings(&mut self.core, &self.connections);
         if self.limits.is_charging {
-            self.core.memory.replies = None;
+            self.core.memory.forget_replies();
             self.evict_clients();
             measure_work(self);
             if self.core.memory.work.is_short()
@@ -211,7 +210,7 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     if !server.limits.concerns(&server.core, &server.connections, index) {
         return;
     }
-    let had_upload = server.core.clients[index as usize].charge.may_upload;
+    let had_upload = server.core.clients[index as usize].may_upload;
     if let Some(until) = congestion::wait_after_run(
         &server.core.memory.work,
         &mut server.core.clients[index as usize],
@@ -223,7 +222,7 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     if !server.connections.at(index).is_dirty {
         server.limits.account(&mut server.core, &server.connections, index);
     }
-    if !had_upload && server.core.clients[index as usize].charge.may_upload {
+    if !had_upload && server.core.clients[index as usize].may_upload {
         measure_work(server);
     }
     if server.limits.is_check_due(&server.core) {

@@ -148,8 +148,7 @@ pub struct CoreServer {
 
 impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
-        let figures = (core.memory.figures)();
-        core.memory.startup_bytes = figures.allocated_bytes - figures.data_bytes;
+        core.memory.end_startup();
         CoreServer {
             waits: Waits::new(core.id),
             awaiting: Awaiting::default(),

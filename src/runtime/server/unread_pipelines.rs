@@ -15,7 +15,7 @@ const SILENCE_MS: i64 = 1000;
 /// Whether a client has taken none of its output for a whole tick.
 #[inline]
 pub fn has_stopped_reading(client: &Client, connection: &Connection) -> bool {
-    connection.is_stalled && client.charge.sent_at_ticks == [client.traffic.sent_bytes; 2]
+    connection.is_stalled && client.sent_at_ticks == [client.traffic.sent_bytes; 2]
 }
 
 /// Whether a client that does not read may be waiting for the node to receive.
@@ -33,7 +33,7 @@ pub fn may_send(core: &Core, turn: Option<ClientRef>, client: &Client, connectio
 #[inline]
 pub fn note_progress(client: &mut Client, connection: &Connection) {
     if connection.is_stalled {
-        client.charge.sent_at_ticks = [client.charge.sent_at_ticks[1], client.traffic.sent_bytes];
+        client.sent_at_ticks = [client.sent_at_ticks[1], client.traffic.sent_bytes];
     }
 }
 

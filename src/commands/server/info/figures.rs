@@ -230,7 +230,7 @@ impl Share {
     /// A core's share, for a caller that has the sums over its clients. Changes nothing, and visits no client.
     pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
-        let allocated_bytes = (core.memory.figures)().allocated_bytes;
+        let allocated_bytes = core.allocated_bytes();
         let data_bytes = account::data_bytes() - retained_bytes(&core.keyspace).cast_signed();
         let verdict = verdict::of_core(core);
         let node = core.node.as_ref().map(|node| NodeShare {
@@ -266,9 +266,9 @@ impl Share {
             },
             memory: CoreMemory {
                 allocated_bytes,
-                startup_bytes: core.memory.startup_bytes,
+                startup_bytes: core.memory.startup_bytes(),
                 data_bytes,
-                counted_bytes: data_bytes + core.memory.startup_bytes + core.memory.reserved_bytes,
+                counted_bytes: data_bytes + core.memory.fixed_bytes(),
                 held: HeldMemory::of(core, allocated_bytes),
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },

@@ -159,7 +159,7 @@ fn poll_used(host: &mut impl Host) -> bool {
         core.ledger.set_oldest_query(own.jobs.oldest());
     }
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
-    core.memory.results_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
+    core.search_results_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
     has_worked
 }
 

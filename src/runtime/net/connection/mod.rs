@@ -75,6 +75,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// The output was there at a tick, so it does not wait for more replies any longer.
     pub is_overdue: bool,
+    /// The socket stays open although the client is closed and its last reply has left.
+    pub is_lingering: bool,
     /// The socket has been shut down. The connection is removed when its operations have completed.
     pub is_shut: bool,
     /// When the end of the input was seen during the current wait, in monotonic milliseconds.
@@ -129,6 +131,7 @@ impl Connection {
             is_stalled: false,
             is_dirty: false,
             is_overdue: false,
+            is_lingering: false,
             is_shut: false,
             input_ended_ms: None,
             may_have_gone: false,

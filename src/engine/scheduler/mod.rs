@@ -15,6 +15,8 @@ use crate::base::clock::NanoClock;
 /// The length of a slice after a short turn, and after a long one.
 const SLICE_NS: u64 = 100_000;
 const SLICE_MAX_NS: u64 = 5_000_000;
+/// The time between turns, which is the kernel's or that of other threads, lengthens a slice up to this.
+const KERNEL_SLICE_MAX_NS: u64 = 400_000;
 /// The slice of a request that takes many turns, such as a query, in a short turn.
 const REQUEST_SLICE_NS: u64 = 250_000;
 const CRITICAL_SLICE_NS: u64 = 25_000_000;
@@ -153,6 +155,8 @@ struct Account {
     ran_at_ns: u64,
     /// Its slice in this pass, or 0.
     granted_ns: u64,
+    /// It has needed little of its last slice, so the next job may count on the rest.
+    was_brief: bool,
 }
 
 impl Account {
@@ -175,16 +179,25 @@ pub struct Scheduler<const N: usize> {
     accounts: [Account; N],
     last: TurnEnd,
     calm_ns: u64,
-    /// The slice of all paced jobs in the next pass.
+    /// What is left of the slice of all paced jobs.
     paced_ns: u64,
     /// Whether requests were waiting when this pass began.
     is_asked: bool,
+    /// Whether it has followed the last one without a sleep.
+    stays_awake: bool,
 }
 
 impl<const N: usize> Default for Scheduler<N> {
     fn default() -> Self {
         let last = TurnEnd { now_ns: 0, turn_ns: 0, requests_count: 0, cores_count: 1 };
-        Scheduler { accounts: [Account::default(); N], last, calm_ns: 0, paced_ns: 0, is_asked: false }
+        Scheduler {
+            accounts: [Account::default(); N],
+            last,
+            calm_ns: 0,
+            paced_ns: 0,
+            is_asked: false,
+            stays_awake: false,
+        }
     }
 }
 
@@ -201,6 +214,9 @@ impl<const N: usize> Scheduler<N> {
         let shares = self.shares(urgencies);
         let total = shares.iter().sum::<u64>().min(WHOLE - 1);
         self.paced_ns = (turn.turn_ns.saturating_mul(total) / (WHOLE - total)).clamp(SLICE_NS, SLICE_MAX_NS);
+        if self.stays_awake && self.is_asked {
+            self.paced_ns = self.paced_ns.max(KERNEL_SLICE_MAX_NS.min(passed_ns.saturating_mul(total) / WHOLE));
+        }
         let credit_max_ns = BEHIND_NS + self.paced_ns.cast_signed();
         for ((account, urgency), share) in self.accounts.iter_mut().zip(urgencies).zip(shares) {
             account.urgency = urgency;
@@ -212,7 +228,8 @@ impl<const N: usize> Scheduler<N> {
             account.credit_ns = account.credit_ns.saturating_add_unsigned(earned_ns).min(credit_max_ns);
             account.credited_at_ns = turn.now_ns;
         }
-        self.accounts.iter().any(|account| account.is_due(false))
+        self.stays_awake = self.accounts.iter().any(|account| account.is_due(false));
+        self.stays_awake
     }
 
     /// The share of each paced job. Normal ones divide what the configured ones leave, and at least the share of one.
@@ -250,15 +267,17 @@ impl<const N: usize> Scheduler<N> {
             && let Some(account) = self.accounts.iter_mut().filter(waits).min_by_key(|account| account.ran_at_ns)
         {
             account.granted_ns = u64::try_from(account.credit_ns).unwrap_or(0).clamp(SLICE_NS, left_ns);
-            left_ns -= account.granted_ns;
+            left_ns -= if std::mem::take(&mut account.was_brief) { 0 } else { account.granted_ns };
         }
     }
 
     /// Begins the slice of a job, if it has one in this pass. [`Scheduler::charge`] must follow.
     pub fn take_slice(&mut self, job: usize, now_ns: impl FnOnce() -> u64) -> Option<TimeSlice> {
-        let account = Some(&mut self.accounts[job]).filter(|account| account.granted_ns > 0)?;
-        account.ran_at_ns = now_ns();
-        Some(TimeSlice { begun_ns: account.ran_at_ns, length_ns: std::mem::take(&mut account.granted_ns) })
+        let account = &mut self.accounts[job];
+        let left_ns = if account.is_paced() { self.paced_ns } else { u64::MAX };
+        let length_ns = std::mem::take(&mut account.granted_ns).min(left_ns);
+        account.ran_at_ns = (length_ns > 0).then(now_ns)?;
+        Some(TimeSlice { begun_ns: account.ran_at_ns, length_ns })
     }
 
     /// Ends a slice. Returns true if the time was spare: no request has waited, and the job is in no hurry.
@@ -266,6 +285,8 @@ impl<const N: usize> Scheduler<N> {
         let account = &mut self.accounts[job];
         if account.is_paced() {
             account.credit_ns -= spent_ns.min(SPENT_MAX_NS).cast_signed();
+            account.was_brief = spent_ns < SLICE_NS / 2;
+            self.paced_ns = self.paced_ns.saturating_sub(spent_ns);
         }
         account.is_paced() && !self.is_asked
     }

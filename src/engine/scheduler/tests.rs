@@ -61,6 +61,27 @@ fn urgent_jobs_share_as_much_time_as_the_turns_take() {
 }
 
 #[test]
+fn a_job_keeps_its_share_beside_a_brief_one_and_a_busy_kernel() {
+    let mut scheduler = Scheduler::<2>::default();
+    let mut spent_ns = [0; 2];
+    let mut now_ns = 0;
+    while now_ns < SECOND_NS {
+        now_ns += 800_000;
+        let turn = TurnEnd { now_ns, turn_ns: 100_000, requests_count: now_ns, cores_count: 1 };
+        scheduler.end_turn([Some(Normal), Some(QUARTER)], turn);
+        scheduler.begin_pass(true);
+        for (job, work_ns) in [5_000, u64::MAX].into_iter().enumerate() {
+            let Some(slice) = scheduler.take_slice(job, || now_ns) else { continue };
+            let used_ns = slice.length_ns.min(work_ns);
+            scheduler.charge(job, used_ns);
+            spent_ns[job] += used_ns;
+            now_ns += used_ns;
+        }
+    }
+    assert!(spent_ns[0] > 0 && spent_ns[1] > SECOND_NS / 100 * 24, "{spent_ns:?}");
+}
+
+#[test]
 fn no_job_starves() {
     let most = Urgency::Configured { busy_percent: 99, idle_percent: 99 };
     for turn_ns in [20_000, 50_000_000] {

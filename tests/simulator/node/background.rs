@@ -26,8 +26,11 @@ fn jobs_that_run_together_share_one_slice_and_all_end_on_a_core_that_is_never_id
     let client = node.client(0);
     repeat(&mut node, client, "redis.call('SET', 'stays' .. i, i) redis.call('SET', 'expires' .. i, i, 'EX', 100)");
     repeat(&mut node, client, "redis.call('HSET', 'large', i, string.rep('v', 100))");
-    node.expect(client, "CONFIG SET activedefrag yes\nUNLINK large", &["+OK", ":1"]);
+    node.expect(client, "CONFIG SET activedefrag yes", &["+OK"]);
+    // A core that is awake would take the jump for a slow pass, which earns a longer slice.
+    node.settle();
     node.jump(Duration::from_secs(200));
+    node.expect(client, "UNLINK large", &[":1"]);
     let mut passes_ns = Vec::new();
     for _ in 0..3000 {
         let begun_ns = node.now_ns();

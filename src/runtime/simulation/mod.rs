@@ -188,7 +188,8 @@ impl Node {
         self.arrive_with(port_of, false)
     }
 
-    fn arrive_with(&mut self, port_of: Option<usize>, is_tls: bool) -> ClientId {
+    /// As [`Node::arrive`], at the port for TLS if `is_tls`.
+    pub fn arrive_with(&mut self, port_of: Option<usize>, is_tls: bool) -> ClientId {
         let client = self.new_client(is_tls);
         listener::push(client, port_of.map(CoreId::new));
         client

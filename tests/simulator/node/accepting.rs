@@ -87,3 +87,25 @@ fn the_silence_of_core_0_counts_although_no_client_has_come() {
     node.advance(Duration::from_secs(6));
     assert_eq!(core_of_new_client(&mut node, None, Duration::from_secs(1)).1, None);
 }
+
+#[test]
+fn a_client_that_never_begins_its_handshake_is_closed_after_a_minute() {
+    let folder = std::env::temp_dir().join(format!("slotcore-handshake-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).unwrap();
+    let request =
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node -days 36500 -keyout key -out crt";
+    let made = std::process::Command::new("openssl").args(request.split(' ')).current_dir(&folder).output().unwrap();
+    assert!(made.status.success());
+    let path = folder.display();
+    let mut node = TestNode::new(
+        1,
+        &format!("tls-port 6380\ntls-auth-clients no\ntls-cert-file {path}/crt\ntls-key-file {path}/key"),
+    );
+    std::fs::remove_dir_all(&folder).unwrap();
+    let plain = node.arrive(None);
+    let silent = node.arrive_with(None, true);
+    node.advance(Duration::from_secs(59));
+    assert!(!node.is_closed(silent));
+    node.advance(Duration::from_secs(3));
+    assert!(node.is_closed(silent) && !node.is_closed(plain));
+}

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use slotcore::base::slot::key_slot;
-use slotcore::runtime::simulation::ClientId;
+use slotcore::runtime::simulation::{ClientId, Options};
 
 use super::script::TestNode;
 
@@ -53,6 +53,25 @@ fn slots_and_clients_spread_evenly_and_gather_again() {
         assert_eq!(info(&mut node, clients[0], "clients"), clients_each);
         node.expect(clients[1], "DBSIZE", &[":8"]);
     }
+}
+
+#[test]
+fn more_clients_than_one_survey_visits_at_once_spread_and_gather() {
+    let directives = "cluster-enabled yes\nactive-cores 1";
+    let mut node =
+        TestNode::with(&Options { seed: 1, cores_count: 2, directives, has_short_io: false, clock_reading_ns: 10 });
+    let clients: Vec<ClientId> = (0..2400).map(|_| node.connect(0)).collect();
+    let admin = node.client(0);
+    node.advance(Duration::from_millis(300));
+    clients.iter().for_each(|client| node.send(*client, "PING"));
+    node.settle();
+    set_active(&mut node, admin, 2);
+    node.advance(Duration::from_secs(1));
+    let counts = info(&mut node, admin, "clients");
+    assert!(counts.iter().all(|count| *count > 1100), "{counts:?}");
+    set_active(&mut node, admin, 1);
+    node.advance(Duration::from_secs(1));
+    assert_eq!(info(&mut node, admin, "clients"), [2401, 0]);
 }
 
 #[test]

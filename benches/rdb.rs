@@ -11,7 +11,7 @@ use mimalloc::MiMalloc;
 use slotcore::base::clock::UnixMillis;
 use slotcore::config::Config;
 use slotcore::keyspace::hash::Hash;
-use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, StoredAccess};
+use slotcore::keyspace::{AccessPolicy, Edit, Key, Keyspace, KeyspaceOptions, StoredAccess};
 use slotcore::persistence::rdb::file::{self, FileFacts};
 use slotcore::persistence::rdb::{Checksum, Encoder, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
@@ -44,7 +44,7 @@ fn hashes() -> Keyspace {
     for number in 0..KEYS {
         let name = name(number);
         let mut entry = keyspace.write(0, Key::new(&name));
-        let fill = |hash: &mut Hash| {
+        let fill = |hash: &mut Edit<'_, Hash>| {
             for field in ["name", "age", "town", "street", "number"] {
                 hash.set(field.as_bytes(), number.to_string().as_bytes(), limits);
             }

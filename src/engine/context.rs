@@ -406,18 +406,6 @@ impl<'a> DataContext<'a> {
     pub fn journal_nothing(&mut self) {
         *self.is_recorded = true;
     }
-
-    /// Whether [`DataContext::journal_elements`] has any use.
-    #[inline]
-    pub fn journals_elements(&self) -> bool {
-        self.journal.follows_values()
-    }
-
-    /// Tells the journal which elements of a value have changed, if the request does not name them.
-    pub fn journal_elements(&mut self, key: &[u8], elements: Vec<Box<[u8]>>) {
-        let _scope = Account::Work.enter();
-        self.journal.tell_elements(self.db(), key, elements);
-    }
 }
 
 #[inline]

@@ -17,10 +17,11 @@ use super::keys;
 use super::own_expiries::OwnExpiries;
 use super::scripting::reach;
 use super::spanning_units;
-use super::spec::{CommandSpec, Keys};
+use super::spec::footprint::Links;
+use super::spec::{CommandSpec, Flags, Keys};
 use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
-use crate::base::slot::{Slot, key_slot};
+use crate::base::slot::{Slot, hash_tag, key_slot};
 use crate::cluster::view::SlotOwners;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::time_series::TimeSeries;
@@ -157,7 +158,7 @@ impl Core {
     }
 }
 
-/// Adds the slots of the keys that a command uses to `slots`. `None` if it may use any key, or needs core 0.
+/// Adds the slots of the keys that a command names to `slots`. `None` if it may use any key, or needs core 0.
 pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut Vec<Slot>) -> Option<()> {
     if spec.is_publish() || super::gate::place_without_keys(spec.run) == super::gate::Place::Connection {
         return Some(());
@@ -167,37 +168,51 @@ pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut V
     if !spec.run.is_for_owner() || !names_keys || may_roam {
         return None;
     }
-    if span::reaches_linked_keys(spec, args) && !core.cluster.enabled {
-        return None;
-    }
+
     slots.extend(keys::indexes(spec, args).ok()?.map(|index| key_slot(&args[index])));
     Some(())
 }
 
-/// The slots of the keys that a command uses, as for [`add_slots`].
+/// The slots of the keys that a command names, as for [`add_slots`].
 pub fn slots_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
     let mut slots = Vec::new();
     add_slots(core, spec, args, &mut slots).map(|()| slots)
 }
 
-/// The cores with the sources and destinations of the time series that a request names, whose rules must follow a RENAME. Only
-/// series that are at hand count, so a loan may show that a larger one is needed.
+/// The cores with the sources and destinations of the time series that a request names, if it may use them. Only series that
+/// are at hand count, so a loan may show that a larger one is needed.
 pub fn linked_owners(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> CoreSet {
-    let mut owners = CoreSet::default();
-    if core.cluster.enabled || !(matches!(spec.name, "rename" | "renamenx") || spec.runs_script()) {
-        return owners;
+    linked_slots(core, spec, args)
+        .map_or(core.slot_cores(), |all| all.iter().map(|slot| core.owners.owner(*slot)).collect())
+}
+
+/// Whether a request may use keys of other slots that are linked to those which it names.
+pub fn uses_links(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    !core.cluster.enabled
+        && (spec.footprint().links == Links::Renamed || span::reaches_linked_keys(spec, args) || spec.runs_script())
+}
+
+/// The slots for [`linked_owners`]. `None` if the request may create destinations in any slot.
+pub fn linked_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
+    let mut slots = Vec::new();
+    if !uses_links(core, spec, args) {
+        return Some(slots);
     }
+    let may_create = spec.flags.has(Flags::DENYOOM) && !core.config.ts_compaction_policy.rules.is_empty();
     // A transaction or a script may select any database.
     let databases = 0..core.keyspace.databases();
     for key in keys::indexes(spec, args).into_iter().flatten().map(|index| Key::new(&args[index])) {
+        if may_create && hash_tag(key.bytes).len() == key.bytes.len() {
+            return None;
+        }
         let used = databases.clone().filter(|db| core.keyspace.has_module_values(*db, key.slot));
         // A value of another type may be compressed. An expired key has no type here, but can still have links.
         let series = ValueKind::Module(ModuleKind::TimeSeries);
         let used = used.filter(|db| core.keyspace.kind_of(*db, key).is_none_or(|kind| kind == series));
         let all = used.filter_map(|db| core.keyspace.entry_as_it_is(db, key)?.value.collection::<TimeSeries>().ok());
-        owners.extend(all.flat_map(TimeSeries::linked_keys).map(|name| core.owners.owner(key_slot(name))).collect());
+        slots.extend(all.flat_map(TimeSeries::linked_keys).map(key_slot));
     }
-    owners
+    Some(slots)
 }
 
 /// Gives a core the loans of `lenders`, in their order. There must be at least one.

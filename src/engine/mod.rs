@@ -27,7 +27,6 @@ pub mod execute;
 pub mod fieldsets;
 pub mod file_waits;
 pub mod flush;
-pub mod followed;
 pub mod gate;
 pub mod host;
 pub mod hot_keys;

@@ -9,7 +9,6 @@
 //! (`Caller::is_slot_open`), and `judge_keys` decides right before it runs, by that core's view of the cluster.
 //! For the reads that a replica serves, the open slots of its primary are open too.
 
-use super::arguments::is_word;
 use super::blocking;
 use super::client::{Caller, Client, RoutingOptions};
 use super::core::Core;
@@ -212,10 +211,9 @@ impl KeysSeen {
     }
 }
 
-/// Whether this is MOVE, or COPY into another database than `db`.
+/// Whether a request names another database than `db`.
 fn crosses_databases(db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let names_other = |at: usize| is_word(&args[at - 1], "DB") && parse_i64(&args[at]) != Some(i64::from(db));
-    spec.name == "move" || spec.name == "copy" && (4..args.len()).any(names_other)
+    spec.footprint().databases_in(args).into_iter().any(|at| parse_i64(&args[at]) != Some(i64::from(db)))
 }
 
 /// Decides on the core that owns an open slot whether a request may run with the keys that are here.

@@ -3,9 +3,12 @@
 //! Each row is in the file of its family, below the handlers. A subcommand has its own row, named `container|sub`,
 //! after the row of its container.
 
+pub mod footprint;
+
 use std::any::Any;
 use std::ops::BitOr;
 
+use self::footprint::Footprint;
 use super::context::{Context, DataContext, FirstContext};
 use super::error::CommandError;
 use super::node::FirstCore;
@@ -223,6 +226,7 @@ pub struct Access {
     flags: u16,
     /// Tells the access of one request, if it depends on the arguments.
     pub of_request: Option<fn(&Args<'_>) -> Access>,
+    footprint: &'static Footprint,
 }
 
 impl Access {
@@ -254,17 +258,24 @@ impl Access {
 
     /// Up to this access. `of_request` tells what one request does.
     pub const fn at_most(self, of_request: fn(&Args<'_>) -> Access) -> Access {
-        Access { flags: self.flags | Access::of(&["variable_flags"]).flags, of_request: Some(of_request) }
+        Access { flags: self.flags | Access::of(&["variable_flags"]).flags, of_request: Some(of_request), ..self }
+    }
+
+    /// States the footprint of a command. It counts only at the row's first key.
+    pub const fn with(self, footprint: &'static Footprint) -> Access {
+        Access { footprint, ..self }
     }
 
     /// For constants: a name that is not in `NAMES` fails the build.
     const fn of(names: &[&str]) -> Access {
-        let [name, others @ ..] = names else { return Access { flags: 0, of_request: None } };
+        let [name, others @ ..] = names else {
+            return Access { flags: 0, of_request: None, footprint: &Footprint::PLAIN };
+        };
         let mut bit = 0;
         while !Access::NAMES[bit].eq_ignore_ascii_case(name) {
             bit += 1;
         }
-        Access { flags: Access::of(others).flags | 1 << bit, of_request: None }
+        Access { flags: Access::of(others).flags | 1 << bit, of_request: None, footprint: &Footprint::PLAIN }
     }
 
     /// The flags as COMMAND shows them.
@@ -355,8 +366,8 @@ impl Flags {
     /// Every node serves the command, whatever slots its arguments have (SUNSUBSCRIBE).
     pub const ANY_NODE: Flags = Flags(1 << 33);
 
-    /// The command follows the compaction rules of time series to keys that it does not name (`gate::span`).
-    pub const LINKED: Flags = Flags(1 << 34);
+    /// A bundle of a slot migration may contain the command (`migration::bundle`).
+    pub const BUNDLED: Flags = Flags(1 << 34);
 
     /// The command uses or changes the fieldsets of its client (`fieldsets`).
     pub const FIELDSETS: Flags = Flags(1 << 35);

@@ -9,24 +9,12 @@ use std::ops::Range;
 use super::accounts::rights::Request;
 use super::client::Client;
 use super::core::Core;
+pub use super::spec::footprint::Join;
 use super::spec::{CommandSpec, Flags, Keys, Run};
 use super::transactions::Queued;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::resp::Args;
-
-/// How the replies to the parts become the reply to the request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Join {
-    /// Each part replies with an array. The reply has all their elements, which are so many.
-    Elements(u32),
-    /// Each part replies with a number. The reply is their sum.
-    Sum,
-    /// Each part replies with OK, as the request does.
-    Ok,
-    /// The reply is an array of the parts' replies.
-    Transaction,
-}
 
 /// Whether requests may be split now. Monitors, and logs or measurements of every call, must see whole requests.
 pub fn is_allowed(core: &Core) -> bool {
@@ -39,12 +27,7 @@ pub fn is_allowed(core: &Core) -> bool {
 
 /// How the replies to the parts of this command are joined. `None` if it cannot be split.
 pub fn join_of(spec: &CommandSpec, args: &Args<'_>) -> Option<Join> {
-    match spec.name {
-        "mget" => u32::try_from(args.len() - 1).ok().map(Join::Elements),
-        "mset" if args.len() % 2 == 1 => Some(Join::Ok),
-        "del" | "unlink" | "exists" | "touch" => Some(Join::Sum),
-        _ => None,
-    }
+    spec.footprint().join?(args)
 }
 
 /// The next part of a command that can be split: the longest run of arguments from `first` on whose keys have one owner.

@@ -14,11 +14,9 @@
 //!
 //! Each call is timed anyway, so one comparison after a request tells whether the clock must be set again.
 
-use super::arguments::is_word;
 use super::core::Core;
 use super::spec::CommandSpec;
 use crate::base::clock::{Clock, UnixMillis};
-use crate::base::number::parse_i64;
 use crate::resp::Args;
 
 /// A request is late if it runs more than this after its place in the order.
@@ -57,16 +55,7 @@ impl OrderTime {
 /// after the earlier requests of its connection. Longer expiries are those of caches, whose pipelines must stay fast.
 #[inline]
 pub fn takes_brief_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
-    args.len() >= 6 && spec.name == "set" && has_options_of_brief_lock(args)
-}
-
-#[cold]
-fn has_options_of_brief_lock(args: &Args<'_>) -> bool {
-    const BRIEF_MAX_S: i64 = 60;
-    let find = |word| (3..args.len()).find(|at| is_word(&args[*at], word));
-    let is_at_most = |word, max| find(word).and_then(|at| parse_i64(args.get(at + 1)?)).is_some_and(|time| time <= max);
-    find("NX").or_else(|| find("IFEQ")).is_some()
-        && (is_at_most("EX", BRIEF_MAX_S) || is_at_most("PX", BRIEF_MAX_S * 1000))
+    args.len() >= 6 && spec.footprint().takes_brief_lock.is_some_and(|of_request| of_request(args))
 }
 
 impl Core {

@@ -22,6 +22,7 @@ use super::memory_limit::hard_limit_bytes;
 use super::monitor;
 use super::routing::{self, Standing};
 use super::scripting::{attempt, reach};
+use super::spec::footprint::Links;
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::CommandId;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -231,11 +232,8 @@ pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
 /// The slots of the keys that a transaction uses. `None` if it may use any key, or needs core 0.
 pub fn slots_of(core: &Core, queue: &[Queued]) -> Option<Vec<Slot>> {
     // `loans::linked_owners` cannot see the rules of a time series that the transaction itself restores.
-    let has = |is_it: fn(&CommandSpec) -> bool| queue.iter().any(|one| is_it(one.command.spec()));
-    if !core.cluster.enabled
-        && has(|spec| matches!(spec.name, "rename" | "renamenx"))
-        && has(|spec| spec.name.starts_with("restore") || spec.runs_script())
-    {
+    let mut from_restore = queue.iter().skip_while(|one| one.command.spec().footprint().links != Links::Restored);
+    if from_restore.any(|one| loans::uses_links(core, one.command.spec(), &one.args.as_args())) {
         return None;
     }
     let mut slots = Vec::new();
@@ -509,7 +507,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
             core.scripting.may_park = true;
             execute::run(core, &call, output);
             core.scripting.may_park = false;
-            core.scripting.attempt.end_command(&core.memory);
+            attempt::end_command(core);
         }
     }
     if !core.monitors.is_empty() {

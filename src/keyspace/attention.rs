@@ -8,7 +8,6 @@
 use hashbrown::HashTable;
 
 use super::Key;
-use super::export::Touched;
 use super::readers::Readers;
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
@@ -72,8 +71,6 @@ pub(super) struct Attention {
     notes: Vec<Note>,
     /// The search indexes, which hear of every change in database 0.
     pub indexes: Option<Box<Indexes>>,
-    /// The changed keys of the slot that a migration walks through.
-    pub touched: Option<Box<Touched>>,
 }
 
 /// A key that was marked so and so often.

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashSet;
 
+use super::recorder::Recorder;
 use super::scan::scan_table;
 use super::snapshot::facts;
 use super::table::KeyHash;
@@ -45,28 +46,28 @@ impl Keyspace {
         self.databases[db].hidden_len()
     }
 
-    /// From now on keys of this slot that change are noted, and of no other.
+    /// From now on keys of this slot that change are noted, and of no other. No value is followed any more.
     pub fn note_touched_of(&mut self, slot: Option<Slot>) {
-        self.attention.touched = slot.map(|slot| Box::new(Touched { slot, keys: BTreeMap::new() }));
+        self.recorder.take_if(|recorder| matches!(recorder, Recorder::Followed(_)));
+        self.touched = slot.map(|slot| Box::new(Touched { slot, keys: BTreeMap::new() }));
     }
 
     /// The keys that were noted since the last call, by database in ascending order.
     pub fn take_touched(&mut self) -> Vec<(usize, Vec<Box<[u8]>>)> {
-        let by_database =
-            self.attention.touched.as_mut().map(|touched| std::mem::take(&mut touched.keys)).unwrap_or_default();
+        let by_database = self.touched.as_mut().map(|touched| std::mem::take(&mut touched.keys)).unwrap_or_default();
         by_database.into_iter().map(|(db, keys)| (db, keys.into_iter().collect())).collect()
     }
 
     /// Whether this key is one of them.
     pub fn is_touched(&self, db: usize, key: &[u8]) -> bool {
-        self.attention.touched.as_ref().and_then(|touched| touched.keys.get(&db)).is_some_and(|keys| keys.contains(key))
+        self.touched.as_ref().and_then(|touched| touched.keys.get(&db)).is_some_and(|keys| keys.contains(key))
     }
 
     /// Notes a key of the slot, which has changed, or has to be sent again all the same.
     #[cold]
     pub fn note_touched(&mut self, db: usize, key: Key<'_>) {
         let _scope = Account::Work.enter();
-        if let Some(touched) = self.attention.touched.as_mut().filter(|touched| touched.slot == key.slot) {
+        if let Some(touched) = self.touched.as_mut().filter(|touched| touched.slot == key.slot) {
             touched.keys.entry(db).or_default().get_or_insert_with(key.bytes, |bytes| bytes.into());
         }
     }

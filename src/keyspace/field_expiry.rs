@@ -8,8 +8,9 @@ use super::entry::EntryRef;
 use super::hash::{BEFORE_ALL, Hash, LiveHash};
 use super::inline::InlineForm;
 use super::maintenance::slot_of;
+use super::recorder::Address;
 use super::table::{EntryPlace, KeyHash};
-use super::{Disposal, Happening, Key, Keyspace, WrongKind};
+use super::{Disposal, Edit, Happening, Key, Keyspace, WrongKind};
 use crate::base::clock::UnixMillis;
 
 /// Expired fields that a command removes besides those that it names.
@@ -112,7 +113,7 @@ impl Keyspace {
     ) -> bool {
         let now = self.time_of_fields();
         self.keep(db, key.slot, place);
-        let remove = |hash: &mut Hash| {
+        let remove = |hash: &mut Edit<'_, Hash>| {
             let mut fields: Vec<Box<[u8]>> = Vec::new();
             for field in named {
                 if hash.expiry(field).is_some_and(|expiry| expiry < now) && hash.remove(field) {
@@ -122,7 +123,7 @@ impl Keyspace {
             fields.extend(std::iter::from_fn(|| hash.pop_expired(now)).take(others_max));
             (fields, hash.is_empty())
         };
-        let removed = self.databases[db].edit(key.slot.index(), |table| table.edit_hash(place, remove));
+        let removed = self.edit_hash(Address { db, slot: key.slot, hash: self.hasher.hash(key.bytes) }, place, remove);
         let Some((fields, is_key_gone)) = removed else { return true };
         if is_key_gone {
             self.discard(db, key.slot, place, Disposal::Now);
@@ -132,6 +133,21 @@ impl Keyspace {
         let expired = Happening::FieldsExpired { fields: fields.into(), is_key_gone, is_recorded: false };
         self.attention.note(db, key.bytes, expired);
         !is_key_gone
+    }
+
+    /// Changes the hash at a place in any way, also the expiries of its fields. `None` if the value is no hash.
+    pub(super) fn edit_hash<R>(
+        &mut self,
+        at: Address,
+        place: EntryPlace,
+        change: impl FnOnce(&mut Edit<'_, Hash>) -> R,
+    ) -> Option<R> {
+        self.databases[at.db].edit(at.slot.index(), |table| {
+            table.uncount_rare(place);
+            let result = table.with_entry(place, |entry| entry.edit_recorded(&mut self.recorder, at, change)).ok();
+            table.count_rare(place);
+            result
+        })
     }
 
     /// The keys of a bucket whose hashes have expired fields.

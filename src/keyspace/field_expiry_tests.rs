@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::hash::{Hash, HashLimits, LiveHash};
 use super::*;
 use crate::base::slot::SlotSet;
+use crate::keyspace::Edit;
 
 const LIMITS: HashLimits = HashLimits { entries: 8, value_bytes: 64 };
 const START_MS: i64 = 1_800_000_000_000;
@@ -46,7 +47,8 @@ fn a_hash_with_expiries_behaves_as_a_map() {
                 }
                 4 => {
                     let earliest = hash.earliest_expiry().filter(|earliest| *earliest < time);
-                    assert_eq!(hash.pop_expired(time).and_then(|field| model.remove(&*field)?.1), earliest);
+                    let popped = Edit::unrecorded(&mut hash).pop_expired(time);
+                    assert_eq!(popped.and_then(|field| model.remove(&*field)?.1), earliest);
                 }
                 _ => {
                     assert_eq!(hash.set_expiring(&field, &value, time, LIMITS), old.is_none());
@@ -76,7 +78,7 @@ fn keyspace() -> Keyspace {
 /// Makes a hash of `count` fields that expire in a second.
 fn fill(keyspace: &mut Keyspace, key: &[u8], count: u64) {
     let mut entry = keyspace.write(0, Key::new(key));
-    entry.edit_or_new(|_: &mut Hash| ()).expect("a hash");
+    entry.edit_or_new(|_: &mut Edit<'_, Hash>| ()).expect("a hash");
     for field in 0..count {
         entry.edit_hash(|hash| hash.set_expiring(&field.to_le_bytes(), b"v", UnixMillis(START_MS + 1000), LIMITS));
     }

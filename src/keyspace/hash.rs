@@ -63,7 +63,7 @@ pub enum FieldEdit {
 }
 
 /// Gets the value and the expiry of the next field, if that exists.
-type Decide<'d> = &'d mut dyn FnMut(Option<(Element<'_>, Option<UnixMillis>)>) -> FieldEdit;
+pub type Decide<'d> = &'d mut dyn FnMut(Option<(Element<'_>, Option<UnixMillis>)>) -> FieldEdit;
 
 /// A hash.
 #[derive(Clone, Debug, Default)]
@@ -510,15 +510,13 @@ impl Hash {
         }
     }
 
-    /// Removes and returns the field with the earliest expiry, if that is before `now`.
-    pub fn pop_expired(&mut self, now: UnixMillis) -> Option<Box<[u8]>> {
-        let field: Box<[u8]> = match &self.form {
-            Form::Small(_) => return None,
-            Form::SmallExpiring(small) => small.before(now).next()?.into(),
-            Form::Large(_, expiring) => expiring.as_ref()?.first_before(now)?.into(),
-        };
-        self.remove(&field);
-        Some(field)
+    /// The field with the earliest expiry, if that is before `now`.
+    pub fn first_expired(&self, now: UnixMillis) -> Option<&[u8]> {
+        match &self.form {
+            Form::Small(_) => None,
+            Form::SmallExpiring(small) => small.before(now).next(),
+            Form::Large(_, expiring) => expiring.as_ref()?.first_before(now),
+        }
     }
 
     /// As [`Hash::store`], and chooses the form that the limits and the size of the hash ask for.

@@ -24,7 +24,7 @@
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
-//! `undo` takes the changes of a script back. `packing` keeps cold values in less memory.
+//! `recorder` tells `undo` and `followed` how values change. `packing` keeps cold values in less memory.
 
 mod access;
 mod attention;
@@ -35,6 +35,7 @@ mod compaction;
 mod database;
 mod defragmentation;
 mod dropped;
+mod edit;
 mod entry;
 mod entry_layout;
 mod entry_ref;
@@ -44,6 +45,7 @@ mod export;
 mod facts;
 mod field_expiry;
 mod flushed;
+pub mod followed;
 mod garbage;
 pub mod hash;
 mod inline;
@@ -58,6 +60,7 @@ pub mod packed_map;
 pub mod packing;
 mod rare;
 mod readers;
+mod recorder;
 mod relocation;
 mod scan;
 pub mod search;
@@ -68,6 +71,7 @@ pub mod sorted_set;
 mod staging;
 pub mod stream;
 mod table;
+mod trail;
 pub mod undo;
 mod value;
 mod write;
@@ -99,6 +103,7 @@ use crate::base::slot::{Slot, SlotSet, key_slot};
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
 pub use defragmentation::MoveCounts;
+pub use edit::Edit;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;
 pub use facts::KeyFacts;
@@ -232,7 +237,9 @@ pub struct Keyspace {
     compaction: compaction::Compaction,
     defragmentation: defragmentation::Cursor,
     snapshot: Snapshot,
-    undo: Option<Box<undo::UndoLog>>,
+    recorder: Option<recorder::Recorder>,
+    /// The changed keys of the slot that a migration walks through.
+    touched: Option<Box<export::Touched>>,
     borrowed: Option<Box<borrowed::Borrowed>>,
     /// A buffer for strings that are being changed.
     scratch: Vec<u8>,
@@ -265,7 +272,8 @@ impl Keyspace {
             compaction: compaction::Compaction::default(),
             defragmentation: defragmentation::Cursor::default(),
             snapshot: Snapshot::default(),
-            undo: None,
+            recorder: None,
+            touched: None,
             borrowed: None,
             scratch: Vec::new(),
         }
@@ -774,7 +782,7 @@ impl Keyspace {
     #[inline]
     fn changed(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
-        if self.attention.touched.is_some() {
+        if self.touched.is_some() {
             self.note_touched(db, key);
         }
         if self.attention.notes_changes() {
@@ -787,7 +795,7 @@ impl Keyspace {
     /// stream.
     fn changed_aside(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
-        if self.attention.touched.is_some() {
+        if self.touched.is_some() {
             self.note_touched(db, key);
         }
     }

@@ -32,7 +32,7 @@ const _: fn() = || {
 pub struct WrongKind;
 
 /// One kind of collection, as [`super::Keyspace::read_as`] and the write door give it out.
-pub trait Collection: Sized {
+pub trait Collection: Sized + 'static {
     /// Whether it lies inside its entry while it is small.
     const CAN_BE_INLINE: bool = false;
 

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::model_tests::{MANY, Model, START_MS, apply, check, key_name, keyspace, rare_operation, tagged, text};
 use super::*;
+use crate::keyspace::Edit;
 
 /// Database, key, value and expiry of entries.
 type Entries = BTreeMap<(usize, Vec<u8>), (Vec<u8>, Option<i64>)>;
@@ -318,7 +319,7 @@ fn what_a_walk_has_kept_is_freed_in_the_background_however_it_was_flushed() {
     for is_abandoned in [true, false] {
         let mut keyspace = keyspace(1);
         let mut entry = keyspace.write(0, Key::new(b"large"));
-        let fill = |set: &mut Set| {
+        let fill = |set: &mut Edit<'_, Set>| {
             (0..1000).for_each(|number| _ = set.add(Element::Bytes(format!("member {number}").as_bytes()), limits));
         };
         entry.edit_or_new(fill).unwrap();
@@ -360,7 +361,7 @@ fn collections_are_handed_out_as_they_were() {
     let mut keyspace = keyspace(1);
     let add = |keyspace: &mut Keyspace, member: &[u8]| {
         let mut entry = keyspace.write(0, Key::new(b"set"));
-        entry.edit_or_new(|set: &mut Set| set.add(Element::Bytes(member), limits)).unwrap();
+        entry.edit_or_new(|set: &mut Edit<'_, Set>| set.add(Element::Bytes(member), limits)).unwrap();
         entry.commit(1);
     };
     add(&mut keyspace, b"one");

@@ -13,7 +13,6 @@ use super::bucket::{BUCKET_MAX_ENTRIES, Bucket};
 use super::defragmentation::Mover;
 use super::entry::{EntryBox, EntryRef};
 use super::expiry::NEVER;
-use super::hash::Hash;
 use super::modules::time_series::{IndexChange, TimeSeries};
 use super::object::{Collection, Object};
 use super::rare::{Class, RareValues, TableCounts};
@@ -311,14 +310,6 @@ impl SlotTable {
             bucket.note_expiry(expiry);
         }
         self.volatile = self.volatile + u32::from(expiry.is_some()) - u32::from(before);
-    }
-
-    /// Changes the hash at a place in any way, also the expiries of its fields. `None` if the value is no hash.
-    pub(super) fn edit_hash<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
-        self.uncount_rare(place);
-        let result = self.with_entry(place, |entry| entry.edit(change)).ok();
-        self.count_rare(place);
-        result
     }
 
     /// The value at a place is new or has changed: counts it if it is rare.

@@ -1,5 +1,8 @@
 //! The write door: one key, looked up once, to be changed.
 
+use std::iter;
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
@@ -8,10 +11,11 @@ use super::hash::Hash;
 use super::inline::{Editable, edit_new};
 use super::modules::time_series::{Labels, TimeSeries};
 use super::packing::KeyAddress;
+use super::recorder::{Address, Recorder};
 use super::table::{EntryPlace, SlotTable};
 use super::value::{Digits, Value, ValueKind};
 use super::{
-    AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, Object, StoredAccess, WrongKind,
+    AccessPolicy, Collection, Disposal, Edit, Happening, Key, Keyspace, LoadedValue, Object, StoredAccess, WrongKind,
 };
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
@@ -121,9 +125,9 @@ impl<'a> Entry<'a> {
     /// As [`Entry::set_raw_shared`], but it counts as no change, and nobody who watches the key or waits for it is told.
     pub fn set_raw_unseen(&mut self, bytes: Bytes) {
         if fits_embedded(self.key.bytes.len(), bytes.len()) {
-            self.place_value(NewValue::Embedded(&bytes), true, false);
+            self.place_value::<true>(NewValue::Embedded(&bytes), true, false);
         } else {
-            self.place_value(NewValue::Heap(bytes), true, false);
+            self.place_value::<true>(NewValue::Heap(bytes), true, false);
         }
     }
 
@@ -139,22 +143,22 @@ impl<'a> Entry<'a> {
             self.set_string(bytes);
             return bytes.len();
         }
-        self.update_bytes(|value| {
+        self.update_ranges(iter::empty(), |value| {
             value.extend_from_slice(bytes);
-            value.len()
+            (value.len(), true)
         })
     }
 
     /// Writes `bytes` at `offset`, padding with zeros up to there; creates the key when it is not there. Returns the new
     /// length. The caller holds `offset + bytes.len()` within its limit.
     pub fn overwrite(&mut self, offset: usize, bytes: &[u8]) -> usize {
-        self.update_bytes(|value| {
-            let end = offset + bytes.len();
+        let end = offset + bytes.len();
+        self.update_ranges(iter::once(offset..end), |value| {
             if value.len() < end {
                 value.resize(end, 0);
             }
             value[offset..end].copy_from_slice(bytes);
-            value.len()
+            (value.len(), true)
         })
     }
 
@@ -167,13 +171,26 @@ impl<'a> Entry<'a> {
     /// As [`Entry::update_bytes`], for what may leave all as it was: `change` also says whether it changed the bytes. If not,
     /// no change counts and no key is created; a string that is there is "raw" all the same.
     pub fn update_bytes_if<R>(&mut self, change: impl FnOnce(&mut Vec<u8>) -> (R, bool)) -> R {
+        self.update_ranges(iter::once(0..usize::MAX), change)
+    }
+
+    /// As [`Entry::update_bytes_if`], for a `change` that only appends bytes, or overwrites those in `ranges`.
+    pub fn update_ranges<R>(
+        &mut self,
+        ranges: impl Iterator<Item = Range<usize>>,
+        change: impl FnOnce(&mut Vec<u8>) -> (R, bool),
+    ) -> R {
         if let Some(heap) = self.take_heap() {
+            let at = self.address();
+            if let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder {
+                log.save_bytes(at, self.key.bytes, &heap, ranges);
+            }
             let mut bytes = Vec::from(heap);
             let (result, changed) = change(&mut bytes);
             if fits_embedded(self.key.bytes.len(), bytes.len()) {
-                self.place_value(NewValue::Embedded(&bytes), true, changed);
+                self.place_value::<false>(NewValue::Embedded(&bytes), true, changed);
             } else {
-                self.place_value(NewValue::Heap(Bytes::from(bytes)), true, changed);
+                self.place_value::<false>(NewValue::Heap(Bytes::from(bytes)), true, changed);
             }
             return result;
         }
@@ -189,10 +206,10 @@ impl<'a> Entry<'a> {
         if !changed && (!self.exists() || scratch.len() == old_len && is_packed_raw()) {
             self.keyspace.scratch = scratch;
         } else if fits_embedded(self.key.bytes.len(), scratch.len()) {
-            self.place_value(NewValue::Embedded(&scratch), true, changed);
+            self.place_value::<true>(NewValue::Embedded(&scratch), true, changed);
             self.keyspace.scratch = scratch;
         } else {
-            self.place_value(NewValue::Heap(Bytes::from(scratch)), true, changed);
+            self.place_value::<true>(NewValue::Heap(Bytes::from(scratch)), true, changed);
         }
         result
     }
@@ -211,14 +228,15 @@ impl<'a> Entry<'a> {
     /// # Errors
     /// [`WrongKind`]: the value is of another kind.
     #[inline(always)]
-    pub fn edit<T: Editable, R>(&mut self, change: impl FnOnce(&mut T) -> R) -> Result<Option<R>, WrongKind> {
+    pub fn edit<T: Editable, R>(&mut self, change: impl FnOnce(&mut Edit<'_, T>) -> R) -> Result<Option<R>, WrongKind> {
         let Some(place) = self.place else { return Ok(None) };
-        let table = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
+        let at = self.address();
+        let (table, recorder) = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
         table
             .with_entry(
                 place,
                 #[inline(always)]
-                |entry| entry.edit(change),
+                |entry| entry.edit_recorded(recorder, at, change),
             )
             .map(Some)
     }
@@ -229,10 +247,10 @@ impl<'a> Entry<'a> {
     /// # Errors
     /// [`WrongKind`]: the value is of another kind.
     #[inline(always)]
-    pub fn edit_or_new<T: Editable, R>(&mut self, change: impl FnOnce(&mut T) -> R) -> Result<R, WrongKind> {
+    pub fn edit_or_new<T: Editable, R>(&mut self, change: impl FnOnce(&mut Edit<'_, T>) -> R) -> Result<R, WrongKind> {
         match self.place {
             Some(_) => self.edit(change)?.ok_or(WrongKind),
-            None => Ok(edit_new(change, |value| self.create(value, false))),
+            None => Ok(edit_new(|new| change(&mut Edit::unrecorded(new)), |value| self.create(value, false))),
         }
     }
 
@@ -244,13 +262,23 @@ impl<'a> Entry<'a> {
     pub fn collection_mut<T: Collection>(&mut self) -> Result<Option<&mut T>, WrongKind> {
         const { assert!(!T::CAN_BE_INLINE, "use Entry::edit for this type") };
         let Some(place) = self.place else { return Ok(None) };
-        let table = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
+        let at = self.address();
+        let (table, recorder) = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
+        if let Some(Recorder::Undo(log)) = recorder
+            && table.object_mut(place).and_then(T::of_mut).is_some()
+        {
+            table.with_entry(place, |entry| log.save_object(at, entry));
+        }
         table.object_mut(place).and_then(T::of_mut).map(Some).ok_or(WrongKind)
     }
 
-    /// The table of the key. A packed collection that `is_wanted` is unpacked first.
+    /// The table of the key, and the recorder. A packed collection that `is_wanted` is unpacked first.
     #[inline(always)]
-    fn unpacked_table(&mut self, place: EntryPlace, is_wanted: fn(&Object) -> bool) -> Option<&mut SlotTable> {
+    fn unpacked_table(
+        &mut self,
+        place: EntryPlace,
+        is_wanted: fn(&Object) -> bool,
+    ) -> Option<(&mut SlotTable, &mut Option<Recorder>)> {
         let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index())?;
         if table.entry(place).is_packed() {
             std::hint::cold_path();
@@ -259,7 +287,7 @@ impl<'a> Entry<'a> {
                 packing.note_plain(address, table.entry(place));
             }
         }
-        Some(table)
+        Some((table, &mut self.keyspace.recorder))
     }
 
     /// Like [`Entry::collection_mut`], with an empty value when the key is not there. [`Entry::commit`] must follow: it
@@ -289,23 +317,24 @@ impl<'a> Entry<'a> {
     }
 
     /// Changes a hash whose fields have or get expiries. `None` if there is no hash. [`Entry::commit`] must follow.
-    pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
+    pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Edit<'_, Hash>) -> R) -> Option<R> {
         let place = self.place?;
         self.unpacked_table(place, |object| Hash::of(object).is_some())?;
-        self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.edit_hash(place, change))
+        let at = self.address();
+        self.keyspace.edit_hash(at, place, change)
     }
 
     /// Like [`Entry::edit_hash`], with an empty hash when the key is not there.
     ///
     /// # Errors
     /// [`WrongKind`]: the value is no hash.
-    pub fn edit_hash_or_new<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Result<R, WrongKind> {
+    pub fn edit_hash_or_new<R>(&mut self, change: impl FnOnce(&mut Edit<'_, Hash>) -> R) -> Result<R, WrongKind> {
         if self.exists() { self.edit_hash(change).ok_or(WrongKind) } else { self.edit_or_new(change) }
     }
 
     /// Gives a time series other labels, also in the label index. [`Entry::commit`] must follow.
     pub fn set_labels(&mut self, labels: Labels) {
-        let Some(place) = self.place else { return };
+        let Some(place) = self.place.filter(|_| self.collection_mut::<TimeSeries>().is_ok()) else { return };
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| {
             table.uncount_rare(place);
             if let Some(series) = table.object_mut(place).and_then(TimeSeries::of_mut) {
@@ -363,6 +392,9 @@ impl<'a> Entry<'a> {
             return false;
         }
         let expiry = expiry.map(UnixMillis::get);
+        if self.keyspace.recorder.is_some() {
+            self.record_expiry();
+        }
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.set_expiry(place, expiry));
         self.date_change();
         self.changed();
@@ -409,6 +441,18 @@ impl<'a> Entry<'a> {
         Some(table.with_entry(place, change))
     }
 
+    #[inline(always)]
+    fn address(&self) -> Address {
+        Address { db: self.db, slot: self.key.slot, hash: self.hash }
+    }
+
+    #[cold]
+    fn record_expiry(&mut self) {
+        let at = self.address();
+        let old_ms = self.expiry().map(UnixMillis::get);
+        self.keyspace.recorder.iter_mut().for_each(|recorder| recorder.before_expiry(at, self.key.bytes, old_ms));
+    }
+
     fn take_heap(&mut self) -> Option<Bytes> {
         self.with_entry(EntryBox::take_heap).flatten()
     }
@@ -423,12 +467,13 @@ impl<'a> Entry<'a> {
 
     #[inline]
     fn store(&mut self, value: NewValue<'_>, raw: bool) {
-        self.place_value(value, raw, true);
+        self.place_value::<true>(value, raw, true);
     }
 
     /// Puts the value where the key's value stands. Only one that `changed` dates the access and counts.
+    /// Without `REPLACES`, it is the old string, whose change has been recorded.
     #[inline]
-    fn place_value(&mut self, value: NewValue<'_>, raw: bool, changed: bool) {
+    fn place_value<const REPLACES: bool>(&mut self, value: NewValue<'_>, raw: bool, changed: bool) {
         let keyspace = &mut *self.keyspace;
         let slot = self.key.slot.index();
         match self.place {
@@ -439,6 +484,13 @@ impl<'a> Entry<'a> {
                     keyspace.databases[self.db].uncount_rare(slot, place);
                 }
                 if let Some(table) = keyspace.databases[self.db].table_mut(slot) {
+                    if REPLACES && let Some(recorder) = &mut keyspace.recorder {
+                        std::hint::cold_path();
+                        let at = Address { db: self.db, slot: self.key.slot, hash: self.hash };
+                        table.with_entry(place, |entry| {
+                            recorder.before_replacement(at, entry, keyspace.lazy_free.replaced)
+                        });
+                    }
                     if keyspace.lazy_free.replaced == Disposal::Background
                         && let Some(object) = table.object_mut(place)
                     {

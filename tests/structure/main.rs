@@ -3,6 +3,7 @@
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
+mod command_names;
 mod drivers;
 mod imports;
 mod ownership;

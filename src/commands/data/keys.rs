@@ -2,6 +2,7 @@
 //! over all keys in `scan`.
 
 use super::time_series;
+use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
@@ -187,7 +188,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "del",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE,
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::REMOVE },
+        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::REMOVE.with(&footprints::COUNTS_KEYS) },
         group: Group::Generic,
         since: "1.0.0",
         summary: "Removes keys.",
@@ -199,7 +200,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "unlink",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::REMOVE },
+        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::REMOVE.with(&footprints::COUNTS_KEYS) },
         group: Group::Generic,
         since: "4.0.0",
         summary: "Removes keys and frees their values later.",
@@ -211,7 +212,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "exists",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::LOOK },
+        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::LOOK.with(&footprints::COUNTS_KEYS) },
         group: Group::Generic,
         since: "1.0.0",
         summary: "Counts how many of the keys are there.",
@@ -235,7 +236,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "touch",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::LOOK },
+        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::LOOK.with(&footprints::COUNTS_KEYS) },
         group: Group::Generic,
         since: "3.2.1",
         summary: "Dates the last access of keys and counts those that are there.",
@@ -247,7 +248,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "rename",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE,
-        keys: Keys::Pair(1, Access::TAKE, Access::WRITE),
+        keys: Keys::Pair(1, Access::TAKE.with(&footprints::RENAME), Access::WRITE),
         group: Group::Generic,
         since: "1.0.0",
         summary: "Gives a key another name, whatever had it before.",
@@ -259,7 +260,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "renamenx",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::Pair(1, Access::TAKE, Access::REPLACE),
+        keys: Keys::Pair(1, Access::TAKE.with(&footprints::RENAMENX), Access::REPLACE),
         group: Group::Generic,
         since: "1.0.0",
         summary: "Gives a key another name that is free.",
@@ -271,7 +272,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "copy",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Pair(1, Access::READ, Access::WRITE),
+        keys: Keys::Pair(1, Access::READ.with(&footprints::COPY), Access::WRITE),
         group: Group::Generic,
         since: "6.2.0",
         summary: "Copies the value and the expiry of a key to another.",
@@ -283,7 +284,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "move",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+        keys: Keys::At(1, Access::CHANGE_AND_RETURN.with(&footprints::MOVE)),
         group: Group::Generic,
         since: "1.0.0",
         summary: "Moves a key to another database.",

@@ -8,6 +8,7 @@ pub mod collection_scan;
 mod elements;
 pub mod expire;
 pub mod filters;
+pub(super) mod footprints;
 pub mod geo;
 pub mod hashes;
 pub mod hyperloglog;

@@ -5,6 +5,7 @@
 
 use crate::base::clock::UnixMillis;
 use crate::base::user_data;
+use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
@@ -205,8 +206,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "restore",
         arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SLICED),
-        keys: Keys::At(1, Access::WRITE),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SLICED).and(Flags::BUNDLED),
+        keys: Keys::At(1, Access::WRITE.with(&footprints::RESTORE)),
         group: Group::Generic,
         since: "2.6.0",
         summary: "Creates a key from what DUMP has returned.",
@@ -223,7 +224,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             .and(Flags::DANGEROUS)
             .and(Flags::KEYSPACE)
             .and(Flags::SLICED),
-        keys: Keys::At(1, Access::WRITE),
+        keys: Keys::At(1, Access::WRITE.with(&footprints::RESTORE)),
         group: Group::Server,
         since: "3.0.0",
         summary: "RESTORE into a slot that is being imported: what MIGRATE sends.",

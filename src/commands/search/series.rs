@@ -47,7 +47,7 @@ pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> 
 const MRANGE: CommandSpec = CommandSpec {
     name: "ts.mrange",
     arity: Arity::AtLeast(4),
-    flags: Flags::READONLY.and(Flags::MODULE).and(Flags::LINKED),
+    flags: Flags::READONLY.and(Flags::MODULE),
     keys: Keys::None,
     group: Group::Module,
     since: "8.0.0",

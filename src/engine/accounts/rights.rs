@@ -176,9 +176,7 @@ fn forbidden_database(allowed: &BTreeSet<u32>, request: &Request<'_>) -> Option<
         }
         "select" => vec![1],
         "swapdb" => vec![1, 2],
-        "move" => vec![2],
-        "copy" => (4..args.len()).filter(|at| is_word(&args[at - 1], "DB")).collect(),
-        _ => Vec::new(),
+        _ => spec.footprint().databases_in(args),
     };
     let is_forbidden = |at: &usize| {
         let db = parse_i64(&args[*at]).and_then(|db| u32::try_from(db).ok());

@@ -6,7 +6,8 @@ use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
 use crate::engine::keys;
-use crate::engine::spec::{CommandSpec, Flags, Keys};
+use crate::engine::spec::footprint::Links;
+use crate::engine::spec::{CommandSpec, Keys};
 use crate::resp::Args;
 
 /// The keys that a request may use.
@@ -31,22 +32,28 @@ pub fn of_arguments(spec: &CommandSpec, args: &Args<'_>) -> Span {
 
 /// Whether this is a SORT that may read keys which are not among its arguments.
 pub fn has_key_patterns(spec: &CommandSpec, args: &Args<'_>) -> bool {
-    spec.flags.has(Flags::SORTS) && args.iter().skip(2).any(|word| is_word(word, "BY") || is_word(word, "GET"))
+    spec.footprint().has_patterns.is_some_and(|of_request| of_request(args))
 }
 
 /// Whether this is a command of time series that may use the source or the destinations of a compaction rule. In a cluster
 /// these have the slot of its own key.
 #[inline]
 pub fn reaches_linked_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
-    spec.flags.has(Flags::LINKED)
-        && (spec.flags.has(Flags::WRITE) || spec.name == "ts.info" || args.iter().any(|word| is_word(word, "LATEST")))
+    let links = spec.footprint().links;
+    links == Links::Followed || links == Links::FollowedForLatest && args.iter().any(|word| is_word(word, "LATEST"))
 }
 
 fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
-    let may_use_others = spec.flags.has_any(Flags::SORTS.and(Flags::LINKED));
-    if may_use_others && (has_key_patterns(spec, args) || reaches_linked_keys(spec, args)) {
-        return Span::AllKeys;
+    if has_key_patterns(spec, args) || reaches_linked_keys(spec, args) {
+        Span::AllKeys
+    } else {
+        of_named_keys(spec, args)
     }
+}
+
+/// The span of the keys among the arguments.
+#[inline]
+pub fn of_named_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
     let Ok(indexes) = keys::indexes(spec, args) else { return Span::AllKeys };
     let mut slots = indexes.map(|index| key_slot(&args[index]));
     match slots.next() {

@@ -24,6 +24,7 @@ mod chunks;
 mod large_values;
 mod lent_files;
 mod merge;
+mod module_commands;
 mod ordering;
 mod records;
 mod savepoint;
@@ -37,6 +38,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 pub use self::lent_files::LentFiles;
+pub use self::module_commands::ModuleCommands;
 pub use self::ordering::{Ordering, Route};
 pub use self::records::Record;
 pub use self::savepoint::Savepoint;

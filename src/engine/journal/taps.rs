@@ -3,10 +3,10 @@
 //! A tap gets the commands whose keys are in its slots. The target shows the slots only when it has all of their data,
 //! so a tap needs no MULTI and EXEC.
 
+use super::module_commands::ModuleCommands;
 use super::{Journal, write_select};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
-use crate::engine::followed::FollowedKeys;
 use crate::engine::keys;
 use crate::engine::spec::Keys;
 use crate::engine::table::table;
@@ -19,8 +19,8 @@ pub struct Tap {
     /// What changes in these slots is written to `output`. Others may be written there by whoever owns the tap.
     pub slots: Box<SlotSet>,
     pub output: TapOutput,
-    /// Keys of slots that are still walked through, some of whose elements are sent already.
-    pub followed: FollowedKeys,
+    /// For the large values of the slot that is being walked through.
+    pub kept: ModuleCommands,
 }
 
 /// Commands for another node. What several cores take from theirs shares one connection, so each part begins and ends in
@@ -81,7 +81,7 @@ impl Journal {
                 job,
                 slots: Box::default(),
                 output: TapOutput::default(),
-                followed: FollowedKeys::default(),
+                kept: ModuleCommands::default(),
             });
         }
     }
@@ -114,26 +114,11 @@ impl Journal {
             return;
         }
         let words: Vec<&[u8]> = words.collect();
-        for tap in self.all_taps().filter(|tap| !tap.followed.is_empty()) {
-            tap.followed.note(usize::from(db), &words);
-        }
+        self.all_taps().for_each(|tap| tap.kept.note(usize::from(db), &words));
         if let Some(slot) = slot_of(&words) {
             for tap in self.all_taps().filter(|tap| tap.slots.contains(slot)) {
                 write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
             }
-        }
-    }
-
-    /// Whether large values are followed, so that who changes elements that its command does not name says which ([`Journal::tell_elements`]).
-    #[inline]
-    pub fn follows_values(&self) -> bool {
-        self.taps.iter().chain(&self.borrowed_taps).any(|tap| !tap.followed.is_empty())
-    }
-
-    /// The command that is about to be recorded has changed these elements of a key.
-    pub fn tell_elements(&mut self, db: usize, key: &[u8], elements: Vec<Box<[u8]>>) {
-        if !elements.is_empty() {
-            self.all_taps().for_each(|tap| tap.followed.add_elements(db, key, &elements));
         }
     }
 }

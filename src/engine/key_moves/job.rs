@@ -18,6 +18,7 @@ use crate::engine::execute::{self, Call};
 use crate::engine::flush;
 use crate::engine::keys;
 use crate::engine::migration;
+use crate::engine::spec::footprint::Links;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
 use crate::engine::transactions::{Exec, Queued};
@@ -214,7 +215,7 @@ impl KeyMoves {
         let mut is_written = false;
         if (spec.flags.has(Flags::WRITE) || spec.runs_script()) && !self.keys.is_empty() {
             // A rule of a time series may write any key.
-            is_written = spec.flags.has(Flags::LINKED);
+            is_written = spec.footprint().links == Links::Followed;
             // Who has no right keys fails by itself.
             let _ = keys::for_each_key(spec, args, &mut |key| {
                 is_written |= self.keys.contains_key(key);

@@ -101,8 +101,7 @@ fn run_one(cx: &mut Context<'_>, args: Args<'_>, scratch: &mut ReplyBuffer) -> C
     if args.get(1).map(|key| Key::new(key).slot) != cx.slot {
         return Err(CommandError::text_static("ERR not a key of the bundle's slot"));
     }
-    let is_allowed =
-        |spec: &CommandSpec| matches!(spec.name, "set" | "restore" | "hpexpireat") && spec.arity.accepts(args.len());
+    let is_allowed = |spec: &CommandSpec| spec.flags.has(Flags::BUNDLED) && spec.arity.accepts(args.len());
     let Some(command) = table().find_recorded(&args[0], None).filter(|command| is_allowed(command.spec())) else {
         return Err(CommandError::text_static("ERR not a command for a bundle"));
     };

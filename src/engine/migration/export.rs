@@ -176,7 +176,9 @@ impl Export {
     fn step(&mut self, core: &mut Core) {
         let Some(tap) = core.journal.tap_of(&self.job) else {
             self.slots.clear();
-            self.walk = None;
+            if self.walk.take().is_some() {
+                core.keyspace.note_touched_of(None);
+            }
             return;
         };
         if self.walk.is_none() {
@@ -185,9 +187,9 @@ impl Export {
         }
         let Some(walk) = &mut self.walk else { return };
         walk.uses_bundles = self.uses_bundles;
-        let (writer, followed, out) = (&mut self.writer, &mut tap.followed, &mut tap.output);
+        let (writer, kept, out) = (&mut self.writer, &mut tap.kept, &mut tap.output);
         let before_bytes = out.len_bytes();
-        let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, followed, writer, out });
+        let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, kept, writer, out });
         let walked_bytes = tap.output.len_bytes().saturating_sub(before_bytes);
         self.unsent_bytes += walked_bytes;
         self.walked_in_output += walked_bytes;

@@ -3,7 +3,7 @@
 //! A slot is walked through while writes go on; the keys that change meanwhile are sent again, in rounds that get shorter, the
 //! last of them between two requests. Each round goes through the databases, one after the other. From then on the slot is *through*: what is recorded of it follows.
 //!
-//! A large value goes in pieces. What changes of it from its first piece on is sent besides (`engine::followed`), until the slot is
+//! A large value goes in pieces. What changes of it from its first piece on is sent besides (`keyspace::followed`), until the slot is
 //! through. A stream that changes before its last piece begins anew in the next round, and so does another value when something is done to
 //! it that is not about single elements; after [`ROUNDS_MAX`] rounds it goes at once, which is a pause that its size decides.
 
@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 use super::bundle;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
-use crate::engine::followed::{Followed, FollowedKeys, ListEnd};
-use crate::engine::journal::TapOutput;
+use crate::engine::journal::{ModuleCommands, TapOutput};
+use crate::keyspace::followed::{self, ListEnd};
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
 use crate::persistence::aof::format::{Piece, ValueWriter};
 
@@ -58,7 +58,7 @@ pub(super) struct SlotWalk {
 /// What a walk works with for a step.
 pub(super) struct Means<'a> {
     pub keyspace: &'a mut Keyspace,
-    pub followed: &'a mut FollowedKeys,
+    pub kept: &'a mut ModuleCommands,
     pub writer: &'a mut ValueWriter,
     pub out: &'a mut TapOutput,
 }
@@ -77,7 +77,9 @@ impl SlotWalk {
         if let Some((key, mut piece)) = self.going.take() {
             match self.go_on(&key, &mut piece, means) {
                 true => self.going = Some((key, piece)),
-                false if means.followed.of(self.db).contains(&key) => _ = self.gone.insert((self.db, key), piece),
+                false if followed::contains(means.keyspace, self.db, &key) => {
+                    _ = self.gone.insert((self.db, key), piece)
+                }
                 false => {}
             }
         } else if let Some(place) = self.place {
@@ -108,7 +110,7 @@ impl SlotWalk {
     /// The next piece of a large value, and what has changed since the last. False when it was the last, or the value has to be sent
     /// anew.
     fn go_on(&self, key: &[u8], piece: &mut Piece, means: &mut Means<'_>) -> bool {
-        let is_valid = match means.followed.of(self.db).contains(key) {
+        let is_valid = match followed::contains(means.keyspace, self.db, key) {
             // Its expiry goes with the last piece.
             true => self.send_changes(self.db, key, piece, false, means),
             false => !means.keyspace.is_touched(self.db, key),
@@ -147,35 +149,45 @@ impl SlotWalk {
 
     fn begin_large(&mut self, key: Box<[u8]>, means: &mut Means<'_>) {
         let entry = means.keyspace.entry_as_it_is(self.db, self.key(&key));
-        match entry.filter(|entry| Followed::is_possible(entry.value)) {
-            Some(entry) => means.followed.of(self.db).begin(&key, entry.value),
+        let is_followed = entry.is_some_and(|entry| followed::is_possible(entry.value));
+        if is_followed {
+            followed::begin(means.keyspace, self.db, &key);
+        } else if means.keyspace.is_touched(self.db, &key) {
             // It is sent in a later round.
-            None if means.keyspace.is_touched(self.db, &key) => return,
-            None => {}
+            return;
         }
         let mut piece = ValueWriter::begin(&key, means.out.in_database(self.db));
-        piece.set_copy(means.keyspace.share_module_value(self.db, self.key(&key)));
+        let copy = means.keyspace.share_module_value(self.db, self.key(&key));
+        if is_followed && copy.is_some() {
+            means.kept.of(self.db).insert(key.clone(), Vec::new());
+        }
+        piece.set_copy(copy);
         self.going = Some((key, piece));
     }
 
     /// Sends what has changed of a value that is followed. If its last piece `is_sent`, that includes its expiry and the commands of
     /// a module. False when that does not do: it is not followed any more, and sent in a later round.
     fn send_changes(&self, db: usize, key: &[u8], piece: &mut Piece, is_sent: bool, means: &mut Means<'_>) -> bool {
+        let changes = followed::take(means.keyspace, db, key);
+        let commands = means.kept.of(db).get_mut(key);
         let entry = means.keyspace.entry_as_it_is(db, self.key(key));
-        let changes = means.followed.of(db).take(key, entry.as_ref().map(|entry| entry.value));
+        let entry =
+            entry.filter(|entry| commands.is_some() || !matches!(entry.value, Value::Object(Object::Module(_))));
         let (Some(entry), Some(changes)) = (entry, changes) else {
-            means.followed.of(db).end(key);
+            followed::end(means.keyspace, db, key);
+            means.kept.of(db).remove(key);
             means.keyspace.note_touched(db, self.key(key));
             return false;
         };
         let out = means.out.in_database(db);
-        if is_sent {
-            out.append(&mut means.followed.of(db).take_commands(key));
+        if is_sent && let Some(commands) = commands {
+            out.append(commands);
         }
-        means.writer.elements(&entry, &changes.elements, out);
+        let has_changed = !changes.is_empty();
+        means.writer.elements(&entry, &Vec::from_iter(changes.elements), out);
         changes.ends.iter().for_each(|end| send_end(key, end, piece, out));
-        // Whatever has changed: a value that was emptied and filled again has lost its expiry without a word about it.
-        if is_sent && !changes.is_empty() {
+        // Any change may have emptied the value on the other node for a moment, which removes its expiry.
+        if is_sent && has_changed {
             ValueWriter::expiry(&entry, out);
         }
         true
@@ -193,16 +205,14 @@ impl SlotWalk {
     /// All has been sent once more: is what has changed since little enough to be sent at once? False when it was, and nothing is left.
     fn next_round(&mut self, means: &mut Means<'_>) -> bool {
         self.round += 1;
-        let followed: Vec<(usize, Box<[u8]>)> = means.followed.keys().map(|(db, key)| (db, key.into())).collect();
-        for name in followed {
-            let Some(mut piece) = self.gone.remove(&name) else { continue };
+        for (name, mut piece) in std::mem::take(&mut self.gone) {
             if self.send_changes(name.0, &name.1, &mut piece, true, means) {
                 self.send_end_of_list(name.0, &name.1, &mut piece, means);
                 self.gone.insert(name, piece);
             }
         }
         let mut again = means.keyspace.take_touched();
-        again.iter_mut().for_each(|(db, keys)| keys.retain(|key| !means.followed.of(*db).contains(key)));
+        again.iter_mut().for_each(|(db, keys)| keys.retain(|key| !followed::contains(means.keyspace, *db, key)));
         let all = || again.iter().flat_map(|(db, keys)| keys.iter().map(|key| (*db, key)));
         let is_small = |db: usize, key: &[u8]| {
             let entry = means.keyspace.entry_as_it_is(db, self.key(key));
@@ -226,7 +236,7 @@ impl SlotWalk {
                 Some(entry) => means.writer.whole(&entry, out),
             }
         }
-        means.followed.clear();
+        *means.kept = ModuleCommands::default();
         false
     }
 
@@ -270,7 +280,7 @@ mod tests {
     use crate::base::random::Random;
     use crate::keyspace::hash::{Hash, HashLimits};
     use crate::keyspace::list::{End, Incoming, List};
-    use crate::keyspace::{AccessPolicy, Disposal, KeyspaceOptions};
+    use crate::keyspace::{AccessPolicy, Disposal, Edit, KeyspaceOptions};
 
     const KEY: &str = "{t}hash";
     const FIELDS: u64 = 20_000;
@@ -287,7 +297,7 @@ mod tests {
         Key::new(KEY.as_bytes())
     }
 
-    fn edit(keyspace: &mut Keyspace, edit: impl FnOnce(&mut Hash)) {
+    fn edit(keyspace: &mut Keyspace, edit: impl FnOnce(&mut Edit<'_, Hash>)) {
         let mut entry = keyspace.write(0, key());
         entry.edit_or_new(edit).expect("a hash");
         entry.commit(1);
@@ -299,10 +309,6 @@ mod tests {
 
     fn remove_field(keyspace: &mut Keyspace, field: &str) {
         edit(keyspace, |hash| _ = hash.remove(field.as_bytes()));
-    }
-
-    fn note(followed: &mut FollowedKeys, line: &str) {
-        followed.note(0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     }
 
     /// The commands in the order in which they were written.
@@ -339,24 +345,22 @@ mod tests {
     }
 
     /// Walks through the slot, and does something to the hash after each step.
-    fn walked(mut change: impl FnMut(&mut Keyspace, &mut FollowedKeys)) -> (Vec<usize>, Vec<u8>, Keyspace) {
+    fn walked(mut change: impl FnMut(&mut Keyspace)) -> (Vec<usize>, Vec<u8>, Keyspace) {
         let mut keyspace = keyspace();
         (0..FIELDS).for_each(|number| set_field(&mut keyspace, &format!("f{number}"), "old"));
         keyspace.note_touched_of(Some(key().slot));
-        let (mut followed, mut writer, mut out, mut steps) =
-            (FollowedKeys::default(), ValueWriter::default(), TapOutput::default(), Vec::new());
+        let (mut kept, mut writer, mut out, mut steps) =
+            (ModuleCommands::default(), ValueWriter::default(), TapOutput::default(), Vec::new());
         let mut walk = SlotWalk::new(key().slot, &keyspace);
         loop {
             let before = out.len_bytes();
-            let mut means =
-                Means { keyspace: &mut keyspace, followed: &mut followed, writer: &mut writer, out: &mut out };
+            let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
             let goes_on = walk.step(&mut means);
             steps.push(out.len_bytes() - before);
             if !goes_on {
-                assert!(followed.is_empty());
                 return (steps, out.take(), keyspace);
             }
-            change(&mut keyspace, &mut followed);
+            change(&mut keyspace);
         }
     }
 
@@ -364,13 +368,11 @@ mod tests {
     fn a_large_value_that_changes_all_the_time_goes_in_small_steps_and_once() {
         let mut random = Random::new(5);
         let mut changes = 0;
-        let (steps, out, keyspace) = walked(|keyspace, followed| {
+        let (steps, out, keyspace) = walked(|keyspace| {
             changes += 1;
             let (kept, gone) = (random.below(FIELDS * 2), random.below(FIELDS));
             set_field(keyspace, &format!("f{kept}"), &format!("new{changes}"));
-            note(followed, &format!("HSET {KEY} f{kept} new{changes}"));
             remove_field(keyspace, &format!("f{gone}"));
-            note(followed, &format!("HDEL {KEY} f{gone}"));
         });
         assert!(replayed(&out) == is(&keyspace));
         assert!(
@@ -388,18 +390,17 @@ mod tests {
     #[test]
     fn a_large_value_that_replaces_another_from_another_database_is_sent_anew() {
         let mut steps_count = 0;
-        let (_, out, keyspace) = walked(|keyspace, followed| {
+        let (_, out, keyspace) = walked(|keyspace| {
             steps_count += 1;
             if steps_count == 5 {
                 let mut entry = keyspace.write(2, key());
-                let fill = |hash: &mut Hash| {
+                let fill = |hash: &mut Edit<'_, Hash>| {
                     (0..FIELDS).for_each(|number| _ = hash.set(format!("other{number}").as_bytes(), b"new", LIMITS));
                 };
                 entry.edit_or_new(fill).expect("a hash");
                 entry.commit(1);
                 let copy = keyspace.copy(2, key()).expect("it is there");
                 keyspace.put(0, key(), copy);
-                followed.note(2, &["COPY", KEY, KEY, "DB", "0", "REPLACE"].map(str::as_bytes));
             }
         });
         let mut by_database: [Vec<u8>; 3] = Default::default();
@@ -440,26 +441,25 @@ mod tests {
             let mut keyspace = keyspace();
             let key = Key::new(LIST.as_bytes());
             let mut model: VecDeque<String> = (0..30_000).map(|number| format!("e{number}")).collect();
-            let change = |keyspace: &mut Keyspace, change: &mut dyn FnMut(&mut List)| {
+            let change = |keyspace: &mut Keyspace, change: &mut dyn FnMut(&mut Edit<'_, List>)| {
                 let mut entry = keyspace.write(0, key);
                 entry.edit_or_new(change).expect("a list");
                 entry.commit(1);
             };
-            let push = |list: &mut List, end, element: &str| {
+            let push = |list: &mut Edit<'_, List>, end, element: &str| {
                 list.grow_for(1, element.len(), Default::default());
                 list.push(end, Incoming::copied(element.as_bytes()));
             };
             change(&mut keyspace, &mut |list| model.iter().for_each(|element| push(list, End::Back, element)));
             keyspace.note_touched_of(Some(key.slot));
-            let (mut followed, mut writer, mut out) =
-                (FollowedKeys::default(), ValueWriter::default(), TapOutput::default());
+            let (mut kept, mut writer, mut out) =
+                (ModuleCommands::default(), ValueWriter::default(), TapOutput::default());
             let (mut walk, mut steps) = (SlotWalk::new(key.slot, &keyspace), Vec::new());
             // Mostly taken from, or mostly put to, at either end.
             let shares = [random.below(10), random.below(10), random.below(10), random.below(10)];
             loop {
                 let before = out.len_bytes();
-                let mut means =
-                    Means { keyspace: &mut keyspace, followed: &mut followed, writer: &mut writer, out: &mut out };
+                let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
                 let goes_on = walk.step(&mut means);
                 steps.push(out.len_bytes() - before);
                 if !goes_on {
@@ -468,24 +468,20 @@ mod tests {
                 let (count, new) = (1 + random.below(200) as usize, format!("new{}", steps.len()));
                 if random.below(10) < shares[0] {
                     change(&mut keyspace, &mut |list| push(list, End::Front, &new));
-                    note(&mut followed, &format!("LPUSH {LIST} {new}"));
                     model.push_front(new.clone());
                 }
                 if random.below(10) < shares[1] {
                     change(&mut keyspace, &mut |list| push(list, End::Back, &new));
-                    note(&mut followed, &format!("RPUSH {LIST} {new}"));
                     model.push_back(new.clone());
                 }
                 let count = count.min(model.len().saturating_sub(1));
                 if random.below(10) < shares[2] && count > 0 {
                     change(&mut keyspace, &mut |list| list.remove_end(End::Front, count));
-                    note(&mut followed, &format!("LPOP {LIST} {count}"));
                     model.drain(..count);
                 }
                 let count = count.min(model.len().saturating_sub(1));
                 if random.below(10) < shares[3] && count > 0 {
                     change(&mut keyspace, &mut |list| list.remove_end(End::Back, count));
-                    note(&mut followed, &format!("RPOP {LIST} {count}"));
                     model.truncate(model.len() - count);
                 }
             }
@@ -503,13 +499,11 @@ mod tests {
         assert!(entry.set_expiry(Some(UnixMillis(1 << 40))));
         entry.commit(1);
         keyspace.note_touched_of(Some(key().slot));
-        let (mut followed, mut writer, mut out) =
-            (FollowedKeys::default(), ValueWriter::default(), TapOutput::default());
+        let (mut kept, mut writer, mut out) = (ModuleCommands::default(), ValueWriter::default(), TapOutput::default());
         let mut walk = SlotWalk::new(key().slot, &keyspace);
         let mut has_gone = false;
         loop {
-            let mut means =
-                Means { keyspace: &mut keyspace, followed: &mut followed, writer: &mut writer, out: &mut out };
+            let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
             if !walk.step(&mut means) {
                 break;
             }
@@ -517,32 +511,31 @@ mod tests {
                 has_gone = true;
                 assert_eq!(commands(out.in_database(0)).last().expect("a command")[0], "PEXPIREAT");
                 keyspace.remove(0, key(), Disposal::Now);
-                (0..FIELDS).for_each(|number| note(&mut followed, &format!("HDEL {KEY} f{number}")));
-                (0..300).for_each(|number| {
+                (0..FIELDS).for_each(|number| {
                     set_field(&mut keyspace, &format!("f{number}"), "new");
-                    note(&mut followed, &format!("HSET {KEY} f{number} new"));
                 });
             }
         }
-        assert!(has_gone && commands(out.in_database(0)).last().expect("a command")[0] == "PERSIST");
+        let names: Vec<&str> = commands(out.in_database(0)).map(|words| words[0]).collect();
+        let last_of = |wanted: &[&str]| names.iter().rposition(|name| wanted.contains(name));
+        assert!(has_gone && last_of(&["PEXPIREAT"]) < last_of(&["UNLINK", "UnLinK"]));
     }
 
     #[test]
     fn what_is_not_about_elements_has_it_sent_anew_and_at_once_in_the_end() {
-        let (steps, out, keyspace) = walked(|keyspace, followed| {
+        let (steps, out, keyspace) = walked(|keyspace| {
             set_field(keyspace, "f1", "other");
-            note(followed, &format!("HRANDOM {KEY}"));
+            edit(keyspace, |hash| **hash = Hash::clone(hash));
         });
         assert!(replayed(&out) == is(&keyspace));
         assert!(*steps.last().expect("a step") > 10 * STEP_BYTES_MAX);
 
         // It goes when the first piece is on its way.
         let mut steps_count = 0;
-        let (_, out, keyspace) = walked(|keyspace, followed| {
+        let (_, out, keyspace) = walked(|keyspace| {
             steps_count += 1;
             if steps_count == 5 {
                 keyspace.remove(0, key(), Disposal::Now);
-                note(followed, &format!("DEL {KEY}"));
             }
         });
         assert!(replayed(&out).is_empty() && keyspace.entry_as_it_is(0, key()).is_none());

@@ -12,19 +12,20 @@
 //! The writes of an attempt may add only so much memory. That is measured, because old states also take memory where no record
 //! shows it: in removed values, and in shared parts that a write copies. A run with all keys keeps no old states.
 
+use super::reach;
 use super::run::{log, now_us};
-use super::{changed_parts, reach};
 use crate::base::client_ref::ClientRef;
 use crate::config::Config;
 use crate::engine::attention;
-use crate::engine::core::{Core, CoreMemory, Effect};
+use crate::engine::core::{Core, Effect};
 use crate::engine::journal::Savepoint;
+use crate::engine::keys;
 use crate::engine::spec::{CommandSpec, Flags, Group, Run};
 use crate::engine::stats::StatsBackup;
 use crate::engine::table::CommandId;
 use crate::engine::tracking;
-use crate::keyspace::undo::{self, Room, UndoLog};
-use crate::keyspace::{Note, NotesWanted};
+use crate::keyspace::undo::{self, UndoLog};
+use crate::keyspace::{Key, Note, NotesWanted};
 use crate::resp::Args;
 
 /// The longest attempt, in microseconds. A fifth of `busy-reply-threshold` is the limit if that is less.
@@ -93,14 +94,6 @@ impl Attempt {
         std::mem::take(&mut self.state) == State::Undone
     }
 
-    /// Counts the memory of the command that has just run, if it was a write.
-    #[inline]
-    pub fn end_command(&mut self, memory: &CoreMemory) {
-        if let Some(before_bytes) = self.bytes_before_write.take() {
-            self.added_bytes += memory.allocated_bytes() - before_bytes;
-        }
-    }
-
     /// Makes the running attempt end with an undo.
     pub(super) fn fail(&mut self) {
         self.state = State::Failed;
@@ -131,7 +124,7 @@ fn added_bytes_max(core: &Core) -> i64 {
 
 /// Whether the running attempt has used most of that memory.
 pub(super) fn is_large(core: &Core) -> bool {
-    core.scripting.attempt.added_bytes > added_bytes_max(core) / 2
+    core.scripting.attempt.added_bytes > added_bytes_max(core) / 2 || undo::has_overflowed(&core.keyspace)
 }
 
 /// Whether a script without a proof needs an attempt here, because this core lacks keys.
@@ -141,8 +134,10 @@ pub fn lacks_keys(core: &Core) -> bool {
 
 /// Begins an attempt between two units of the journal. `tracks` says that its client caches what it reads.
 pub fn begin(core: &mut Core, tracks: bool) {
-    // The log does not cover borrowed keys. A migration that has copied a part of a value notes each command on it at once.
-    let is_hopeless = core.is_borrowing() || core.journal.follows_values();
+    let room_bytes = added_bytes_max(core) as usize;
+    let log = core.scripting.attempt.spare_log.take().unwrap_or_default();
+    // The log does not cover borrowed keys.
+    let is_hopeless = !undo::begin(&mut core.keyspace, log, room_bytes) || core.is_borrowing();
     let attempt = &mut core.scripting.attempt;
     assert!(attempt.state == State::Off, "the last attempt has ended, and its request has left");
     attempt.state = if is_hopeless { State::Failed } else { State::Running };
@@ -150,30 +145,46 @@ pub fn begin(core: &mut Core, tracks: bool) {
     attempt.effects_count = core.effects.len();
     attempt.stats.begin(&core.stats);
     attempt.journal.set(&mut core.journal);
-    undo::begin(&mut core.keyspace, attempt.spare_log.take().unwrap_or_default());
     if tracks {
         // The keyspace does not know yet which keys the client reads.
         core.keyspace.set_notes(NotesWanted { changed: true, ..core.keyspace.notes_wanted() });
     }
 }
 
-/// Whether a command can be part of an attempt, provided that its keys are on this core. Saves what it is about to change.
+/// Whether a command can be part of an attempt, provided that its keys are on this core.
 pub(super) fn can_undo(core: &mut Core, db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
     match spec.run {
         Run::OnKeys(_) if spec.flags.has(Flags::WRITE) => {
             let room_bytes = usize::try_from(added_bytes_max(core) - core.scripting.attempt.added_bytes);
             let attempt = &mut core.scripting.attempt;
             attempt.bytes_before_write = attempt.is_on().then(|| core.memory.allocated_bytes());
-            room_bytes.is_ok_and(|bytes| changed_parts::save(core, usize::from(db), spec, args, &mut Room(bytes)))
+            room_bytes
+                .is_ok_and(|bytes| !spec.flags.has(Flags::MODULE) || has_cheap_values(core, db, spec, args, bytes))
         }
-        Run::OnKeys(_) => {
-            undo::begin_command(&mut core.keyspace);
-            true
-        }
+        Run::OnKeys(_) => true,
         // These change only their client, or leave effects.
         Run::Anywhere(_) | Run::OnConnection(_) | Run::ContainerOr(_) => true,
         Run::OnOwner(_) => spec.runs_script() && !reach::is_function(spec) || spec.group == Group::PubSub,
         _ => false,
+    }
+}
+
+/// Whether the undo log needs no large copy for the values that a request names.
+fn has_cheap_values(core: &Core, db: u16, spec: &CommandSpec, args: &Args<'_>, room_bytes: usize) -> bool {
+    let named = keys::indexes(spec, args).into_iter().flatten().map(|at| Key::new(&args[at]));
+    let mut entries = named.filter_map(|key| core.keyspace.entry_as_it_is(usize::from(db), key));
+    entries.all(|entry| undo::is_cheap(entry.value, room_bytes))
+}
+
+/// Counts the memory of the command that has just run, and fails the attempt if its log had no room.
+#[inline]
+pub fn end_command(core: &mut Core) {
+    let attempt = &mut core.scripting.attempt;
+    if let Some(before_bytes) = attempt.bytes_before_write.take() {
+        attempt.added_bytes += core.memory.allocated_bytes() - before_bytes;
+    }
+    if undo::has_overflowed(&core.keyspace) {
+        attempt.fail();
     }
 }
 
@@ -211,14 +222,14 @@ pub fn end(core: &mut Core) {
     let has_failed = core.scripting.attempt.has_failed();
     core.scripting.attempt.state = if has_failed { State::Undone } else { State::Off };
     let log = if has_failed { roll_back(core) } else { commit(core) };
-    core.scripting.attempt.spare_log = Some(log);
+    core.scripting.attempt.spare_log = log;
     core.scripting.attempt.added_bytes = 0;
     core.scripting.attempt.bytes_before_write = None;
     core.journal.end_transaction();
     tracking::prefixes_changed(core);
 }
 
-fn commit(core: &mut Core) -> Box<UndoLog> {
+fn commit(core: &mut Core) -> Option<Box<UndoLog>> {
     let held = std::mem::take(&mut core.scripting.attempt.held);
     if let Some(mut passed_count) = held.first().map(|(effects_count, _)| *effects_count) {
         // Invalidations keep their places among the messages that the script has published.
@@ -238,7 +249,7 @@ fn commit(core: &mut Core) -> Box<UndoLog> {
 }
 
 #[cold]
-fn roll_back(core: &mut Core) -> Box<UndoLog> {
+fn roll_back(core: &mut Core) -> Option<Box<UndoLog>> {
     let attempt = &mut core.scripting.attempt;
     attempt.held.clear();
     attempt.stats.restore(&mut core.stats);

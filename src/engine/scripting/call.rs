@@ -278,7 +278,10 @@ impl Run {
             _ => execute::run(core, &call, reply),
         }
         core.memory.work.end_part();
-        core.scripting.attempt.end_command(&core.memory);
+        attempt::end_command(core);
+        if core.scripting.attempt.has_failed() {
+            return Err(Interruption::Undo);
+        }
         if !core.monitors.is_empty() {
             monitor::feed(core, &call, None);
         }
@@ -296,7 +299,7 @@ impl Run {
     ) -> Result<Supply, Interruption> {
         match halt {
             Halt::Refused(text) => {
-                core.scripting.attempt.end_command(&core.memory);
+                attempt::end_command(core);
                 core.stats.commands[command.index()].rejected += 1;
                 Ok(refuse(core, text))
             }
@@ -365,12 +368,17 @@ impl Run {
         Ok(slot)
     }
 
-    /// Whether an attempt can run this command. If one is running, saves what the command changes. A script with all keys asks
-    /// this too, for its habit.
+    /// Whether an attempt can run this command. A script with all keys asks this too, for its habit.
     fn fits_attempt(&self, core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
         // A proven script has no such slot. It is in an attempt only as a part of a transaction.
-        let keeps_to =
-            |slot| !matches!(spec.run, Where::OnKeys(_)) || span::of_arguments(spec, args) == Span::Slot(slot);
+        let keeps_to = |slot| match span::of_arguments(spec, args) {
+            _ if !matches!(spec.run, Where::OnKeys(_)) => true,
+            Span::AllKeys if span::reaches_linked_keys(spec, args) => {
+                span::of_named_keys(spec, args) == Span::Slot(slot)
+                    && loans::linked_slots(core, spec, args).is_some_and(|all| all.iter().all(|linked| *linked == slot))
+            }
+            span => span == Span::Slot(slot),
+        };
         !(self.needs_loan || core.scripting.attempt.has_failed())
             && self.attempt_slot.is_none_or(keeps_to)
             && attempt::can_undo(core, self.db(core), spec, args)
@@ -396,6 +404,10 @@ impl Run {
         let Some(client) = core.running.guest.as_deref() else { unreachable!("the script's client is in place") };
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
+        }
+        if !core.cluster.enabled && core.scripting.attempt.is_on() && span::reaches_linked_keys(spec, args) {
+            // `fits_attempt` has found all its keys in this slot.
+            return Ok(self.attempt_slot);
         }
         let are_here = |slots: Vec<Slot>| slots.iter().all(|slot| loans::here(core).contains(core.owners.owner(*slot)));
         if !core.cluster.enabled

@@ -15,7 +15,6 @@
 pub mod attempt;
 pub mod cache;
 mod call;
-mod changed_parts;
 pub mod detour;
 pub mod habits;
 pub mod libraries;

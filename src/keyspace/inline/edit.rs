@@ -6,7 +6,8 @@
 use super::{Block, Editable, INLINE_BYTES_MAX, InlineForm, InlineValue};
 use crate::keyspace::entry::{EntryBox, NewValue};
 use crate::keyspace::listpack::Listpack;
-use crate::keyspace::{Object, WrongKind};
+use crate::keyspace::recorder::{Address, Recorder};
+use crate::keyspace::{Edit, Object, WrongKind};
 
 /// A new collection of up to this size is built on the stack.
 const NEW_ROOM_BYTES: usize = 256;
@@ -41,6 +42,21 @@ impl EntryBox {
             self.set_object(object);
         }
         Ok(result)
+    }
+
+    /// Like [`EntryBox::edit`], and tells the recorder of the changes.
+    #[inline(always)]
+    pub(in crate::keyspace) fn edit_recorded<T: Editable, R>(
+        &mut self,
+        recorder: &mut Option<Recorder>,
+        at: Address,
+        change: impl FnOnce(&mut Edit<'_, T>) -> R,
+    ) -> Result<R, WrongKind> {
+        let sink = recorder.as_mut().and_then(|recorder| recorder.before_edit(at, self));
+        self.edit(
+            #[inline(always)]
+            |value| change(&mut Edit::new(value, sink)),
+        )
     }
 
     /// Replaces the value with a collection.

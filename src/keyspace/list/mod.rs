@@ -381,6 +381,12 @@ impl List {
         }
     }
 
+    /// Inserts an element at an index of a large list, to undo its removal.
+    pub(super) fn put_back(&mut self, index: usize, element: &[u8]) {
+        let Form::Large(quicklist) = &mut self.form else { unreachable!("a small list is restored as a whole") };
+        quicklist.insert_before(index, Incoming::copied(element));
+    }
+
     /// Removes up to `count` elements from index `start` on.
     pub fn remove_range(&mut self, start: usize, count: usize) {
         match &mut self.form {

@@ -266,11 +266,23 @@ impl Quicklist {
             Side::Before => offset,
             Side::After => offset + 1,
         };
+        self.insert_and_renew(node, offset, side, new);
+        true
+    }
+
+    /// Inserts an element before the one at `index`, or at the end if there is none.
+    pub fn insert_before(&mut self, index: usize, new: Incoming<'_>) {
+        match self.locate(index) {
+            Some((node, offset)) => self.insert_and_renew(node, offset, Side::Before, new),
+            None => self.push(End::Back, new),
+        }
+    }
+
+    fn insert_and_renew(&mut self, node: usize, offset: usize, side: Side, new: Incoming<'_>) {
         let before = (self.nodes.len(), self.len);
         self.insert_at(node, offset, side, new);
         self.len += 1;
         self.renew_around(node, before);
-        true
     }
 
     /// Inserts an element in front of the one at `offset` of a node, or behind its last one. A full node gives way to a neighbour

@@ -65,6 +65,12 @@ impl CountMinSketch {
         counts.min().unwrap_or(0)
     }
 
+    /// Takes the counts of another sketch with its dimensions.
+    pub fn replace(&mut self, other: CountMinSketch) {
+        self.total = other.total;
+        self.counters.replace(other.counters);
+    }
+
     /// Sets this sketch to the weighted sum of others with its dimensions. Returns false if a sum is negative or too
     /// large. The counters are of no use then.
     pub fn set_to_sum(&mut self, sources: &[(&CountMinSketch, i64)]) -> bool {

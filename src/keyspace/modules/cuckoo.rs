@@ -148,6 +148,11 @@ impl CuckooFilter {
         self.tables.len()
     }
 
+    /// Whether trails can undo its changes. A compaction may free any table but the first.
+    pub(in crate::keyspace) fn has_trails(&self) -> bool {
+        self.tables.len() == 1 || self.tables[0].places.is_trail_open()
+    }
+
     /// Of the first table.
     pub fn buckets_count(&self) -> u64 {
         self.tables[0].buckets_count

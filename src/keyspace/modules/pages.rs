@@ -9,6 +9,7 @@ use super::{BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Inverse, Trail, Trailed, inverse};
 use crate::keyspace::{Collection, Object};
 
 const PAGE_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
@@ -25,17 +26,18 @@ pub struct Pages {
     /// All but the last are full.
     pages: Vec<Page>,
     len: usize,
+    trail: Trail<Pages>,
 }
 
 impl Pages {
     /// An array whose pages are not allocated yet.
     pub(super) fn declared(len: usize) -> Pages {
-        Pages { pages: Vec::new(), len }
+        Pages { len, ..Pages::default() }
     }
 
     pub(super) fn zeroed(len: usize) -> Pages {
         let page = |start: usize| vec![0; PAGE_BYTES.min(len - start)].into_boxed_slice().into();
-        Pages { pages: (0..len).step_by(PAGE_BYTES).map(page).collect(), len }
+        Pages { pages: (0..len).step_by(PAGE_BYTES).map(page).collect(), ..Pages::declared(len) }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -49,6 +51,7 @@ impl Pages {
 
     #[inline]
     pub(super) fn get_mut(&mut self, index: usize) -> &mut u8 {
+        self.save(index, 1);
         &mut self.pages[index / PAGE_BYTES][index % PAGE_BYTES]
     }
 
@@ -60,7 +63,28 @@ impl Pages {
 
     #[inline]
     pub(super) fn set_word(&mut self, index: usize, word: u32) {
+        self.save(4 * index, 4);
         self.pages[index / (PAGE_BYTES / 4)].as_chunks_mut().0[index % (PAGE_BYTES / 4)] = word.to_le_bytes();
+    }
+
+    /// Takes the content of another array of this length.
+    pub(super) fn replace(&mut self, other: Pages) {
+        let old = std::mem::replace(&mut self.pages, other.pages);
+        self.trail.add(|array| array.pages = old);
+    }
+
+    pub(super) fn is_trail_open(&self) -> bool {
+        self.trail.is_open()
+    }
+
+    /// Adds `count` bytes from `offset` on to the trail, if that is open.
+    #[inline]
+    fn save(&mut self, offset: usize, count: usize) {
+        if self.trail.is_open() {
+            let mut old = Vec::new();
+            self.read(offset, count, &mut old);
+            self.trail.add(move |array| array.write(offset, &old));
+        }
     }
 
     /// Appends up to `count` bytes from `offset` on to `out`. Returns the offset behind them.
@@ -76,6 +100,7 @@ impl Pages {
     }
 
     fn write(&mut self, mut offset: usize, mut bytes: &[u8]) {
+        self.save(offset, bytes.len());
         while !bytes.is_empty() {
             let rest = &mut self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..];
             let count = rest.len().min(bytes.len());
@@ -131,7 +156,7 @@ impl Pages {
 
 impl Share for Pages {
     fn share(&mut self) -> Pages {
-        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), len: self.len }
+        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), ..Pages::declared(self.len) }
     }
 }
 
@@ -169,6 +194,18 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
     /// The bytes of all arrays. Saturates, because declared arrays can have any length.
     fn arrays_bytes(&self) -> usize {
         self.arrays().fold(0, |sum, array| sum.saturating_add(array.len))
+    }
+
+    /// A copy with the arrays that `copy_array` makes.
+    fn copy_with(&mut self, copy_array: fn(&mut Pages) -> Pages) -> Self {
+        // Without its arrays, the value is cheap to clone.
+        let arrays: Vec<Pages> = (0..self.arrays_count()).map(|number| take(self.array_mut(number))).collect();
+        let mut copy = self.clone();
+        for (number, mut array) in arrays.into_iter().enumerate() {
+            *copy.array_mut(number) = copy_array(&mut array);
+            *self.array_mut(number) = array;
+        }
+        copy
     }
 
     /// Fills the declared arrays with zeros.
@@ -209,6 +246,24 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
     }
 }
 
+/// The value may get more arrays meanwhile, but must keep those that it has.
+impl<T: Paged> Trailed for Box<T> {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let is_opened = (0..self.arrays_count()).all(|number| self.array_mut(number).trail.open());
+        let mut old = is_opened.then(|| self.copy_with(|_| Pages::default()))?;
+        Some(inverse(move |value: &mut T| {
+            (0..old.arrays_count()).for_each(|number| *old.array_mut(number) = take(value.array_mut(number)));
+            *value = old;
+        }))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        for number in 0..self.arrays_count() {
+            take(&mut self.array_mut(number).trail).close(self.array_mut(number), ending);
+        }
+    }
+}
+
 impl<T: Paged> ModuleType for Box<T> {
     const INFO: TypeInfo = T::INFO;
 
@@ -236,14 +291,7 @@ impl<T: Paged> ModuleType for Box<T> {
     }
 
     fn share(&mut self) -> Self {
-        // Without its arrays, the value is cheap to clone.
-        let arrays: Vec<Pages> = (0..self.arrays_count()).map(|number| take(self.array_mut(number))).collect();
-        let mut copy = self.clone();
-        for (number, mut array) in arrays.into_iter().enumerate() {
-            *copy.array_mut(number) = array.share();
-            *self.array_mut(number) = array;
-        }
-        copy
+        Box::new(self.copy_with(Share::share))
     }
 
     fn stored_bytes(&self) -> usize {

@@ -375,13 +375,6 @@ impl Packing {
         is_wanted
     }
 
-    /// Packs a value again that has been plain only for one change.
-    pub(super) fn repack(&mut self, entry: &mut EntryBox) {
-        if self.is_candidate(entry.borrow(), true) {
-            self.pack(entry);
-        }
-    }
-
     /// Packs a value that has just been loaded, if the node compresses.
     #[inline]
     pub(super) fn loaded(&mut self, entry: &mut EntryBox) {

@@ -14,7 +14,7 @@ use crate::keyspace::modules::{ModuleKind, ModuleKinds};
 use crate::keyspace::set::{Set, SetLimits};
 use crate::keyspace::sorted_set::{Limits, SortedSet};
 use crate::keyspace::{
-    Collection, Disposal, EvictionOrder, EvictionRule, Key, Keyspace, LoadedValue, Object, StoredAccess,
+    Collection, Disposal, Edit, EvictionOrder, EvictionRule, Key, Keyspace, LoadedValue, Object, StoredAccess,
 };
 
 const SAMPLE_BYTES: usize = 128 << 10;
@@ -153,7 +153,7 @@ proptest! {
             prop_assert!(is_packed(&keyspace, &name));
             let after = (shown(keyspace.read(0, key).unwrap()), keyspace.kind_of(0, key), keyspace.module_kinds());
             prop_assert_eq!(&after, &before);
-            let is_hash = keyspace.write(0, key).edit(|_: &mut Hash| ()).is_ok();
+            let is_hash = keyspace.write(0, key).edit(|_: &mut Edit<'_, Hash>| ()).is_ok();
             prop_assert_eq!(is_packed(&keyspace, &name), !is_hash);
             keyspace.packing.configure(PackSettings::default());
             (0..4).for_each(|_| _ = keyspace.read(0, key));
@@ -339,7 +339,9 @@ fn a_sweep_finds_a_value_however_it_has_become_plain() {
     }
     fn add_field(keyspace: &mut Keyspace, name: &str, number: usize) {
         let mut entry = keyspace.write(0, key(name));
-        entry.edit_or_new(|hash: &mut Hash| hash.set(number.to_string().as_bytes(), &[b'v'; 60], HASH_LIMITS)).unwrap();
+        entry
+            .edit_or_new(|hash: &mut Edit<'_, Hash>| hash.set(number.to_string().as_bytes(), &[b'v'; 60], HASH_LIMITS))
+            .unwrap();
         entry.commit(1);
     }
     let ways: [fn(&mut Keyspace); 9] = [
@@ -356,7 +358,7 @@ fn a_sweep_finds_a_value_however_it_has_become_plain() {
             keyspace.write(0, key("7")).append(b"more");
         },
         |keyspace| (0..9).for_each(|number| add_field(keyspace, "k", number)),
-        |keyspace| _ = keyspace.write(0, key("hash")).edit(|_: &mut Hash| ()),
+        |keyspace| _ = keyspace.write(0, key("hash")).edit(|_: &mut Edit<'_, Hash>| ()),
         |keyspace| (0..9).for_each(|_| _ = keyspace.read(0, key("7"))),
         |keyspace| {
             set(keyspace, "k", &record(1));

@@ -39,8 +39,9 @@ use super::flushed::FlushedTables;
 use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
 use super::packing::{Packing, Unpacker};
+use super::recorder::{Address, Recorder};
 use super::table::{EntryPlace, KeyHash, SlotTable, Visited};
-use super::{Keyspace, Value, undo};
+use super::{Keyspace, Value};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -445,14 +446,11 @@ impl Keyspace {
         }
     }
 
-    /// An entry in its table is about to change: a snapshot that has yet to see it sees it now. So does the undo log.
+    /// An entry in its table is about to change: a snapshot that has yet to see it sees it now.
     #[inline]
     pub(super) fn keep(&mut self, db: usize, slot: Slot, place: EntryPlace) {
         if self.snapshot.walk.is_some() {
             self.keep_in_place(db, slot, place);
-        }
-        if self.undo.is_some() {
-            undo::save_changing(self, db, slot, place);
         }
     }
 
@@ -494,12 +492,22 @@ impl Keyspace {
     /// Removes an entry from its table, and frees it.
     #[inline]
     pub(super) fn discard(&mut self, db: usize, slot: Slot, place: EntryPlace, disposal: Disposal) {
-        let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
-        if self.undo.is_some() {
-            self.keep_removed(db, slot, &mut entry);
-            return undo::save_removed(self, db, slot, entry, disposal);
+        let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
+        match self.recorder {
+            Some(Recorder::Undo(_)) => self.dispose_to_log(db, slot, entry, disposal),
+            _ => self.dispose(db, slot, entry, disposal),
         }
-        self.dispose(db, slot, entry, disposal);
+    }
+
+    #[inline(never)]
+    fn dispose_to_log(&mut self, db: usize, slot: Slot, mut entry: EntryBox, disposal: Disposal) {
+        self.keep_removed(db, slot, &mut entry);
+        let at = Address { db, slot, hash: self.hasher.hash(entry.borrow().key()) };
+        if let Some(Recorder::Undo(log)) = &mut self.recorder
+            && let Some(entry) = log.save_removed(at, entry, disposal)
+        {
+            self.garbage.dispose_entry(entry, disposal);
+        }
     }
 
     /// Takes an entry out of its table, to be put elsewhere.
@@ -507,8 +515,9 @@ impl Keyspace {
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
         let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
         self.keep_removed(db, slot, &mut entry);
-        if self.undo.is_some() {
-            undo::save_moved(self, db, slot, &mut entry);
+        if let Some(Recorder::Undo(log)) = &mut self.recorder {
+            let key = entry.borrow().key();
+            log.save_moved(Address { db, slot, hash: self.hasher.hash(key) }, key);
         }
         entry
     }
@@ -517,8 +526,8 @@ impl Keyspace {
     #[inline]
     pub(super) fn put_in(&mut self, db: usize, slot: Slot, hash: u64, mut entry: EntryBox) -> EntryPlace {
         entry.set_cut(self.snapshot.parity);
-        if let Some(log) = &mut self.undo {
-            undo::save_missing(log, db, slot, hash, entry.borrow().key());
+        if let Some(recorder) = &mut self.recorder {
+            recorder.before_creation(Address { db, slot, hash }, entry.borrow().key());
         }
         let hasher = &self.hasher;
         self.databases[db].edit(slot.index(), |table| table.insert(hash, entry, hasher))

@@ -12,6 +12,7 @@ use super::log::Log;
 use super::references::References;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
+use crate::keyspace::trail::{Ending, Trail};
 
 /// Up to so many groups, asking each of them about an entry costs less than keeping an index.
 const UNINDEXED_GROUPS_MAX: usize = 8;
@@ -24,6 +25,7 @@ pub struct Groups(Option<Box<Table>>);
 struct Table {
     by_name: BTreeMap<Box<[u8]>, Group>,
     references: Option<Box<References>>,
+    trail: Trail<Groups>,
 }
 
 /// Tells which groups of a stream still need an entry. The cost does not grow with the number of groups.
@@ -74,14 +76,35 @@ impl Groups {
     }
 
     pub fn get_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
-        let Table { by_name, references } = &mut **self.0.as_mut()?;
-        match references {
-            Some(references) => references.open(by_name, name),
-            None => by_name.get_mut(name),
+        let Table { by_name, references, trail } = &mut **self.0.as_mut()?;
+        let group = match references {
+            Some(references) => references.open(by_name, name)?,
+            None => by_name.get_mut(name)?,
+        };
+        if trail.is_open() && group.trail.open() {
+            let position = (group.last_id, group.entries_read);
+            group.trail.add(move |group| (group.last_id, group.entries_read) = position);
+            let name = name.to_vec();
+            trail.on_close(move |groups, ending| {
+                groups
+                    .get_mut(&name)
+                    .into_iter()
+                    .for_each(|group| std::mem::take(&mut group.trail).close(group, ending));
+            });
         }
+        Some(group)
     }
 
-    /// Groups in the order of their names, to be changed. Drops the index of references.
+    /// Opens the trail. Returns false if the stream has never had a group, and so has none.
+    pub(super) fn open_trail(&mut self) -> bool {
+        self.0.as_mut().is_some_and(|table| table.trail.open())
+    }
+
+    pub(super) fn close_trail(&mut self, ending: Ending) {
+        self.0.as_mut().map(|table| std::mem::take(&mut table.trail)).unwrap_or_default().close(self, ending);
+    }
+
+    /// Groups in the order of their names, to be changed while they are loaded. Drops the index of references.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
         self.0.iter_mut().flat_map(|table| {
             if let Some(mut references) = table.references.take() {
@@ -94,7 +117,7 @@ impl Groups {
     /// Prepares questions about the references to entries. With many groups, the first call builds an index, in
     /// O(N log N) for N pending entries.
     pub fn referrers(&mut self) -> Referrers<'_> {
-        if let Some(Table { by_name, references }) = self.0.as_deref_mut() {
+        if let Some(Table { by_name, references, .. }) = self.0.as_deref_mut() {
             match references {
                 Some(references) => references.update(by_name),
                 None if by_name.len() > UNINDEXED_GROUPS_MAX => *references = Some(Box::new(References::of(by_name))),
@@ -111,7 +134,7 @@ impl Groups {
 
     /// Adds a group; false when there is one of this name.
     pub fn create(&mut self, name: &[u8], group: Group) -> bool {
-        let Table { by_name, references } = &mut **self.0.get_or_insert_default();
+        let Table { by_name, references, trail } = &mut **self.0.get_or_insert_default();
         if by_name.contains_key(name) {
             return false;
         }
@@ -119,15 +142,22 @@ impl Groups {
             references.add(name, &group);
         }
         by_name.insert(name.into(), group);
+        let name = name.to_vec();
+        trail.add(move |groups| _ = groups.remove(&name));
         true
     }
 
-    /// Takes a group out.
+    /// Removes a group, and returns what is left to be freed.
     pub fn remove(&mut self, name: &[u8]) -> Option<Group> {
-        let Table { by_name, references } = &mut **self.0.as_mut()?;
-        let Some(references) = references else { return by_name.remove(name) };
-        references.update(by_name);
-        by_name.remove(name).inspect(|group| references.remove(name, group))
+        let Table { by_name, references, trail } = &mut **self.0.as_mut()?;
+        references.iter_mut().for_each(|references| references.update(by_name));
+        let (name, mut group) = by_name.remove_entry(name)?;
+        references.iter_mut().for_each(|references| references.remove(&name, &group));
+        if trail.is_open() {
+            let old = std::mem::take(&mut group);
+            trail.add(move |groups| _ = groups.create(&name, old));
+        }
+        Some(group)
     }
 
     /// Bytes allocated, about. The first `samples` groups, and as many consumers of each, stand for the others.
@@ -249,6 +279,7 @@ pub struct Group {
     by_time: Option<BTreeSet<(i64, StreamId)>>,
     /// While the index of references has this group open: the ids that have entered or left `pending`.
     changed: Option<Vec<StreamId>>,
+    trail: Trail<Group>,
 }
 
 impl Group {
@@ -305,7 +336,13 @@ impl Group {
 
     /// As [`Group::consumer`], to set its times.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> &mut Consumer {
-        &mut self.consumers[id.0 as usize]
+        let consumer = &mut self.consumers[id.0 as usize];
+        let Consumer { seen_ms, active_ms, .. } = *consumer;
+        self.trail.add(move |group| {
+            group.consumer_mut(id).seen_ms = seen_ms;
+            group.consumer_mut(id).active_ms = active_ms;
+        });
+        consumer
     }
 
     /// The consumer of this name, and whether it had to be created.
@@ -316,6 +353,7 @@ impl Group {
         let consumer = Consumer { name: name.into(), seen_ms: now_ms, active_ms: -1, pending: BTreeSet::new() };
         let id = ConsumerId(u32::try_from(self.consumers.insert(consumer)).expect("fewer than 2^32 consumers"));
         self.by_name.insert(name.into(), id);
+        self.trail.add(move |group| _ = group.by_name.remove(&group.consumers.remove(id.0 as usize).name));
         (id, true)
     }
 
@@ -326,6 +364,14 @@ impl Group {
         let (consumer, mut remains) = (self.consumers.remove(id.0 as usize), Group::default());
         let count = consumer.pending.len();
         self.note_changed(consumer.pending.iter().copied());
+        if self.trail.is_open() {
+            consumer.pending.iter().for_each(|id| self.save_pending(*id));
+            let old = Consumer { name: name.into(), pending: BTreeSet::new(), ..consumer };
+            self.trail.add(move |group| {
+                group.by_name.insert(old.name.clone(), id);
+                assert_eq!(group.consumers.insert(old), id.0 as usize, "a slab reuses the place that was freed last");
+            });
+        }
         if count > 2 * (self.pending.len() - count + self.consumers.capacity()) {
             // It costs less to copy the entries that stay.
             let owned = self.consumers.iter().flat_map(|(_, other)| &other.pending);
@@ -390,6 +436,7 @@ impl Group {
 
     /// Makes `pending` what is known of an entry, and moves it to its consumer.
     pub fn assign(&mut self, id: StreamId, pending: Pending) {
+        self.save_pending(id);
         match self.pending.insert(id, pending) {
             Some(old) => self.unlist(id, &old),
             None => self.note_changed([id]),
@@ -413,6 +460,7 @@ impl Group {
 
     /// The entry waits no longer; whether it did.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
+        self.save_pending(id);
         let Some(pending) = self.pending.remove(&id) else { return false };
         self.unlist(id, &pending);
         self.note_changed([id]);
@@ -433,6 +481,25 @@ impl Group {
         if let Some(changed) = &mut self.changed {
             changed.extend(ids);
         }
+    }
+
+    /// Adds the state of an entry to the trail, if that is open.
+    #[inline]
+    fn save_pending(&mut self, id: StreamId) {
+        if !self.trail.is_open() {
+            return;
+        }
+        let old = self.pending.get(&id).copied();
+        let old_number = self.released.numbers.get(&id).copied();
+        self.trail.add(move |group| {
+            group.acknowledge(id);
+            old.into_iter().for_each(|pending| group.assign(id, pending));
+            if let Some(number) = old_number {
+                group.released.by_number.pop_last();
+                group.released.by_number.insert(number, id);
+                group.released.numbers.insert(id, number);
+            }
+        });
     }
 
     /// Removes an entry from all lists but `pending`.

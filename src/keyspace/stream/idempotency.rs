@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, RangeInclusive};
 
 use super::id::StreamId;
+use crate::keyspace::trail::{Ending, Trail};
 
 /// How long, and how many, idempotent ids are remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,7 @@ pub struct Idempotency {
     pub added_count: u64,
     /// Requests that were repetitions. Replicas and append-only files are not told of them.
     pub duplicates_count: u64,
+    trail: Trail<Idempotency>,
 }
 
 /// The idempotent ids of one producer. Both collections have the same ids.
@@ -55,22 +57,30 @@ impl Producer {
         self.oldest_first.iter().map(|id| (&**id, self.entries[id]))
     }
 
+    /// What gives an id of the producer `name` its `old` place and entry again. The id is the newest then, or missing.
+    fn inverse(&self, name: &[u8], id: &[u8], old: Option<(usize, StreamId)>) -> impl FnOnce(&mut Idempotency) + use<> {
+        let [name, id] = [name, id].map(Box::<[u8]>::from);
+        let was_unordered = self.is_unordered;
+        move |state: &mut Idempotency| {
+            let mut producer = state.producers.remove(&name).unwrap_or_default();
+            producer.is_unordered = was_unordered;
+            if producer.entries.remove(&id).is_some() {
+                producer.oldest_first.pop_back();
+            }
+            if let Some((place, entry)) = old {
+                producer.oldest_first.insert(place, id.clone());
+                producer.entries.insert(id, entry);
+            }
+            state.producers.extend((!producer.entries.is_empty()).then_some((name, producer)));
+        }
+    }
+
     /// How many ids have not expired at `now_ms`.
     fn live_count(&self, retention: Retention, now_ms: i64) -> usize {
         if self.is_unordered {
             return self.entries.values().filter(|entry| !retention.has_expired(**entry, now_ms)).count();
         }
         self.entries.len() - self.oldest_first.partition_point(|id| retention.has_expired(self.entries[id], now_ms))
-    }
-
-    /// Removes the oldest ids until at most `ids_max` are left and the oldest has not expired at `now_ms`.
-    fn prune(&mut self, retention: Retention, now_ms: i64) {
-        while let Some(oldest) = self.oldest_first.front()
-            && (self.entries.len() as u64 > retention.ids_max || retention.has_expired(self.entries[oldest], now_ms))
-        {
-            self.entries.remove(oldest);
-            self.oldest_first.pop_front();
-        }
     }
 }
 
@@ -82,6 +92,7 @@ impl Idempotency {
             swept: Box::default(),
             added_count: 0,
             duplicates_count: 0,
+            trail: Trail::default(),
         }
     }
 
@@ -97,7 +108,8 @@ impl Idempotency {
     /// Sets the limits. If they change, all ids are forgotten, as in Redis.
     pub fn set_retention(&mut self, retention: Retention) {
         if std::mem::replace(&mut self.retention, retention) != retention {
-            self.producers.clear();
+            let old = std::mem::take(&mut self.producers);
+            self.trail.add(|state| state.producers = old);
         }
     }
 
@@ -132,22 +144,50 @@ impl Idempotency {
     }
 
     /// Like [`Idempotency::record`], for a stored id: it is not counted, and time plays no part.
-    pub fn insert(&mut self, producer: &[u8], id: &[u8], entry: StreamId) {
-        let producer = self.producers.entry(producer.into()).or_default();
-        if producer.entries.insert(id.into(), entry).is_some() {
-            producer.oldest_first.retain(|other| **other != *id);
+    pub fn insert(&mut self, name: &[u8], id: &[u8], entry: StreamId) {
+        let producer = self.producers.entry(name.into()).or_default();
+        let replaced = producer.entries.insert(id.into(), entry);
+        let place = replaced.and_then(|_| producer.oldest_first.iter().position(|other| **other == *id));
+        if let Some(place) = place {
+            producer.oldest_first.remove(place);
+        }
+        if self.trail.is_open() {
+            self.trail.add(producer.inverse(name, id, place.zip(replaced)));
         }
         producer.is_unordered |= producer.oldest_first.back().is_some_and(|last| producer.entries[last].ms > entry.ms);
         producer.oldest_first.push_back(id.into());
-        producer.prune(self.retention, 0);
+        self.prune(name, 0);
     }
 
+    /// Removes a producer's oldest ids until at most `ids_max` are left and the oldest has not expired at `now_ms`.
     fn prune(&mut self, name: &[u8], now_ms: i64) {
         let Some(producer) = self.producers.get_mut(name) else { return };
-        producer.prune(self.retention, now_ms);
+        while let Some(oldest) = producer.oldest_first.front()
+            && let entry = producer.entries[oldest]
+            && (producer.entries.len() as u64 > self.retention.ids_max || self.retention.has_expired(entry, now_ms))
+        {
+            if self.trail.is_open() {
+                self.trail.add(producer.inverse(name, oldest, Some((0, entry))));
+            }
+            producer.entries.remove(oldest);
+            producer.oldest_first.pop_front();
+        }
         if producer.entries.is_empty() {
             self.producers.remove(name);
         }
+    }
+
+    pub(super) fn open_trail(&mut self) {
+        if self.trail.open() {
+            let old =
+                Idempotency { producers: BTreeMap::new(), swept: self.swept.clone(), trail: Trail::default(), ..*self };
+            self.trail
+                .add(move |state| *state = Idempotency { producers: std::mem::take(&mut state.producers), ..old });
+        }
+    }
+
+    pub(super) fn close_trail(&mut self, ending: Ending) {
+        std::mem::take(&mut self.trail).close(self, ending);
     }
 
     /// Bytes allocated, about. The first id of a producer stands for its others.

@@ -11,6 +11,7 @@ use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Damaged, Listpack};
 use crate::keyspace::object::extrapolate;
+use crate::keyspace::trail::{Ending, Trail};
 
 /// The most bytes of a node, and of an entry's names and values together, whatever the configuration allows
 /// (Redis: STREAM_LISTPACK_MAX_SIZE).
@@ -54,17 +55,7 @@ pub struct Log {
     entries_added: u64,
     /// `None` until the stream uses idempotent ids, or gets its own limits for them.
     idempotency: Option<Box<Idempotency>>,
-}
-
-/// A copy of the nodes and counters that one XADD or XTRIM may change.
-pub struct LogEnds {
-    nodes: Vec<(StreamId, Node)>,
-    /// The id of the last node. Later nodes are new.
-    last_node_id: Option<StreamId>,
-    length: u64,
-    first_id: StreamId,
-    last_id: StreamId,
-    entries_added: u64,
+    trail: Trail<Log>,
 }
 
 /// An entry where it lies.
@@ -121,6 +112,11 @@ impl Log {
 
     /// The idempotent ids, to be changed. `retention` counts only if the stream has had none.
     pub fn idempotency_or_new(&mut self, retention: Retention) -> &mut Idempotency {
+        match &mut self.idempotency {
+            Some(state) if self.trail.is_open() => state.open_trail(),
+            Some(_) => {}
+            None => self.trail.add(|log| log.idempotency = None),
+        }
         self.idempotency.get_or_insert_with(|| Box::new(Idempotency::new(retention)))
     }
 
@@ -194,14 +190,19 @@ impl Log {
         assert!(id > self.last_id, "ids only grow");
         let added_bytes: u64 = words.clone().map(|word| word.len() as u64).sum();
         match self.nodes.last_mut() {
-            Some((base, last)) if has_room(last, added_bytes, limits) => last.append(base, id, words),
+            Some((base, last)) if has_room(last, added_bytes, limits) => {
+                last.append(base, id, words);
+                self.trail.add(move |log| log.node_mut(base).pop(base));
+            }
             last => {
                 if let Some((_, full)) = last {
                     full.shrink_to_fit();
                 }
                 let mut node = Node::new(words.clone());
                 node.append(id, id, words);
-                self.nodes.insert(id, node);
+                if self.nodes.insert(id, node) {
+                    self.trail.add(move |log| log.remove_node(id));
+                }
             }
         }
         self.length += 1;
@@ -234,9 +235,10 @@ impl Log {
         let Some((base, node)) = self.nodes.get_mut(place) else { return false };
         let Some(head) = find(node, base, id) else { return false };
         if node.live() <= 1 {
-            self.nodes.remove(place);
+            self.remove_node(base);
         } else {
-            node.delete(&head);
+            node.toggle_deleted(&head);
+            self.trail.add(move |log| log.undelete(base, id));
         }
         self.length = self.length.saturating_sub(1);
         true
@@ -263,16 +265,22 @@ impl Log {
                 }
             };
             if goes_whole {
-                self.nodes.remove_first();
+                self.remove_node(base);
                 self.length = self.length.saturating_sub(live);
                 removed += live;
                 continue;
             }
             if !trim.whole_nodes {
                 let length = self.length;
-                let cut = first.delete_front(base, |id, cut| match trim.to {
-                    Threshold::Length(keep) => length.saturating_sub(cut) > keep,
-                    Threshold::Id(keep) => id < keep,
+                let cut = first.delete_front(base, |id, cut| {
+                    let goes = match trim.to {
+                        Threshold::Length(keep) => length.saturating_sub(cut) > keep,
+                        Threshold::Id(keep) => id < keep,
+                    };
+                    if goes {
+                        self.trail.add(move |log| log.undelete(base, id));
+                    }
+                    goes
                 });
                 self.length = self.length.saturating_sub(cut);
                 removed += cut;
@@ -309,55 +317,35 @@ impl Log {
         ids
     }
 
-    /// Copies what changes if an entry is added (`is_adding`), and the stream is then trimmed to `length_max` entries.
-    /// `None` if that would remove more nodes than can be copied quickly, or the copies would exceed `room_bytes`.
-    pub fn save_ends(
-        &self,
-        is_adding: bool,
-        length_max: u64,
-        keeps_nodes_whole: bool,
-        mut room_bytes: usize,
-    ) -> Option<LogEnds> {
-        const COPIED_NODES_MAX: usize = 256;
-        let mut copy = |node: &Node| {
-            room_bytes = room_bytes.checked_sub(node.listpack().total_bytes())?;
-            Some(node.clone())
-        };
-        let mut nodes = Vec::new();
-        let mut excess_count = (self.length + u64::from(is_adding)).saturating_sub(length_max);
-        for (id, node) in self.nodes.iter() {
-            if excess_count == 0 || keeps_nodes_whole && node.live() > excess_count {
-                break;
-            }
-            if nodes.len() == COPIED_NODES_MAX {
-                return None;
-            }
-            nodes.push((id, copy(node)?));
-            excess_count = excess_count.saturating_sub(node.live());
-        }
-        let last = self.nodes.at_or_before(StreamId::MAX).and_then(|place| self.nodes.get(place));
-        if let Some((id, node)) = last.filter(|_| is_adding) {
-            nodes.push((id, copy(node)?));
-        }
-        let Log { length, first_id, last_id, entries_added, .. } = *self;
-        Some(LogEnds { nodes, last_node_id: last.map(|(id, _)| id), length, first_id, last_id, entries_added })
+    /// Opens the trail, and returns what restores the counters. `None` if it is open already.
+    pub(super) fn open_trail(&mut self) -> Option<impl FnOnce(&mut Log) + use<>> {
+        let Log { length, first_id, last_id, max_deleted_id, entries_added, .. } = *self;
+        self.trail.open().then_some(move |log: &mut Log| {
+            *log = Log { length, first_id, last_id, max_deleted_id, entries_added, ..std::mem::take(log) };
+        })
     }
 
-    /// Returns to the state of [`Log::save_ends`].
-    pub fn restore_ends(&mut self, ends: LogEnds) {
-        while self.nodes.last_mut().is_some_and(|(id, _)| Some(id) > ends.last_node_id) {
-            self.nodes.pop_last();
+    pub(super) fn close_trail(&mut self, ending: Ending) {
+        std::mem::take(&mut self.trail).close(self, ending);
+        self.idempotency.iter_mut().for_each(|state| state.close_trail(ending));
+    }
+
+    /// The node with this id, for a record of the trail.
+    fn node_mut(&mut self, base: StreamId) -> &mut Node {
+        self.nodes.at_or_before(base).and_then(|place| self.nodes.get_mut(place)).expect("the node is back").1
+    }
+
+    /// Takes the deletion of an entry back. After XSETID, entries before it may have had its id.
+    fn undelete(&mut self, base: StreamId, id: StreamId) {
+        let node = self.node_mut(base);
+        let head = node.backward(base).find(|head| head.id == id && !head.is_live()).expect("the entry was deleted");
+        node.toggle_deleted(&head);
+    }
+
+    fn remove_node(&mut self, base: StreamId) {
+        if let Some(node) = self.nodes.at_or_before(base).and_then(|place| self.nodes.remove(place)) {
+            self.trail.add(move |log| _ = log.nodes.insert(base, node));
         }
-        for (id, old) in ends.nodes {
-            match self.nodes.at_or_before(id).and_then(|place| self.nodes.get_mut(place)) {
-                Some((found_id, node)) if found_id == id => *node = old,
-                _ => _ = self.nodes.insert(id, old),
-            }
-        }
-        self.length = ends.length;
-        self.first_id = ends.first_id;
-        self.last_id = ends.last_id;
-        self.entries_added = ends.entries_added;
     }
 
     fn find_first(&mut self) {
@@ -397,8 +385,8 @@ impl Log {
     /// Sets what XSETID does; `None` leaves as it is. No entry may have a greater id than `last_id`.
     pub fn set_ids(&mut self, last_id: StreamId, entries_added: Option<u64>, max_deleted_id: Option<StreamId>) {
         // Trimming can leave a node that has only deleted entries. New entries must not get into a node with a greater id.
-        while self.nodes.last_mut().is_some_and(|(base, node)| base > last_id && node.live() == 0) {
-            self.nodes.pop_last();
+        while let Some((base, _)) = self.nodes.last_mut().filter(|(base, node)| *base > last_id && node.live() == 0) {
+            self.remove_node(base);
         }
         self.last_id = last_id;
         self.entries_added = entries_added.unwrap_or(self.entries_added);
@@ -464,7 +452,7 @@ impl Log {
 
 impl Share for Log {
     fn share(&mut self) -> Self {
-        Log { nodes: self.nodes.share(), idempotency: self.idempotency.clone(), ..*self }
+        Log { nodes: self.nodes.share(), idempotency: self.idempotency.clone(), trail: Trail::default(), ..*self }
     }
 }
 

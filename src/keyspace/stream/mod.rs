@@ -15,6 +15,7 @@ mod references;
 
 use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::trail::{Ending, Inverse, Trailed, inverse};
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,7 @@ mod tests;
 pub use groups::{Consumer, ConsumerId, Group, Groups, Pending, Referrers};
 pub use id::{IdText, StreamId};
 pub use idempotency::{Idempotency, Producer, Retention, id_of_content};
-pub use log::{Entry, Log, LogEnds, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};
+pub use log::{Entry, Log, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};
 pub use node::Fields;
 
 /// A stream. It stays a value when it has no entries: its last id and its groups still count.
@@ -66,5 +67,23 @@ impl Stream {
 impl Share for Stream {
     fn share(&mut self) -> Self {
         Stream { log: self.log.share(), groups: self.groups.clone() }
+    }
+}
+
+impl Trailed for Stream {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let restore_counters = self.log.open_trail()?;
+        let had_groups = self.groups.open_trail();
+        Some(inverse(move |stream: &mut Stream| {
+            restore_counters(&mut stream.log);
+            if !had_groups {
+                stream.groups = Groups::default();
+            }
+        }))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        self.log.close_trail(ending);
+        self.groups.close_trail(ending);
     }
 }

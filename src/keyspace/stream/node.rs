@@ -159,16 +159,17 @@ impl Node {
         header.names_count == names.len() as u64 && ours.zip(names).all(|(ours, theirs)| ours.is(theirs))
     }
 
-    /// Marks an entry that is not deleted yet. Other entries keep their places.
-    pub fn delete(&mut self, head: &Head) {
-        self.mark(head);
+    /// Deletes a live entry, or takes the deletion of one back. Other entries keep their places.
+    pub fn toggle_deleted(&mut self, head: &Head) {
+        self.toggle_mark(head);
         let (live, deleted) = self.counts();
-        self.set_counts(live.saturating_sub(1), deleted.saturating_add(1));
+        let revived_count = if head.is_deleted { 1 } else { -1 };
+        self.set_counts(live.saturating_add_signed(revived_count), deleted.saturating_add_signed(-revived_count));
     }
 
     /// Deletes entries from the front while `goes` says so of an entry and of how many were deleted before it. Returns how
     /// many were deleted.
-    pub fn delete_front(&mut self, base: StreamId, goes: impl Fn(StreamId, u64) -> bool) -> u64 {
+    pub fn delete_front(&mut self, base: StreamId, mut goes: impl FnMut(StreamId, u64) -> bool) -> u64 {
         let mut removed = 0;
         let Some(header) = self.header() else { return 0 };
         let mut at = self.listpack.next(header.end);
@@ -178,7 +179,7 @@ impl Node {
             }
             at = self.behind(&head);
             if head.is_live() {
-                self.mark(&head);
+                self.toggle_mark(&head);
                 removed += 1;
             }
         }
@@ -187,10 +188,18 @@ impl Node {
         removed
     }
 
-    /// Setting the lowest bit never changes how many bytes the flags take.
-    fn mark(&mut self, head: &Head) {
+    /// Takes the last [`Node::append`] back.
+    pub fn pop(&mut self, base: StreamId) {
+        let head = self.backward(base).next().expect("an entry was appended");
+        self.listpack.remove_range(head.flags, usize::MAX);
+        let (live, deleted) = self.counts();
+        self.set_counts(live - 1, deleted);
+    }
+
+    /// The lowest bit never changes how many bytes the flags take.
+    fn toggle_mark(&mut self, head: &Head) {
         let flags = self.listpack.get(head.flags).integer().unwrap_or(0);
-        self.listpack.overwrite_integer(head.flags, flags | DELETED);
+        self.listpack.overwrite_integer(head.flags, flags ^ DELETED);
     }
 
     /// The entry that stands last, deleted or not.

@@ -111,24 +111,17 @@ impl Nodes {
         true
     }
 
-    pub fn remove(&mut self, place: NodePlace) {
-        let Some(nodes) = self.runs.get_mut(place.run) else { return };
-        if place.index < nodes.len() {
-            nodes.remove(place.index);
-            self.count -= 1;
-            if nodes.is_empty() {
-                self.runs.remove(place.run);
-                if self.runs.capacity() > 4 * self.runs.len() + 16 {
-                    self.runs.shrink_to(2 * self.runs.len());
-                }
+    pub fn remove(&mut self, place: NodePlace) -> Option<Node> {
+        let nodes = self.runs.get_mut(place.run).filter(|nodes| place.index < nodes.len())?;
+        let (_, node) = nodes.remove(place.index);
+        self.count -= 1;
+        if nodes.is_empty() {
+            self.runs.remove(place.run);
+            if self.runs.capacity() > 4 * self.runs.len() + 16 {
+                self.runs.shrink_to(2 * self.runs.len());
             }
         }
-    }
-
-    pub fn remove_first(&mut self) {
-        if let Some(place) = self.first() {
-            self.remove(place);
-        }
+        Some(node)
     }
 
     /// Drops the last node; whether there was one.

@@ -1,6 +1,8 @@
 //! Requests that may use keys of any core, while the slots are spread.
 
 mod attempts;
+mod series;
+mod sweep;
 mod undo;
 
 use std::time::Duration;

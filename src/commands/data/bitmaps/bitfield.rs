@@ -59,7 +59,8 @@ fn write(cx: &mut DataContext<'_>, args: &Args<'_>, steps: &[Step], last: u64) -
     let is_new = !entry.exists();
     let reply = &mut cx.reply;
     reply.array(steps.len());
-    let (grew, changed) = entry.update_bytes_if(|bytes| {
+    let ranges = steps.iter().map(|step| super::bytes_of(step.field.at, step.field.width));
+    let (grew, changed) = entry.update_ranges(ranges, |bytes| {
         // As in Redis, the string may come or grow and yet count as untouched, when every step fails.
         let grew = grow(bytes, last);
         let mut changed = false;

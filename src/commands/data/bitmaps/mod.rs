@@ -44,7 +44,7 @@ fn setbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if let Some(value) = entry.value() {
         string(value)?;
     }
-    let (before, changed) = entry.update_bytes_if(|bytes| {
+    let (before, changed) = entry.update_ranges(std::iter::once(bytes_of(offset, 1)), |bytes| {
         let grew = grow(bytes, offset);
         let before = bits::field(bytes, offset, 1);
         bits::set_field(bytes, offset, 1, bit);
@@ -56,6 +56,11 @@ fn setbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.notify(NotifyFlags::STRING, "setbit", &args[1]);
     }
     Ok(())
+}
+
+/// The bytes that hold `width` bits from the bit `first` on.
+fn bytes_of(first: u64, width: u32) -> std::ops::Range<usize> {
+    (first / 8) as usize..(first + u64::from(width)).div_ceil(8) as usize
 }
 
 /// Pads a string with zeros until it has the bit `last`; whether it had to.

@@ -117,7 +117,7 @@ fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if !sum.set_to_sum(&keys.iter().map(source).collect::<Option<Vec<_>>>().ok_or(MISSING)?) {
         return Err(error("CMS: MERGE overflow"));
     }
-    edit(cx, args, "cms.merge", |sketch: &mut CountMinSketch, _| (*sketch = sum, true))?;
+    edit(cx, args, "cms.merge", |sketch: &mut CountMinSketch, _| (sketch.replace(sum), true))?;
     cx.reply.ok();
     Ok(())
 }

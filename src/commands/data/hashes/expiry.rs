@@ -11,9 +11,9 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::ValueKind;
 use crate::keyspace::hash::{FieldEdit, Hash, LiveHash};
 use crate::keyspace::listpack::Digits;
+use crate::keyspace::{Edit, ValueKind};
 use crate::resp::Args;
 
 /// What the commands reply for one field.
@@ -86,7 +86,7 @@ fn change_fields(
     entry.expire_fields(fields.iter().copied());
     cx.reply.array(fields.len());
     let (mut changed, mut names) = (Vec::with_capacity(fields.len()), fields.iter().copied());
-    let mut change_all = |hash: &mut Hash| {
+    let mut change_all = |hash: &mut Edit<'_, Hash>| {
         hash.edit_fields(fields, &mut |found| {
             let (edit, outcome) = found.map_or((FieldEdit::Keep, NO_FIELD), |(_, expiry)| change.of_field(expiry));
             match replies_values {
@@ -98,7 +98,7 @@ fn change_fields(
         });
     };
     if entry.edit_hash(&mut change_all).is_none() {
-        change_all(&mut Hash::default());
+        change_all(&mut Edit::unrecorded(&mut Hash::default()));
     }
     let is_emptied = entry.commit(changed.len() as u64);
     if changed.is_empty() {
@@ -280,7 +280,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hpexpireat",
         arity: Arity::AtLeast(6),
-        flags: Flags::WRITE.and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BUNDLED),
         keys: Keys::At(1, Access::CHANGE),
         group: Group::Hash,
         since: "7.4.0",

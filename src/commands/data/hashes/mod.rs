@@ -16,9 +16,9 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::Entry;
 use crate::keyspace::hash::{Hash, HashLimits, LiveHash};
 use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::{Edit, Entry};
 use crate::resp::{Args, Reply, RespVersion};
 
 /// When hashes leave their small form, by the configuration.
@@ -47,11 +47,12 @@ fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> 
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let added =
-        match entry.edit_or_new(|hash: &mut Hash| (!hash.has_expiries()).then(|| set_pairs(hash, args, limits)))? {
-            Some(added) => added,
-            None => set_pairs_among_expiring(&mut entry, args, limits)?,
-        };
+    let added = match entry
+        .edit_or_new(|hash: &mut Edit<'_, Hash>| (!hash.has_expiries()).then(|| set_pairs(hash, args, limits)))?
+    {
+        Some(added) => added,
+        None => set_pairs_among_expiring(&mut entry, args, limits)?,
+    };
     entry.commit((args.len() - 2) as u64 / 2);
     cx.notify_fields("hset", &args[1], (2..args.len()).step_by(2).map(|at| &args[at]));
     Ok(added)
@@ -59,7 +60,7 @@ fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> 
 
 /// Returns how many fields are new.
 #[inline(always)]
-fn set_pairs(hash: &mut Hash, args: &Args<'_>, limits: HashLimits) -> u64 {
+fn set_pairs(hash: &mut Edit<'_, Hash>, args: &Args<'_>, limits: HashLimits) -> u64 {
     hash.make_room(args.iter().skip(2), limits);
     let mut added = 0;
     for index in (2..args.len()).step_by(2) {
@@ -80,7 +81,7 @@ fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.get(2).into_iter());
-    let absent = entry.edit_or_new(|hash: &mut Hash| {
+    let absent = entry.edit_or_new(|hash: &mut Edit<'_, Hash>| {
         let absent = !hash.contains(&args[2]);
         if absent {
             hash.make_room(args.iter().skip(2), limits);
@@ -172,11 +173,11 @@ fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.iter().skip(2));
     let mut named = Vec::new();
-    let mut remove = |hash: &mut Hash| {
+    let mut remove = |hash: &mut Edit<'_, Hash>| {
         let removed = args.iter().skip(2).filter(|field| hash.remove(field));
         removed.inspect(|field| named.extend(names_fields.then_some(*field))).count() as u64
     };
-    let removed = match entry.edit(|hash: &mut Hash| (!hash.has_expiries()).then(|| remove(hash)))? {
+    let removed = match entry.edit(|hash: &mut Edit<'_, Hash>| (!hash.has_expiries()).then(|| remove(hash)))? {
         Some(Some(removed)) => removed,
         _ => entry.edit_hash(remove).unwrap_or(0),
     };

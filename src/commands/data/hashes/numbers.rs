@@ -7,6 +7,7 @@ use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Edit;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::listpack::Digits;
 use crate::resp::Args;
@@ -19,7 +20,7 @@ fn hincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.get(2).into_iter());
     // The field keeps its expiry, so the table has nothing to count. In a new hash, nothing can fail.
-    let after = entry.edit_or_new(|hash: &mut Hash| {
+    let after = entry.edit_or_new(|hash: &mut Edit<'_, Hash>| {
         let before = match hash.get(&args[2]) {
             None => 0,
             Some(value) => value.integer().ok_or(CommandError::text_static("ERR hash value is not an integer"))?,
@@ -55,7 +56,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let mut text = Vec::new();
     after.format_human(&mut text);
-    let has_expiry = entry.edit_or_new(|hash: &mut Hash| {
+    let has_expiry = entry.edit_or_new(|hash: &mut Edit<'_, Hash>| {
         hash.update(&args[2], &text, limits);
         hash.expiry(&args[2]).is_some()
     })?;

@@ -15,6 +15,7 @@ mod set;
 mod targets;
 
 use crate::base::number::parse_i64;
+use crate::commands::data::footprints;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
@@ -171,6 +172,7 @@ const CALCULATES: CommandSpec = CommandSpec { arity: Arity::AtLeast(4), syntax: 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.set",
+        keys: Keys::At(1, Access::CHANGE_AND_RETURN.with(&footprints::JSON_SET)),
         summary: "Sets a JSON document, or values in it.",
         syntax: "key path value [NX | XX] [FPHA <FP16 | BF16 | FP32 | FP64>]",
         run: Run::OnKeys(set::set),

@@ -12,7 +12,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::{End, Incoming, List, ListLimits};
-use crate::keyspace::{Lookup, ValueKind};
+use crate::keyspace::{Edit, Lookup, ValueKind};
 use crate::resp::Args;
 
 /// A recorded push ends after so many bytes, because the reader of files refuses a command of 4 GiB.
@@ -84,7 +84,7 @@ impl Move {
             return Ok(false);
         }
         let is_one_list = source == destination;
-        let pushed = entry.edit(|list: &mut List| {
+        let pushed = entry.edit(|list: &mut Edit<'_, List>| {
             let pushed = self.take(list, self.count.min(length));
             if is_one_list {
                 push_all(list, self.to, &pushed, limits);
@@ -115,7 +115,7 @@ impl Move {
     }
 
     /// Pops `count` elements, and returns them in the order in which they must be pushed.
-    fn take(&self, list: &mut List, count: usize) -> Vec<Vec<u8>> {
+    fn take(&self, list: &mut Edit<'_, List>, count: usize) -> Vec<Vec<u8>> {
         let pop = |_| {
             let element = list.end(self.from).expect("the list has so many elements").to_vec();
             list.remove_end(self.from, 1);
@@ -160,7 +160,7 @@ impl Move {
     }
 }
 
-fn push_all(list: &mut List, end: End, elements: &[Vec<u8>], limits: ListLimits) {
+fn push_all(list: &mut Edit<'_, List>, end: End, elements: &[Vec<u8>], limits: ListLimits) {
     list.grow_for(elements.len(), elements.iter().map(Vec::len).sum(), limits);
     elements.iter().for_each(|element| list.push(end, Incoming::copied(element)));
 }

@@ -13,6 +13,7 @@ use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Edit;
 use crate::keyspace::list::{End, Incoming, Item, List, ListLimits, Side};
 use crate::keyspace::list::{position, span};
 use crate::resp::{Args, Reply};
@@ -85,7 +86,7 @@ fn push(cx: &mut DataContext<'_>, args: &Args<'_>, end: End, create: bool) -> Co
     }
     let added = args.len() - 2;
     let bytes = args.iter().skip(2).map(<[u8]>::len).fold(0, usize::saturating_add);
-    entry.edit_or_new(|list: &mut List| {
+    entry.edit_or_new(|list: &mut Edit<'_, List>| {
         list.grow_for(added, bytes, limits);
         (2..args.len()).for_each(|index| list.push(end, incoming(args, index)));
         cx.reply.integer(list.len() as i64);
@@ -104,7 +105,7 @@ fn linsert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let length = entry.edit(|list: &mut List| {
+    let length = entry.edit(|list: &mut Edit<'_, List>| {
         // Before the pivot is found: the encoding changes even if it is not, as in Redis.
         list.grow_for(1, args[4].len(), limits);
         if list.insert(&args[3], side, incoming(args, 4)) { list.len() as i64 } else { -1 }
@@ -153,7 +154,7 @@ fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn lset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let outcome = entry.edit(|list: &mut List| {
+    let outcome = entry.edit(|list: &mut Edit<'_, List>| {
         let index = integer(&args[2])?;
         list.grow_for(1, args[3].len(), limits);
         if !list.set(index, incoming(args, 3)) {
@@ -180,7 +181,7 @@ fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let remove = |list: &mut List| {
+    let remove = |list: &mut Edit<'_, List>| {
         let removed = list.remove_matching(&args[3], nearest, max);
         if removed > 0 {
             list.shrunk(limits);
@@ -204,7 +205,7 @@ fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let trim = |list: &mut List| {
+    let trim = |list: &mut Edit<'_, List>| {
         let before = list.len();
         let (first, kept) = span(start, stop, before);
         list.remove_range(first + kept, before - first - kept);

@@ -9,7 +9,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::{End, Incoming, Item, List};
-use crate::keyspace::{Lookup, ValueKind};
+use crate::keyspace::{Edit, Lookup, ValueKind};
 use crate::resp::Args;
 
 /// LMOVE source destination LEFT|RIGHT LEFT|RIGHT: the element, null without the source.
@@ -81,7 +81,7 @@ fn move_one(
     if wrong && entry.exists() {
         return Err(CommandError::WrongType);
     }
-    let taken = entry.edit(|list: &mut List| {
+    let taken = entry.edit(|list: &mut Edit<'_, List>| {
         let element = Taken::from(list, from);
         list.shrunk(limits);
         element
@@ -89,7 +89,7 @@ fn move_one(
     let Some(element) = taken else { return Ok(false) };
     let gone = entry.commit(1);
     let mut entry = cx.keyspace.write(db, destination_key);
-    entry.edit_or_new(|list: &mut List| {
+    entry.edit_or_new(|list: &mut Edit<'_, List>| {
         list.grow_for(1, element.incoming().bytes.len(), limits);
         list.push(to, element.incoming());
     })?;
@@ -109,7 +109,7 @@ fn move_one(
 fn rotate(cx: &mut DataContext<'_>, name: &[u8], from: End, to: End) -> Result<bool, CommandError> {
     let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let moved = entry.edit(|list: &mut List| {
+    let moved = entry.edit(|list: &mut Edit<'_, List>| {
         let element = Taken::from(list, from);
         list.grow_for(1, element.incoming().bytes.len(), limits);
         list.push(to, element.incoming());
@@ -132,7 +132,7 @@ enum Taken {
 
 impl Taken {
     /// Takes the element at an end of a list that has one.
-    fn from(list: &mut List, end: End) -> Taken {
+    fn from(list: &mut Edit<'_, List>, end: End) -> Taken {
         let taken = match list.end(end) {
             Some(Item::Plain(bytes)) => Taken::Shared(bytes.clone()),
             Some(item) => Taken::Copied(item.to_vec()),

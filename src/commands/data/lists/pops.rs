@@ -7,8 +7,8 @@ use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::ValueKind;
 use crate::keyspace::list::{End, List};
+use crate::keyspace::{Edit, ValueKind};
 use crate::resp::{Args, Reply};
 
 /// LPOP key [count].
@@ -65,7 +65,7 @@ fn take(
 ) -> Result<Option<usize>, CommandError> {
     let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let taken = entry.edit(|list: &mut List| {
+    let taken = entry.edit(|list: &mut Edit<'_, List>| {
         let count = count.min(list.len());
         write(&mut cx.reply, list, end, count);
         if count > 0 {

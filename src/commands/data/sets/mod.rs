@@ -17,9 +17,9 @@ use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::Digits;
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
+use crate::keyspace::{Digits, Edit};
 use crate::resp::{Args, Reply};
 
 /// When sets leave their small forms, by the configuration.
@@ -36,10 +36,10 @@ fn sadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let added = entry.edit_or_new(|set: &mut Set| {
+    let added = entry.edit_or_new(|set: &mut Edit<'_, Set>| {
         let count = args.len() - 2;
         if set.is_empty() {
-            *set = Set::for_first(&args[2], count, limits);
+            **set = Set::for_first(&args[2], count, limits);
         } else {
             set.make_room(count, limits);
         }
@@ -57,7 +57,8 @@ fn sadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn srem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let remove = |set: &mut Set| args.iter().skip(2).map(|member| u64::from(set.remove(Element::Bytes(member)))).sum();
+    let remove =
+        |set: &mut Edit<'_, Set>| args.iter().skip(2).map(|member| u64::from(set.remove(Element::Bytes(member)))).sum();
     let removed = entry.edit(remove)?.unwrap_or(0);
     let emptied = entry.commit(removed);
     cx.reply.integer(removed as i64);
@@ -89,16 +90,16 @@ fn smove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     }
     let mut entry = cx.keyspace.write(db, source);
-    entry.edit(|set: &mut Set| set.remove(member))?;
+    entry.edit(|set: &mut Edit<'_, Set>| set.remove(member))?;
     let emptied = entry.commit(1);
     cx.notify(NotifyFlags::SET, "srem", &args[1]);
     if emptied {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
     }
     let mut entry = cx.keyspace.write(db, destination);
-    let added = entry.edit_or_new(|set: &mut Set| {
+    let added = entry.edit_or_new(|set: &mut Edit<'_, Set>| {
         if set.is_empty() {
-            *set = Set::for_first(&args[3], 1, limits);
+            **set = Set::for_first(&args[3], 1, limits);
         }
         set.add(member, limits)
     })?;
@@ -191,7 +192,7 @@ fn spop_one(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Takes a random member out and replies it.
-fn pop(set: &mut Set, random: &mut Random, reply: &mut Reply<'_>) -> Option<OwnedMember> {
+fn pop(set: &mut Edit<'_, Set>, random: &mut Random, reply: &mut Reply<'_>) -> Option<OwnedMember> {
     let drawn = set.random(random).map(|member| match member {
         Element::Integer(integer) => OwnedMember::Integer(integer),
         Element::Bytes(bytes) => OwnedMember::Bytes(bytes.to_vec()),
@@ -229,12 +230,12 @@ fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let random = &mut *cx.random;
     let mut entry = cx.keyspace.write(db, key);
     let mut gone = Gone(journals.then(Vec::new));
-    let mut take = |set: &mut Set| {
+    let mut take = |set: &mut Edit<'_, Set>| {
         let popped = count.min(set.len());
         let left = set.len() - popped;
         if left == 0 {
             reply_all(&mut cx.reply, set, limits);
-            *set = Set::default();
+            **set = Set::default();
         } else if popped < left.saturating_mul(KEEP_FACTOR) {
             cx.reply.set(popped);
             pop_few(set, popped, random, &mut cx.reply, &mut gone);
@@ -242,7 +243,7 @@ fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             let kept = take_kept(set, left, limits, random);
             reply_members(&mut cx.reply, set);
             set.iter().for_each(|member| gone.note(member));
-            *set = kept;
+            **set = kept;
         }
         popped
     };
@@ -297,7 +298,7 @@ fn reply_all(reply: &mut Reply<'_>, set: &Set, limits: SetLimits) {
 /// When at least this many times as many members go as stay, it is those that stay that are drawn.
 const KEEP_FACTOR: usize = 5;
 
-fn pop_few(set: &mut Set, count: usize, random: &mut Random, reply: &mut Reply<'_>, gone: &mut Gone) {
+fn pop_few(set: &mut Edit<'_, Set>, count: usize, random: &mut Random, reply: &mut Reply<'_>, gone: &mut Gone) {
     if !matches!(set.form(), SetForm::Small(_)) {
         for member in (0..count).filter_map(|_| pop(set, random, reply)) {
             gone.note(member.element());

@@ -15,6 +15,7 @@ use pattern::{Found, Pattern};
 
 use crate::base::account::Account;
 use crate::base::number::parse_f64;
+use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
 use crate::engine::context::DataContext;
@@ -23,7 +24,7 @@ use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Grou
 use crate::keyspace::list::{End, Incoming, List};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::sorted_set::SortedSet;
-use crate::keyspace::{Object, StringValue, Value, ValueKind};
+use crate::keyspace::{Edit, Object, StringValue, Value, ValueKind};
 use crate::resp::{Args, Reply};
 
 /// SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination].
@@ -170,7 +171,7 @@ fn sorting_bytes(object: &Object) -> usize {
 fn enlarge(cx: &mut DataContext<'_>, name: &[u8]) {
     let _scope = Account::Data.enter();
     let (db, key, limits) = (cx.db(), cx.key(name), super::sorted_sets::limits(cx));
-    _ = cx.keyspace.write(db, key).edit(|set: &mut SortedSet| set.expect(usize::MAX, 0, limits));
+    _ = cx.keyspace.write(db, key).edit(|set: &mut Edit<'_, SortedSet>| set.expect(usize::MAX, 0, limits));
 }
 
 // ---- order --------------------------------------------------------------------------------------------------------------
@@ -400,7 +401,12 @@ const SORT: CommandSpec = CommandSpec {
     name: "sort",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SORTS),
-    keys: Keys::AtAndFound { at: 1, access: Access::READ, finder: keys, more: &[Access::READ, Access::WRITE] },
+    keys: Keys::AtAndFound {
+        at: 1,
+        access: Access::READ.with(&footprints::SORT),
+        finder: keys,
+        more: &[Access::READ, Access::WRITE],
+    },
     group: Group::Generic,
     since: "1.0.0",
     summary: "Sorts a list, a set or a sorted set, and returns or stores the result.",
@@ -415,7 +421,12 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sort_ro",
         flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::SORTS),
-        keys: Keys::AtAndFound { at: 1, access: Access::READ, finder: key, more: &[Access::READ] },
+        keys: Keys::AtAndFound {
+            at: 1,
+            access: Access::READ.with(&footprints::SORT),
+            finder: key,
+            more: &[Access::READ],
+        },
         since: "7.0.0",
         summary: "Returns a list, a set or a sorted set in order.",
         syntax: "key [BY by-pattern] [LIMIT offset count] [GET get-pattern [GET get-pattern ...]] [ASC | DESC] [ALPHA]",

@@ -7,6 +7,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Edit;
 use crate::keyspace::sorted_set::{AddRules, Added, NotANumber, SortedSet};
 use crate::resp::Args;
 
@@ -108,7 +109,7 @@ pub fn apply<'a>(
         return Ok(done);
     }
     let first_bytes = scored.clone().next().map_or(0, |(_, member)| member.len());
-    let outcome = entry.edit_or_new(|set: &mut SortedSet| {
+    let outcome = entry.edit_or_new(|set: &mut Edit<'_, SortedSet>| {
         set.expect(scored.len(), first_bytes, limits);
         for (score, member) in scored {
             let added = set.add(score, member, rules, limits)?;

@@ -1,6 +1,6 @@
 //! Taking members from either end: ZPOPMIN, ZPOPMAX, ZMPOP, and the same waiting for some: BZPOPMIN, BZPOPMAX, BZMPOP.
 
-use super::{Scores, names};
+use super::Scores;
 use crate::base::number::parse_i64;
 use crate::commands::data::elements::reply_element;
 use crate::config::NotifyFlags;
@@ -9,8 +9,8 @@ use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::ValueKind;
 use crate::keyspace::sorted_set::SortedSet;
+use crate::keyspace::{Edit, ValueKind};
 use crate::resp::{Args, RespVersion};
 
 /// From which end.
@@ -61,11 +61,10 @@ fn pop_first<'a>(
     count: usize,
     layout: Layout,
 ) -> Result<Option<(&'a [u8], usize)>, CommandError> {
-    let journals_elements = cx.journals_elements();
     for name in keys {
         let (key, db) = (cx.key(name), cx.db());
         let mut entry = cx.keyspace.write(db, key);
-        let popped = entry.edit(|set: &mut SortedSet| {
+        let popped = entry.edit(|set: &mut Edit<'_, SortedSet>| {
             let count = count.min(set.len());
             let is_max = end == End::Max;
             let ranks = if is_max { set.len() - count..set.len() } else { 0..count };
@@ -90,13 +89,11 @@ fn pop_first<'a>(
                 reply_element(&mut cx.reply, member);
                 scores.reply(&mut cx.reply, score);
             }
-            let members = if journals_elements { names(set, ranks.clone()) } else { Vec::new() };
             set.remove_ranks(ranks);
-            (count, members)
+            count
         })?;
-        let Some((count, members)) = popped else { continue };
+        let Some(count) = popped else { continue };
         let is_gone = entry.commit(count as u64);
-        cx.journal_elements(name, members);
         if count > 0 {
             cx.notify(NotifyFlags::ZSET, end.event(), name);
             if is_gone {

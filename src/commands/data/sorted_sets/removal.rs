@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use super::bounds::{lex_range, ranks, score_range};
-use super::names;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Edit;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
@@ -40,16 +40,10 @@ fn remove_ranks(
     event: &'static str,
     ranks: impl Fn(&SortedSet) -> Range<usize>,
 ) -> CommandResult {
-    let (follows, mut members) = (cx.journals_elements(), Vec::new());
-    let removed = remove(cx, args, event, |set| {
+    remove(cx, args, event, |set| {
         let ranks = ranks(set);
-        if follows {
-            members = names(set, ranks.clone());
-        }
         set.remove_ranks(ranks)
-    });
-    cx.journal_elements(&args[1], members);
-    removed
+    })
 }
 
 /// Removes members and replies how many there were; a set that has become empty goes.
@@ -57,7 +51,7 @@ fn remove(
     cx: &mut DataContext<'_>,
     args: &Args<'_>,
     event: &'static str,
-    change: impl FnOnce(&mut SortedSet) -> usize,
+    change: impl FnOnce(&mut Edit<'_, SortedSet>) -> usize,
 ) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
     let mut entry = cx.keyspace.write(db, key);

@@ -13,6 +13,7 @@ use set_options::{Clause, Options};
 
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
+use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -375,8 +376,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "set",
         arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::At(1, Access::variable(access_of_set)),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BUNDLED),
+        keys: Keys::At(1, Access::variable(access_of_set).with(&footprints::SET)),
         group: Group::String,
         since: "1.0.0",
         summary: "Sets the string at a key, whatever was there before.",
@@ -460,7 +461,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "mget",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ },
+        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ.with(&footprints::MGET) },
         group: Group::String,
         since: "1.0.0",
         summary: "Returns the strings at several keys.",
@@ -472,7 +473,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "mset",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::WRITE },
+        keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::WRITE.with(&footprints::MSET) },
         group: Group::String,
         since: "1.0.1",
         summary: "Sets the strings at several keys.",
@@ -496,7 +497,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "msetex",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::CountedPairs { count_at: 1, access: Access::WRITE },
+        keys: Keys::CountedPairs { count_at: 1, access: Access::WRITE.with(&footprints::MSETEX) },
         group: Group::String,
         since: "8.4.0",
         summary: "Sets the strings at several keys, with one expiry for all.",

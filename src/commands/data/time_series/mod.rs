@@ -1,7 +1,7 @@
 //! The commands of time series, with the replies of Redis 8.
 //!
 //! A rule lets a command use keys that it does not name. In a cluster these have the slot of the named key. Without cluster mode
-//! they may be anywhere, so rows with the flag `LINKED` get all keys (`gate::span`). The commands that select by labels
+//! they may be anywhere, and are borrowed if another core has them (`engine::loans`). The commands that select by labels
 //! are in `commands::search::series`.
 
 mod creation;
@@ -11,6 +11,7 @@ mod writes;
 
 pub use links::{check_rename, follow_rename, forget_links};
 
+use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -53,11 +54,13 @@ const fn first_key(access: Access) -> Keys {
     Keys::Range { first: 1, last: 1, step: 1, access }
 }
 
+const WITH_RULES: Access = Access::CHANGE_AND_RETURN.with(&footprints::USES_RULES);
+
 const GET: CommandSpec = CommandSpec {
     name: "ts.get",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::MODULE).and(Flags::LINKED),
-    keys: first_key(Access::READ),
+    flags: Flags::READONLY.and(Flags::MODULE),
+    keys: first_key(Access::READ.with(&footprints::READS_SAMPLES)),
     group: Group::Module,
     since: "8.0.0",
     summary: "Returns the newest sample of a time series.",
@@ -81,8 +84,8 @@ const RANGE: CommandSpec = CommandSpec {
 const DEL: CommandSpec = CommandSpec {
     name: "ts.del",
     arity: Arity::Exactly(4),
-    flags: Flags::WRITE.and(Flags::MODULE).and(Flags::LINKED),
-    keys: first_key(Access::CHANGE_AND_RETURN),
+    flags: Flags::WRITE.and(Flags::MODULE),
+    keys: first_key(WITH_RULES),
     summary: "Removes the samples of a time series between two times.",
     complexity: "O(N) in the number of removed samples",
     syntax: "key from to",
@@ -129,7 +132,7 @@ const CREATE: CommandSpec = CommandSpec {
 const CREATERULE: CommandSpec = CommandSpec {
     name: "ts.createrule",
     arity: Arity::AtLeast(6),
-    keys: Keys::Pair(1, Access::CHANGE_AND_RETURN, Access::CHANGE),
+    keys: Keys::Pair(1, WITH_RULES, Access::CHANGE),
     summary: "Lets one time series get the aggregates of another, one for each bucket of time.",
     syntax: "sourcekey destkey AGGREGATION <aggregator bucket> [alignment]",
     run: Run::OnKeys(links::create_rule),
@@ -153,6 +156,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ts.info",
+        keys: first_key(Access::READ.with(&footprints::USES_RULES)),
         summary: "Returns the options, labels, rules and size of a time series.",
         syntax: "key [DEBUG]",
         run: Run::OnKeys(reads::info),
@@ -160,7 +164,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ts.madd",
-        keys: Keys::Range { first: 1, last: -1, step: 3, access: Access::CHANGE_AND_RETURN },
+        keys: Keys::Range { first: 1, last: -1, step: 3, access: WITH_RULES },
         summary: "Adds samples to time series that exist.",
         complexity: "O(N * M) in the numbers of samples and of rules",
         syntax: "<key timestamp value> [<key timestamp value> ...]",

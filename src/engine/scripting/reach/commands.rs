@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 
 use super::Reach;
 use super::flow::{Value, Values};
+use crate::engine::spec::footprint::Links;
 use crate::engine::spec::{CommandSpec, Flags, Keys, Run};
 use crate::engine::table::table;
 
@@ -25,15 +26,11 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
     match (spec.run, spec.keys) {
         (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => Reach::DeclaredKeys,
         (_, Keys::None) if spec.is_publish() => Reach::DeclaredKeys,
-        _ if has_keys_of_owner(spec) && spec.flags.has(Flags::LINKED) => Reach::AnyKey,
-        // The rules of a time series follow a RENAME. A loan covers only those of declared keys that exist before the script.
-        _ if spec.name == "restore" => Reach::AnyKey,
-        _ if matches!(spec.name, "rename" | "renamenx")
-            && reach_of_keys(spec.keys, arguments) != Some(Reach::DeclaredKeys) =>
-        {
-            Reach::AnyKey
-        }
-        _ if has_keys_of_owner(spec) => reach_of_keys(spec.keys, arguments).unwrap_or(Reach::AnyKey),
+        _ if has_keys_of_owner(spec) => match (spec.footprint().links, reach_of_keys(spec.keys, arguments)) {
+            // A loan covers the links that the declared keys have before the script.
+            (Links::Ignored, Some(reach)) | (Links::Renamed, Some(reach @ Reach::DeclaredKeys)) => reach,
+            _ => Reach::AnyKey,
+        },
         _ => Reach::WholeNode,
     }
 }
@@ -41,7 +38,8 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
 /// Whether this names a command whose first argument is its only key.
 pub(super) fn has_single_key(name: &[u8]) -> bool {
     let spec = table().find(name).map(|command| command.spec());
-    spec.is_some_and(|spec| has_keys_of_owner(spec) && matches!(spec.keys, Keys::At(1, _)))
+    spec.filter(|spec| spec.footprint().links == Links::Ignored)
+        .is_some_and(|spec| has_keys_of_owner(spec) && matches!(spec.keys, Keys::At(1, _)))
 }
 
 fn has_keys_of_owner(spec: &CommandSpec) -> bool {

@@ -20,6 +20,7 @@ use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::listpack::Element;
+use crate::keyspace::trail::{Ending, Inverse, Trail, Trailed, inverse};
 
 /// The highest index. The length of an array and its cursor can be one more.
 pub const INDEX_MAX: u64 = u64::MAX - 1;
@@ -38,6 +39,7 @@ pub struct Array {
     pages_bytes: usize,
     /// The index at which ARINSERT writes next. Above [`INDEX_MAX`], the cursor is exhausted.
     pub cursor: u64,
+    trail: Trail<Array>,
 }
 
 /// The elements between two indexes, upwards or downwards, each with its index.
@@ -91,6 +93,7 @@ impl Array {
     /// The index is above [`INDEX_MAX`].
     pub fn set(&mut self, index: u64, value: Element<'_>) -> bool {
         assert!(index <= INDEX_MAX);
+        self.save(index..=index);
         let (value, count_before) = (Packed::of(value), self.count);
         let number = self.page_with_room(index, value.bytes().len());
         self.edit(number, &mut |page| page.put(index, value));
@@ -111,6 +114,7 @@ impl Array {
         if (first_page, start) >= (last_page, end) {
             return 0;
         }
+        self.save(indexes);
         if first_page == last_page {
             self.remove_in_page(first_page, start..end);
         } else {
@@ -122,6 +126,30 @@ impl Array {
         self.merge_around(first_page);
         self.pages.shrink_to(4 * self.pages.len());
         count_before - self.count
+    }
+
+    /// Adds the elements in a range of indexes to the trail, if that is open.
+    #[inline]
+    fn save(&mut self, indexes: RangeInclusive<u64>) {
+        /// For more elements, the trail shares all pages.
+        const COPIED_MAX: usize = 256;
+        if !self.trail.is_open() {
+            return;
+        }
+        let elements = || self.walk(*indexes.start(), *indexes.end());
+        if elements().nth(COPIED_MAX).is_some() {
+            let old = self.shared_copy();
+            return self.trail.add(|array| *array = old);
+        }
+        let old: Vec<_> = elements().map(|(index, value)| (index, value.to_vec())).collect();
+        self.trail.add(move |array| {
+            array.remove(indexes);
+            old.iter().for_each(|(index, value)| _ = array.set(*index, Element::Bytes(value)));
+        });
+    }
+
+    fn shared_copy(&mut self) -> Array {
+        Array { pages: self.pages.iter_mut().map(Share::share).collect(), trail: Trail::default(), ..*self }
     }
 
     /// The number of the page that has this index, or would get it. 0 if there are no pages.
@@ -247,6 +275,17 @@ impl<'a> Iterator for Walk<'a> {
     }
 }
 
+impl Trailed for Array {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let cursor = self.cursor;
+        self.trail.open().then(|| inverse(move |array: &mut Array| array.cursor = cursor))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        std::mem::take(&mut self.trail).close(self, ending);
+    }
+}
+
 impl ModuleType for Box<Array> {
     const INFO: TypeInfo =
         TypeInfo { name: "array", version: 0, module: "", prefix: "ar", own_command: "arset", category: "@array" };
@@ -280,7 +319,7 @@ impl ModuleType for Box<Array> {
     }
 
     fn share(&mut self) -> Self {
-        Box::new(Array { pages: self.pages.iter_mut().map(Share::share).collect(), ..**self })
+        Box::new(self.shared_copy())
     }
 
     fn stored_bytes(&self) -> usize {

@@ -31,6 +31,7 @@ impl Array {
         if newest < INDEX_MAX {
             self.remove(newest + 1..=length - 1 - older_count);
         }
+        self.save(0..=INDEX_MAX);
         self.move_to_front(newest + 1);
         self.cursor = 0;
         for number in 0..self.pages.len() {

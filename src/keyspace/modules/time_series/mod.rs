@@ -44,6 +44,7 @@ use crate::base::sharing::Share;
 use crate::config::{DuplicatePolicy, SeriesEncoding};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Inverse, Trailed, inverse};
 use rules::Links;
 use samples::Samples;
 
@@ -214,6 +215,11 @@ impl TimeSeries {
             + self.linked_keys().map(|key| size_class(key.len())).sum::<usize>()
     }
 
+    /// Whether it is [`Trailed`]. A series without chunks is not.
+    pub(in crate::keyspace) fn has_trails(&self) -> bool {
+        self.samples.has_trail()
+    }
+
     /// Tells a series its key.
     pub(in crate::keyspace) fn set_key(&mut self, key: &[u8]) {
         if *self.key != *key {
@@ -296,6 +302,21 @@ impl TimeSeries {
         // The sample may have split a chunk, or sealed the tail.
         self.samples.remove_chunks_before(self.floor());
         Ok(values)
+    }
+}
+
+impl Trailed for TimeSeries {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let restore_tail = self.samples.open_trail()?;
+        let old = (self.labels.clone(), self.settings, self.links.clone());
+        Some(inverse(move |series: &mut TimeSeries| {
+            restore_tail(&mut series.samples);
+            (series.labels, series.settings, series.links) = old;
+        }))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        self.samples.close_trail(ending);
     }
 }
 

@@ -9,6 +9,7 @@ use super::packing::{pack, plain_bytes, plain_samples, unpack};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Trail};
 
 /// The most samples of a chunk.
 pub const CHUNK_SAMPLES: usize = if cfg!(test) { 140 } else { 512 };
@@ -46,6 +47,7 @@ struct Sealed {
     /// The memory of the chunks' packed bytes.
     packed_bytes: usize,
     is_plain: bool,
+    trail: Trail<Sealed>,
 }
 
 #[derive(Clone, Debug)]
@@ -180,7 +182,7 @@ impl Samples {
             self.tail.extend(samples.pop());
             self.replace_part(last, &samples);
         }
-        self.sealed.take_if(|sealed| sealed.chunks.is_empty());
+        self.free_if_unused();
         count_before - self.count()
     }
 
@@ -190,7 +192,7 @@ impl Samples {
         if self.chunks().front().is_some_and(|chunk| chunk.last_time < time) {
             let end = self.part_for(time);
             self.sealed.iter_mut().for_each(|sealed| sealed.remove(0..end));
-            self.sealed.take_if(|sealed| sealed.chunks.is_empty());
+            self.free_if_unused();
         }
     }
 
@@ -230,6 +232,26 @@ impl Samples {
         self.sealed.as_ref().map_or(&NO_CHUNKS, |sealed| &sealed.chunks)
     }
 
+    /// Whether there are chunks, or were when the trail was opened.
+    pub fn has_trail(&self) -> bool {
+        self.sealed.is_some()
+    }
+
+    /// Opens the trail of the chunks, and returns what restores the tail. `None` if it is open already.
+    pub fn open_trail(&mut self) -> Option<impl FnOnce(&mut Samples) + use<>> {
+        let tail = self.sealed.as_mut()?.trail.open().then(|| self.tail.clone())?;
+        Some(move |samples: &mut Samples| samples.tail = tail)
+    }
+
+    pub fn close_trail(&mut self, ending: Ending) {
+        self.sealed.iter_mut().for_each(|sealed| std::mem::take(&mut sealed.trail).close(sealed, ending));
+        self.free_if_unused();
+    }
+
+    fn free_if_unused(&mut self) {
+        self.sealed.take_if(|sealed| sealed.chunks.is_empty() && !sealed.trail.is_open());
+    }
+
     /// The first part that does not end before `time`, or else the tail.
     fn part_for(&self, time: i64) -> usize {
         self.chunks().partition_point(|chunk| chunk.last_time < time)
@@ -260,7 +282,7 @@ impl Samples {
         if kept.is_empty() {
             return sealed.remove(part..part + 1);
         }
-        sealed.replace(part, kept);
+        sealed.replace(part, sealed.chunk_of(kept));
         if !split_off.is_empty() {
             sealed.insert(part + 1, split_off);
         }
@@ -275,7 +297,7 @@ impl Samples {
                 let mut samples = Vec::with_capacity(last.count + count);
                 last.read(self.is_plain, &mut samples);
                 samples.extend_from_slice(&self.tail[..count]);
-                sealed.replace(sealed.chunks.len() - 1, &samples);
+                sealed.replace(sealed.chunks.len() - 1, sealed.chunk_of(&samples));
             }
             None => sealed.insert(usize::MAX, &self.tail[..count]),
         }
@@ -287,7 +309,7 @@ impl Share for Samples {
     fn share(&mut self) -> Samples {
         let sealed = self.sealed.as_mut().map(|sealed| {
             let chunks = sealed.chunks.iter_mut().map(|chunk| Chunk { packed: chunk.packed.share(), ..*chunk });
-            Box::new(Sealed { chunks: chunks.collect(), ..**sealed })
+            Box::new(Sealed { chunks: chunks.collect(), trail: Trail::default(), ..**sealed })
         });
         Samples { tail: self.tail.clone(), sealed, is_plain: self.is_plain }
     }
@@ -311,32 +333,38 @@ impl Sealed {
 
     /// Packs at least one sample into a new chunk at `index`, or at the end if that is higher.
     fn insert(&mut self, index: usize, samples: &[Sample]) {
-        let chunk = self.counted_chunk(samples);
+        self.insert_chunk(index.min(self.chunks.len()), self.chunk_of(samples));
+    }
+
+    fn insert_chunk(&mut self, index: usize, chunk: Chunk) {
+        self.samples_count += chunk.count;
+        self.packed_bytes += size_class(chunk.packed.len());
         if self.chunks.len() == self.chunks.capacity() {
             self.chunks.reserve_exact(self.chunks.len() / 4 + 1);
         }
-        self.chunks.insert(index.min(self.chunks.len()), chunk);
+        self.chunks.insert(index, chunk);
+        self.trail.add(move |sealed| sealed.remove(index..index + 1));
     }
 
-    fn replace(&mut self, index: usize, samples: &[Sample]) {
-        let chunk = self.counted_chunk(samples);
+    fn replace(&mut self, index: usize, chunk: Chunk) {
         let old = std::mem::replace(&mut self.chunks[index], chunk);
-        self.samples_count -= old.count;
-        self.packed_bytes -= size_class(old.packed.len());
+        self.samples_count = self.samples_count + self.chunks[index].count - old.count;
+        self.packed_bytes =
+            self.packed_bytes + size_class(self.chunks[index].packed.len()) - size_class(old.packed.len());
+        self.trail.add(move |sealed| sealed.replace(index, old));
     }
 
     fn remove(&mut self, indexes: std::ops::Range<usize>) {
+        let first = indexes.start;
         for old in self.chunks.drain(indexes) {
             self.samples_count -= old.count;
             self.packed_bytes -= size_class(old.packed.len());
+            self.trail.add(move |sealed| sealed.insert_chunk(first, old));
         }
     }
 
-    /// Packs samples, and adds them to the totals.
-    fn counted_chunk(&mut self, samples: &[Sample]) -> Chunk {
-        let packed = if self.is_plain { plain_bytes(samples).into() } else { pack(samples) };
-        self.samples_count += samples.len();
-        self.packed_bytes += size_class(packed.len());
+    fn chunk_of(&self, samples: &[Sample]) -> Chunk {
+        let packed: Box<[u8]> = if self.is_plain { plain_bytes(samples).into() } else { pack(samples) };
         let count = samples.len();
         Chunk { first_time: samples[0].time, last_time: samples[count - 1].time, count, packed: packed.into() }
     }

@@ -156,14 +156,14 @@ fn a_transaction_runs_once_if_its_script_arrives_while_it_waits() {
     let (mut node, [_, runner, loader, _], [_, _, c, _]) = started("");
     let code = "\"return redis.call('GET', KEYS[1])\"";
     let digest = node.call(loader, &format!("SCRIPT LOAD {code}")).text();
-    node.expect(loader, &format!("SCRIPT FLUSH\nSETRANGE {{{c}}}big 100000 x"), &["+OK", ":100001"]);
-    let transaction = format!("MULTI\nINCR {c}\nEVALSHA {digest} 1 {c}\nAPPEND {{{c}}}big y");
+    node.expect(loader, &format!("SCRIPT FLUSH\nTOPK.RESERVE {{{c}}}big 1 9999 9 0.9"), &["+OK", "+OK"]);
+    let transaction = format!("MULTI\nINCR {c}\nEVALSHA {digest} 1 {c}\nTOPK.ADD {{{c}}}big y");
     node.expect(runner, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
     node.hold(0);
     node.send(runner, "EXEC");
     node.expect(loader, &format!("EVAL {code} 1 {c}"), &["nil"]);
     node.release(0);
-    assert!(node.reply(runner).to_string().ends_with(":100002]"));
+    assert!(node.reply(runner).to_string().ends_with("[nil]]"));
     node.expect(loader, &format!("GET {c}"), &["'1'"]);
 }
 
@@ -172,9 +172,10 @@ fn a_script_whose_undo_log_would_be_large_runs_with_all_keys() {
     // How to fill, how to change, how often, and the reruns that this takes.
     for (fill, change, count, reruns_count) in [
         ("'RPUSH', k, v", "'LSET', k, i, v", 5, 0),
-        ("'RPUSH', k, v", "'LSET', k, i, v", 50, 1),
+        ("'RPUSH', k, v", "'LSET', k, i, v", 50, 0),
+        ("'RPUSH', k, v", "'LSET', k, i, v", 199, 1),
         ("'RPUSH', k, v", "'LTRIM', k, 0, 0", 1, 1),
-        ("'RPUSH', k, v", "'LINSERT', k, 'BEFORE', v, 1", 1, 1),
+        ("'RPUSH', k, v", "'LINSERT', k, 'BEFORE', v, 1", 1, 0),
         ("'ZADD', k, i, v", "'ZREMRANGEBYRANK', k, 1, -1", 1, 1),
         ("'XADD', k, '*', 'f', v", "'XTRIM', k, 'MAXLEN', 1", 1, 0),
         ("'HSET', k, i, v", "'HSET', k, 1, v", 200, 1),

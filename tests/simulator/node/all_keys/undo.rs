@@ -3,6 +3,7 @@
 use slotcore::base::random::Random;
 use slotcore::runtime::simulation::ClientId;
 
+use crate::node::reply::Value;
 use crate::node::script::TestNode;
 
 /// Runs the commands in its arguments, each with its words in one string.
@@ -22,24 +23,36 @@ const WRITES: &[&str] = &[
     "LTRIM $l 0 $n", "LTRIM $l $n -1", "LSET $l $i $m", "LREM $l $i $m", "LINSERT $l BEFORE $m $m", "LPOP $l 9999",
     "XADD $x * f $m", "XADD $x MAXLEN ~ $n * f $m", "XADD $x MAXLEN $n * f $m", "XTRIM $x MAXLEN ~ 590", "XTRIM $x MAXLEN $n",
     "XDEL $x $n-1", "XREADGROUP GROUP g c COUNT $n STREAMS $x >", "XGROUP CREATE $x $m 0", "XACK $x g $n-1",
+    "XGROUP DESTROY $x g", "XGROUP CREATE $x g 0", "XGROUP DELCONSUMER $x g c", "XCLAIM $x g $m 0 $n-1 FORCE", "XTRIM $x MINID $n",
+    "XNACK $x g FAIL IDS 2 $n-1 $n-1", "XDELEX $x DELREF IDS 1 $n-1", "XADD $x IDMP p $m * f v", "XCFGSET $x IDMP-MAXSIZE $n",
+    "XSETID $x $n-1", "RENAME $x $x", "RENAME $l $l", "RENAME $t $t", "SPOP $s 590", "SETBIT $v $n999 1", "LREM $l 0 $m",
+    "HSETEX $h EX 9999 FIELDS 1 $m v", "HPERSIST $h FIELDS 1 $m", "HEXPIRE $h 9999 FIELDS 2 $m $m",
+    "ARSET $a $n $m $m", "ARDELRANGE $a $n $n99", "ARDEL $a $n", "ARRING $a $n1 $m", "ARRING $a 999 $m", "ARINSERT $a $m",
+    "TS.ADD $t $n99 $i ON_DUPLICATE SUM", "TS.DEL $t $n $n99", "TS.ALTER $t RETENTION $n0 LABELS a $m",
+    "TS.CREATERULE $t $t AGGREGATION sum 10", "TS.DELETERULE $t $t", "BF.MADD $b $n $n $i", "CF.INSERT $c ITEMS $m $n $i", "CF.DEL $c $m",
 ];
 
-const TYPES: [&str; 6] = ["v", "h", "s", "z", "l", "x"];
+const TYPES: [&str; 10] = ["v", "h", "s", "z", "l", "x", "a", "t", "b", "c"];
 /// The key `h0` is a small hash, `h1` a medium one, `h2` a large one, and `h3` is missing.
 const SIZES: [usize; 3] = [2, 9, 600];
 
 fn fill(node: &mut TestNode, client: ClientId, tag: &str) {
     let code = "local k = function(name) return KEYS[1] .. name .. ARGV[1] end for n = 1, ARGV[2] + 0 do local m = 'm' .. n \
         redis.call('APPEND', k('v'), n) redis.call('HSET', k('h'), m, n) redis.call('SADD', k('s'), m) \
-        redis.call('ZADD', k('z'), n - 5, m) redis.call('RPUSH', k('l'), m) redis.call('XADD', k('x'), n .. '-1', 'f', m) end \
+        redis.call('ZADD', k('z'), n - 5, m) redis.call('RPUSH', k('l'), m) redis.call('XADD', k('x'), n .. '-1', 'f', m) \
+        redis.call('ARINSERT', k('a'), m) redis.call('TS.ADD', k('t'), n, n) redis.call('BF.INSERT', k('b'), 'CAPACITY', 3, 'ITEMS', m) \
+        redis.call('CF.INSERT', k('c'), 'CAPACITY', ARGV[2] + 2, 'ITEMS', m) end \
         return redis.call('XGROUP', 'CREATE', k('x'), 'g', 0)";
     for (index, size) in SIZES.iter().enumerate() {
         node.expect(client, &format!("EVAL \"{code}\" 1 {tag} {index} {size}"), &["+OK"]);
     }
 }
 
-fn random_write(random: &mut Random, tag: &str) -> String {
-    let template = WRITES[random.below(WRITES.len() as u64) as usize];
+/// Most writes are to keys of the type `focus`, so that they meet.
+fn random_write(random: &mut Random, tag: &str, focus: &str) -> String {
+    let wanted = if random.below(4) == 0 { String::new() } else { format!("${focus}") };
+    let templates = Vec::from_iter(WRITES.iter().filter(|template| template.contains(&wanted)));
+    let template = templates[random.below(templates.len() as u64) as usize];
     let mut pieces = template.split('$');
     let mut line = pieces.next().unwrap().to_owned();
     for piece in pieces {
@@ -47,7 +60,7 @@ fn random_write(random: &mut Random, tag: &str) -> String {
             "m" => format!("m{}", random.below(14)),
             "n" => random.below(12).to_string(),
             "i" => (random.below(24) as i64 - 12).to_string(),
-            "k" => format!("{tag}{}{}", TYPES[random.below(6) as usize], random.below(4)),
+            "k" => format!("{tag}{}{}", TYPES[random.below(TYPES.len() as u64) as usize], random.below(4)),
             name => format!("{tag}{name}{}", random.below(4)),
         };
         line += &piece[1..];
@@ -63,24 +76,32 @@ fn contents(node: &mut TestNode, client: ClientId, tag: &str) -> Vec<String> {
     {
         let key = format!("{tag}{name}{index}");
         node.expect(client, &format!("SELECT {db}"), &["+OK"]);
-        let (command, is_ordered) = match &*node.call(client, &format!("TYPE {key}")).text() {
-            "hash" => (format!("HGETALL {key}"), false),
-            "set" => (format!("SMEMBERS {key}"), false),
-            "zset" => (format!("ZRANGE {key} 0 -1 WITHSCORES"), true),
-            "list" => (format!("LRANGE {key} 0 -1"), true),
-            "stream" => (format!("XINFO STREAM {key} FULL COUNT 0"), true),
-            _ => (format!("GET {key}"), true),
-        };
-        let value = node.call(client, &command).to_string();
-        let mut items: Vec<&str> = value.trim_matches(['[', ']']).split(", ").collect();
-        if !is_ordered {
-            items.sort_unstable();
-        }
-        let facts =
-            ["PEXPIRETIME", "OBJECT ENCODING"].map(|name| node.call(client, &format!("{name} {key}")).to_string());
-        contents.push(format!("{db} {key} {facts:?} {}", items.join(" ")));
+        contents.push(format!("{db} {key} {}", state_of(node, client, &key)));
     }
     contents
+}
+
+/// All that clients can read of a key, without what depends on its layout in memory.
+pub fn state_of(node: &mut TestNode, client: ClientId, key: &str) -> String {
+    let mut call = |request: &str| node.call(client, &request.replace("$k", key));
+    let sorted = |reply: Value, width: usize| {
+        let mut items =
+            Vec::from_iter(reply.items().chunks(width).map(|item| format!("{} {}", item[0], item[width - 1])));
+        items.sort_unstable();
+        items.join(" ")
+    };
+    let value = match &*call("TYPE $k").text() {
+        "none" => return String::new(),
+        "hash" => {
+            let fields: String = (0..14).map(|number| format!(" m{number}")).collect();
+            sorted(call("HGETALL $k"), 2) + &call(&format!("HPEXPIRETIME $k FIELDS 14{fields}")).to_string()
+        }
+        "set" => sorted(call("SMEMBERS $k"), 1),
+        "list" => call("LRANGE $k 0 -1").to_string(),
+        "stream" => format!("{} {}", call("XINFO STREAM $k FULL COUNT 30"), call("DUMP $k").bytes().escape_ascii()),
+        _ => call("DUMP $k").bytes().escape_ascii().to_string(),
+    };
+    format!("{} {} {value}", call("PEXPIRETIME $k"), call("OBJECT ENCODING $k"))
 }
 
 #[test]
@@ -93,8 +114,12 @@ fn an_undone_script_leaves_no_trace_in_the_data() {
         let (tag, foreign) = (format!("{{{}}}", node.key(1, "t")), node.key(0, "f"));
         fill(&mut node, runner, &tag);
         for round in 0..4 {
+            let focus = TYPES[seed as usize % TYPES.len()];
+            let [committed, writes] = [12, 60].map(|count_max| {
+                Vec::from_iter((0..=random.below(count_max)).map(|_| random_write(&mut random, &tag, focus)))
+            });
+            node.expect(runner, &format!("EVAL \"{SCRIPT}\" 1 {tag} '{}'", committed.join("' '")), &["nil"]);
             let before = contents(&mut node, reader, &tag);
-            let writes: Vec<String> = (0..=random.below(12)).map(|_| random_write(&mut random, &tag)).collect();
             // Core 0 cannot run the script again yet.
             node.hold(0);
             node.send(runner, &format!("EVAL \"{SCRIPT}\" 1 {tag} '{}' 'GET {foreign}'", writes.join("' '")));

@@ -1,0 +1,90 @@
+//! Large values that are sent to another node in pieces while they change: which of their elements have changed since.
+//!
+//! The sender *follows* a key from its first piece on. Changed fields and members are noted, and are sent again in any order. Of a
+//! list, the changes of its ends are noted in order, because what was sent is its beginning. Any other change *breaks* the
+//! value, which must be sent anew then. Streams and strings are not followed. Of a module's value, only its expiry and its
+//! replacement are noted here, and the journal keeps its commands.
+
+use std::collections::BTreeMap;
+
+use super::modules::time_series::TimeSeries;
+use super::recorder::Recorder;
+use super::{Keyspace, Object, Value};
+use crate::base::hash::{HashMap, HashSet};
+
+/// The followed keys, by database.
+#[derive(Default)]
+pub(super) struct Followed(BTreeMap<usize, HashMap<Box<[u8]>, Changes>>);
+
+/// What must be sent again of one value.
+#[derive(Default)]
+pub struct Changes {
+    pub elements: HashSet<Box<[u8]>>,
+    /// Elements that were appended to a list are left out, because its sender comes to them anyway.
+    pub ends: Vec<ListEnd>,
+    /// The expiry has changed.
+    pub expiry: bool,
+    pub(super) is_broken: bool,
+}
+
+/// What has happened to an end of a list.
+pub enum ListEnd {
+    /// These were put before the first, one after the other.
+    Pushed(Vec<Box<[u8]>>),
+    /// So many were taken from the beginning.
+    Popped(usize),
+    /// Elements were taken from the end, and so many have stayed.
+    Cut(usize),
+}
+
+impl Changes {
+    pub fn is_empty(&self) -> bool {
+        self.elements.is_empty() && self.ends.is_empty() && !self.expiry
+    }
+}
+
+impl Followed {
+    pub fn of(&mut self, db: usize, key: &[u8]) -> Option<&mut Changes> {
+        self.0.get_mut(&db)?.get_mut(key)
+    }
+
+    pub fn note_replaced(&mut self, db: usize, key: &[u8]) {
+        self.of(db, key).into_iter().for_each(|changes| changes.is_broken = true);
+    }
+}
+
+/// Whether this value can be followed.
+pub fn is_possible(value: Value<'_>) -> bool {
+    // A rule changes keys that its command does not name.
+    let has_links = value.collection::<TimeSeries>().is_ok_and(|series| series.linked_keys().next().is_some());
+    !has_links && !matches!(value, Value::Object(Object::Stream(_)) | Value::String(_))
+}
+
+/// Follows a key until [`end`], or until the walk through its slot ends.
+///
+/// # Panics
+/// An undo log is open.
+pub fn begin(keyspace: &mut Keyspace, db: usize, key: &[u8]) {
+    let recorder = keyspace.recorder.get_or_insert_with(|| Recorder::Followed(Box::default()));
+    let Recorder::Followed(all) = recorder else { panic!("no walk goes on during an attempt") };
+    all.0.entry(db).or_default().insert(key.into(), Changes::default());
+}
+
+/// Stops following a key.
+pub fn end(keyspace: &mut Keyspace, db: usize, key: &[u8]) {
+    if let Some(Recorder::Followed(all)) = &mut keyspace.recorder {
+        all.0.entry(db).or_default().remove(key);
+    }
+}
+
+/// Whether a key is followed.
+pub fn contains(keyspace: &Keyspace, db: usize, key: &[u8]) -> bool {
+    let Some(Recorder::Followed(all)) = &keyspace.recorder else { return false };
+    all.0.get(&db).is_some_and(|keys| keys.contains_key(key))
+}
+
+/// The changes of a key since the last call. `None` if it is not followed, or is broken.
+pub fn take(keyspace: &mut Keyspace, db: usize, key: &[u8]) -> Option<Changes> {
+    let Some(Recorder::Followed(all)) = &mut keyspace.recorder else { return None };
+    all.of(db, key).filter(|changes| !changes.is_broken).map(std::mem::take)
+}

@@ -1,0 +1,249 @@
+//! Each write costs what it changes, also in a script that can be undone. And undoing it restores the exact value.
+//!
+//! `SLOTCORE_EXAMPLES=XADD,JSON.` runs only the examples whose requests begin like that.
+
+use slotcore::commands::FAMILIES;
+use slotcore::engine::spec::Flags;
+use slotcore::runtime::simulation::ClientId;
+
+use super::undo::state_of;
+use crate::node::memory::peak::growth_in;
+use crate::node::reply::Value;
+use crate::node::scaling::info;
+use crate::node::script::{TestNode, encode};
+
+/// What is not asked of a command. Each includes the earlier ones.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Waived {
+    MemoryInScript,
+    Memory,
+    /// A script that writes a large value gets all keys.
+    LargeValue,
+    Example,
+}
+
+/// Commands, or the beginnings of their names before a `*`, with the reason. The first match counts.
+const EXCEPTIONS: &[(&str, Waived, &str)] = &[
+    ("pfadd", Waived::MemoryInScript, "the undo log copies the registers, which have at most 12 KiB"),
+    ("getset getdel getex", Waived::Memory, "the reply is the whole value"),
+    ("linsert", Waived::Memory, "it splits a full node of 8 KiB"),
+    ("ts.del", Waived::Memory, "it unpacks a chunk of up to 512 samples"),
+    ("cms.merge", Waived::Memory, "it writes all counters"),
+    ("json.*", Waived::Memory, "an edit copies up to 8 KiB, and the undo log takes a pointer for each 8 KiB"),
+    ("ft.sugadd ft.sugdel", Waived::LargeValue, "the undo log shares all pages, and must have room for their copies"),
+    ("vadd vrem vsetattr", Waived::LargeValue, "a graph has no undo records"),
+    ("restore* himport|set migrate", Waived::Example, "they replace or remove whole values, and are never undone"),
+    ("flush* swapdb trimslots cluster|* function|* ft.*", Waived::Example, "they are about no single key"),
+];
+
+/// Each value with the requests that make it. Words behind `[` are repeated for each element `$i` of `$size`. A request with
+/// `$i` but no `[` is repeated as a whole.
+const VALUES: &[(&str, &str)] = &[
+    ("string", "SETRANGE $k $size x"),
+    ("number", "SET $k 5"),
+    ("hll", "PFADD $k [ m$i"),
+    ("list", "RPUSH $k [ m$i"),
+    ("hash", "HSET $k [ m$i $i"),
+    ("expiring", "HSET $k [ m$i $i | HEXPIRE $k 99999 FIELDS 4 m1 m2 m3 m4"),
+    ("set", "SADD $k [ m$i"),
+    ("zset", "ZADD $k [ $i m$i"),
+    ("places", "GEOADD $k [ 1 1 m$i"),
+    (
+        "stream",
+        "XADD $k $i-1 f v | XGROUP CREATE $k unread 0 | XGROUP CREATE $k read 0 | \
+         XREADGROUP GROUP read first COUNT 1 STREAMS $k > | XREADGROUP GROUP read c STREAMS $k >",
+    ),
+    ("array", "ARINSERT $k [ m$i"),
+    ("series", "TS.CREATE $k | TS.MADD [ $k $i $i"),
+    ("bloom", "BF.RESERVE $k 0.001 $size0 | BF.MADD $k [ m$i | EXPIRE $k 99999"),
+    ("cuckoo", "CF.RESERVE $k $size0 | CF.INSERT $k ITEMS [ m$i"),
+    ("sketch", "CMS.INITBYDIM $k $size 2 | CMS.INCRBY $k [ m$i 1"),
+    ("top", "TOPK.RESERVE $k 10 | TOPK.ADD $k [ m$i"),
+    ("digest", "TDIGEST.CREATE $k | TDIGEST.ADD $k [ $i"),
+    ("json", r#"JSON.SET $k . {"a":[],"n":2,"s":"","b":true} | JSON.ARRAPPEND $k .a [ $i"#),
+    ("vectors", "VADD $k VALUES 2 $i 99 m$i EF 10"),
+    ("suggestions", "FT.SUGADD $k m$i $i"),
+];
+
+/// Runs the commands in its arguments, each with its words in one string.
+const SCRIPT: &str = "for _, line in ipairs(ARGV) do local words = {} \
+    for word in string.gmatch(line, '%S+') do words[#words + 1] = word end redis.call(unpack(words)) end";
+
+/// A line of writes.txt.
+#[derive(Clone, Copy)]
+struct Example {
+    uses_value_up: bool,
+    value: &'static str,
+    requests: &'static str,
+}
+
+fn examples() -> impl Iterator<Item = Example> {
+    include_str!("writes.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
+        let (value, requests) = line.trim_start_matches("! ").split_once(' ').unwrap();
+        Example { uses_value_up: line.starts_with('!'), value, requests }
+    })
+}
+
+fn chosen_examples() -> impl Iterator<Item = Example> {
+    let chosen = std::env::var("SLOTCORE_EXAMPLES").unwrap_or_default();
+    examples().filter(move |example| chosen.split(',').any(|start| example.requests.starts_with(start)))
+}
+
+fn waived_for(request: &str) -> Option<Waived> {
+    let name = request.split(' ').next()?.to_lowercase();
+    let matches = |own: &str| own.strip_suffix('*').map_or(own == name, |start| name.starts_with(start));
+    EXCEPTIONS.iter().find(|(names, ..)| names.split(' ').any(matches)).map(|(_, waived, _)| *waived)
+}
+
+/// A standalone node with two cores. The client and all keys are on core 1.
+struct Stage {
+    node: TestNode,
+    client: ClientId,
+    tag: String,
+}
+
+impl Stage {
+    fn new() -> Stage {
+        let mut node = TestNode::new(2, "cluster-enabled no\nlatency-tracking no");
+        Stage { client: node.client(1), tag: format!("{{{}}}", node.key(1, "t")), node }
+    }
+
+    fn must(&mut self, request: &str) -> Value {
+        self.node.send_bytes(self.client, &encode(&Vec::from_iter(request.split(' '))));
+        let reply = self.node.reply(self.client);
+        assert!(!reply.is_error(), "{request:.99}: {reply}");
+        reply
+    }
+
+    /// The key of a value that no example changes. The first call creates it.
+    fn template(&mut self, value: &str, size: usize) -> String {
+        let key = format!("{}{value}{size}", self.tag);
+        if self.must(&format!("EXISTS {key}")).integer() == 1 {
+            return key;
+        }
+        let (_, requests) = VALUES.iter().find(|(name, _)| *name == value).unwrap();
+        for request in requests.replace("$k", &key).replace("$size", &size.to_string()).split(" | ") {
+            let (head, repeated) = request.split_once(" [ ").unwrap_or(("", request));
+            let count = if repeated.contains("$i") { size } else { 1 };
+            let all = Vec::from_iter((1..=count).map(|number| repeated.replace("$i", &number.to_string())));
+            for some in all.chunks(1000) {
+                let lines = if head.is_empty() { some } else { &[format!("{head} {}", some.join(" "))] };
+                let bytes = lines.iter().flat_map(|line| encode(&Vec::from_iter(line.split(' '))));
+                self.node.send_bytes(self.client, &Vec::from_iter(bytes));
+                lines.iter().for_each(|line| assert!(!self.node.reply(self.client).is_error(), "{line:.99}"));
+            }
+        }
+        key
+    }
+
+    /// Gives the keys their values if this run needs that, and returns its requests.
+    fn prepare(&mut self, example: Example, size: usize, run: usize) -> Vec<String> {
+        let [key, other, new] = self.keys();
+        if run == 1 || example.uses_value_up {
+            let [full, small] = [size, 9].map(|size| self.template(example.value, size));
+            let lines =
+                format!("SELECT 1,DEL {key},SELECT 0,DEL {key} {other} {new},COPY {full} {key},COPY {small} {other}");
+            lines.split(',').for_each(|line| _ = self.must(line));
+        }
+        let requests = example.requests.replace("$k", &key).replace("$o", &other).replace("$new", &new);
+        requests.replace("$n", &run.to_string()).split(" | ").map(str::to_owned).collect()
+    }
+
+    fn keys(&self) -> [String; 3] {
+        ["k", "o", "new"].map(|name| format!("{}{name}", self.tag))
+    }
+
+    /// Each example has its own script, so that it inherits no habit.
+    fn script(&self, example: Example, requests: &[String]) -> Vec<u8> {
+        let head = ["EVAL".to_owned(), format!("{SCRIPT} -- {}", example.requests), "1".to_owned(), self.tag.clone()];
+        encode(&[&head, requests].concat())
+    }
+
+    /// The most memory that an example takes at a time. The best of three runs leaves out buffers that grow now and then.
+    fn cost_bytes(&mut self, example: Example, size: usize, is_in_script: bool) -> i64 {
+        let of_run = |run| {
+            let requests = self.prepare(example, size, run);
+            let encoded = match is_in_script {
+                true => vec![self.script(example, &requests)],
+                false => requests.iter().map(|line| encode(&Vec::from_iter(line.split(' ')))).collect(),
+            };
+            let of_request = |bytes: &Vec<u8>| {
+                self.node.settle();
+                self.node.send_bytes(self.client, bytes);
+                let grown_bytes = (0..4).map(|_| growth_in(|| _ = self.node.step(1))).max().unwrap();
+                let reply = self.node.reply(self.client);
+                assert!(!reply.is_error(), "{requests:?}: {reply}");
+                grown_bytes
+            };
+            encoded.iter().map(of_request).max().unwrap()
+        };
+        (1..=3).map(of_run).min().unwrap()
+    }
+
+    fn counter(&mut self, name: &str) -> u64 {
+        info(&mut self.node, self.client, name)[0]
+    }
+}
+
+#[test]
+fn each_write_has_an_example() {
+    let requests = Vec::from_iter(examples().flat_map(|one| one.requests.split(" | ")).map(str::to_lowercase));
+    let has_example = |name: &str| requests.iter().any(|request| request.starts_with(&(name.replace('|', " ") + " ")));
+    let writes = FAMILIES.iter().copied().flatten().filter(|spec| spec.flags.has(Flags::WRITE)).map(|spec| spec.name);
+    assert_eq!(
+        Vec::from_iter(writes.filter(|name| !has_example(name) && waived_for(name) < Some(Waived::Example))),
+        [""; 0]
+    );
+}
+
+#[test]
+fn a_write_of_one_element_costs_the_same_on_a_large_key_and_stops_no_core() {
+    let mut stage = Stage::new();
+    let mut faults = Vec::new();
+    for example in chosen_examples().filter(|example| waived_for(example.requests) < Some(Waived::LargeValue)) {
+        let loans_count = stage.counter("key_loans");
+        for (is_in_script, waiver) in [(false, Waived::Memory), (true, Waived::MemoryInScript)] {
+            let [small, large] = [100, 100_000].map(|size| stage.cost_bytes(example, size, is_in_script));
+            assert!(small > 0 || !is_in_script, "the measured steps have run {}", example.requests);
+            if large > 2 * small + 2048 && waived_for(example.requests) < Some(waiver) {
+                faults
+                    .push(format!("{}: {large} bytes against {small}; in a script: {is_in_script}", example.requests));
+            }
+        }
+        if stage.counter("key_loans") > loans_count {
+            faults.push(format!("{}: stops another core", example.requests));
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+fn undoing_any_write_restores_the_exact_values() {
+    let mut stage = Stage::new();
+    let reader = stage.node.client(1);
+    let states = |stage: &mut Stage| stage.keys().map(|key| state_of(&mut stage.node, reader, &key));
+    let mut faults = Vec::new();
+    for example in chosen_examples() {
+        let large_size = if example.value == "vectors" { 20 } else { 3000 };
+        for size in [100, large_size] {
+            let mut requests = stage.prepare(example, size, 1);
+            requests.push(format!("GET {}", stage.node.key(0, "foreign")));
+            let before = states(&mut stage);
+            let reruns_count = stage.counter("script_reruns");
+            // Core 0 cannot run the script again yet.
+            stage.node.hold(0);
+            let script = stage.script(example, &requests);
+            stage.node.send_bytes(stage.client, &script);
+            stage.node.settle();
+            if states(&mut stage) != before {
+                faults.push(format!("{requests:?} on {size} elements is not undone"));
+            }
+            stage.node.release(0);
+            let reply = stage.node.reply(stage.client);
+            if stage.counter("script_reruns") == reruns_count || states(&mut stage) == before {
+                faults.push(format!("{requests:?} on {size} elements had nothing to undo: {reply}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}

@@ -22,36 +22,8 @@ mod transactions;
 
 use crate::engine::client_figures;
 use crate::engine::core::Core;
-use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::spec::CommandSpec;
 use crate::resp::Args;
-
-/// Which cores a command of all cores concerns. The others get no share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// Those with keys.
-    Keys,
-    /// Those with clients or keys.
-    Clients,
-    /// The same. It changes who gets pushes, which other cores must know before they work.
-    Listeners,
-    /// Those that have ever had clients or keys.
-    History,
-    All,
-}
-
-impl Reach {
-    pub fn of(spec: &CommandSpec, args: &Args<'_>) -> Reach {
-        match spec.name {
-            "info" => server::info::reach(args),
-            "client|list" | "client|kill" | "client|unblock" => Reach::Clients,
-            "client|tracking" | "monitor" => Reach::Listeners,
-            "slowlog|get" | "slowlog|len" | "commandlog|get" | "commandlog|len" => Reach::History,
-            _ if spec.is_subscription() => Reach::Listeners,
-            _ if spec.is_about_keyspace() && spec.flags.has(Flags::READONLY) => Reach::Keys,
-            _ => Reach::All,
-        }
-    }
-}
 
 /// Whether a command of all cores shows the buffers of clients. The runtime must bring their sizes up to date first,
 /// which takes a look at each connection.

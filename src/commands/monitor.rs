@@ -8,7 +8,12 @@ use crate::resp::Args;
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "monitor",
     arity: Arity::Exactly(1),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::AT_BARRIER),
+    flags: Flags::ADMIN
+        .and(Flags::NOSCRIPT)
+        .and(Flags::LOADING)
+        .and(Flags::STALE)
+        .and(Flags::AT_BARRIER)
+        .and(Flags::ANNOUNCED),
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

@@ -113,6 +113,20 @@ impl CommandLogs {
         self.entries[kind as usize].clear();
     }
 
+    /// Empties all logs. Returns their entries, the oldest of each first.
+    pub fn take_all(&mut self) -> Vec<LogEntry> {
+        std::mem::take(&mut self.entries).into_iter().flatten().rev().collect()
+    }
+
+    /// Adds what [`CommandLogs::take_all`] has returned on another core.
+    pub fn merge(&mut self, entries: Vec<LogEntry>, config: &Config) {
+        for entry in entries {
+            let log = &mut self.entries[entry.kind as usize];
+            log.insert(log.partition_point(|own| own.unix_us > entry.unix_us), entry);
+        }
+        self.trim(config);
+    }
+
     /// Drops the oldest entries of logs that are longer than the settings allow.
     pub fn trim(&mut self, config: &Config) {
         LogKind::ALL.into_iter().for_each(|kind| self.entries[kind as usize].truncate(kind.length_max(config)));

@@ -34,6 +34,7 @@ use crate::engine::own_expiries::OwnExpiries;
 use crate::engine::pubsub::Subscriptions;
 use crate::engine::relocation::Layout;
 use crate::engine::scripting::Scripting;
+use crate::engine::spec::Part;
 use crate::engine::stalls::{Stall, Stalls};
 use crate::engine::stamps::{self, Stamps};
 use crate::engine::stats::CoreStats;
@@ -152,6 +153,8 @@ pub struct Core {
     pub node: Option<Box<Node>>,
     /// What all cores know about the node's memory.
     pub ledger: Box<dyn Ledger>,
+    /// Fetches the shares of INFO that all cores but the first so many have shown while they rest.
+    pub resting_figures: Box<dyn Fn(usize) -> Part>,
 }
 
 impl Core {

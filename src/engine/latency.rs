@@ -49,6 +49,11 @@ impl LatencyEvents {
         std::mem::take(&mut self.series).len()
     }
 
+    /// Takes all samples out, for another core.
+    pub fn take_all(&mut self) -> LatencyEvents {
+        std::mem::take(self)
+    }
+
     /// Adds another core's samples.
     pub fn merge(&mut self, other: LatencyEvents) {
         for (name, theirs) in other.series {

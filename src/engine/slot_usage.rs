@@ -73,6 +73,12 @@ impl SlotUsage {
         self.costs.as_mut().map_or_else(SlotCost::default, |costs| std::mem::take(&mut costs[slot.index()]))
     }
 
+    /// Takes the figures of all slots out.
+    pub fn take_all(&mut self) -> Vec<(Slot, SlotCost)> {
+        let costs = self.costs.iter_mut().flat_map(|costs| costs.iter_mut().map(std::mem::take));
+        Slot::all().zip(costs).filter(|(_, cost)| *cost != SlotCost::default()).collect()
+    }
+
     /// CONFIG RESETSTAT.
     pub fn reset(&mut self) {
         self.costs.iter_mut().for_each(|costs| costs.fill(SlotCost::default()));

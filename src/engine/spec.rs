@@ -72,7 +72,7 @@ pub enum Run {
     OnOwner(Handler),
     /// On core 0, which owns what exists once per node: the configuration, the state of the cluster, the shutdown.
     OnFirstCore(FirstHandler),
-    /// On every core. The connection's core merges the shares.
+    /// On every core that has clients or slots. The connection's core merges the shares.
     OnEveryCore { part: PartHandler, merge: MergeHandler },
     /// On core 0, after every core has done its share. For what exists once per node and depends on all cores. Where there are several,
     /// `prepare` comes first, and `call_off` undoes that when a core has refused its share.
@@ -371,6 +371,12 @@ impl Flags {
 
     /// The command uses or changes the fieldsets of its client (`fieldsets`).
     pub const FIELDSETS: Flags = Flags(1 << 35);
+
+    /// Even the cores without clients and slots take part in the command (DEBUG, FAILOVER).
+    pub const ALL_CORES: Flags = Flags(1 << 48);
+
+    /// The share of the command changes what a core must know before it serves a client (MONITOR, CLIENT PAUSE).
+    pub const ANNOUNCED: Flags = Flags(1 << 49);
 
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);

@@ -165,6 +165,12 @@ impl Stalls {
         self.client_pause_end = Some(running.map_or(until, |end| end.max(until)));
     }
 
+    /// Takes over the CLIENT PAUSE of another core.
+    pub fn adopt_client_pause(&mut self, other: &Stalls) {
+        self.client_pause_end = other.client_pause_end;
+        self.pauses_reads = other.pauses_reads;
+    }
+
     pub fn unpause_clients(&mut self) {
         self.client_pause_end = None;
     }

@@ -26,7 +26,7 @@ pub struct CommandStats {
 }
 
 impl CommandStats {
-    fn merge(&mut self, other: &CommandStats) {
+    pub fn merge(&mut self, other: &CommandStats) {
         self.calls += other.calls;
         self.duration_ns += other.duration_ns;
         self.rejected += other.rejected;

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use super::migration::bundle;
 use super::spec::{CommandSpec, categories};
 use crate::config::{Config, ConfigError};
-use crate::resp::Args;
+use crate::resp::{Args, Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog;
 
 /// A command: its row, and the row's place in the table. Stable for the life of the process.
@@ -59,6 +59,25 @@ pub struct CommandTable {
     categories: Vec<(&'static str, Vec<CommandId>)>,
     /// See [`CommandTable::bundle`].
     bundle: Option<CommandId>,
+}
+
+/// A reply that follows from the table alone, in both versions of the protocol. It is made when the first client asks for it.
+pub struct ConstantReply([OnceLock<Box<[u8]>>; 2]);
+
+impl ConstantReply {
+    pub const fn unmade() -> ConstantReply {
+        ConstantReply([const { OnceLock::new() }; 2])
+    }
+
+    /// Appends the reply that `make` writes.
+    pub fn write(&self, reply: &mut Reply<'_>, make: fn(&mut Reply<'_>)) {
+        let version = reply.version();
+        reply.raw(self.0[usize::from(version == RespVersion::V3)].get_or_init(|| {
+            let mut buffer = ReplyBuffer::new();
+            make(&mut Reply::new(&mut buffer, version));
+            buffer.into_vec().into()
+        }));
+    }
 }
 
 /// Top-level commands by name, in any case of letters.

@@ -59,6 +59,11 @@ pub fn takes_brief_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
 }
 
 impl Core {
+    /// Sets the clock for a command that other cores have run earlier. Returns the present one, which must come back.
+    pub fn replace_clock(&mut self, clock: Clock) -> Clock {
+        std::mem::replace(&mut self.clock, clock)
+    }
+
     /// Sets the clock to the present time, and returns the reading of `nanos`. Only allowed between requests. At the
     /// barrier keys keep their time, because the steps there can belong to one transaction.
     #[inline]

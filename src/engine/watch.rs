@@ -105,6 +105,7 @@ impl Watches {
                 moved.push(MovedWatch { client_id: *client_id, watched, touched });
             }
         }
+        self.by_client.retain(|_, watching| !watching.keys.is_empty());
         MovedWatches(moved)
     }
 

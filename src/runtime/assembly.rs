@@ -40,6 +40,7 @@ use crate::engine::accounts::Accounts;
 use crate::engine::core::{Core, CoreMemory, NodeFacts};
 use crate::engine::node::Node;
 use crate::engine::relocation::Layout;
+use crate::engine::spec::Part;
 use crate::engine::stalls::Stalls;
 use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
@@ -251,7 +252,9 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     let config = setup.config.clone();
     let databases = config.databases_count() as usize;
     let access = crate::engine::settings::access_policy(&config);
+    let census = setup.census.clone();
     let mut core = Core {
+        resting_figures: Box::new(move |working_count| Part::new(census.resting_figures(working_count))),
         id,
         facts: Rc::new(setup.facts.clone()),
         keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),

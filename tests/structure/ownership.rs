@@ -10,7 +10,7 @@ const ANYWHERE: &str = "engine/ commands/ runtime/";
 /// Each field of `Core`, and the places beside `engine/core.rs` that may assign to it or into it, or borrow it mutably. All
 /// other code reads it, or calls its methods.
 const CORE_WRITERS: &[(&str, &str)] = &[
-    ("id facts monitors long_reads disk", ""),
+    ("id facts monitors long_reads disk resting_figures", ""),
     // The working material of requests.
     ("keyspace clients effects random stats", ANYWHERE),
     ("node", "engine/node commands/debug/ commands/server/config runtime/server/effects"),

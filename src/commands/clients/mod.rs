@@ -130,7 +130,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|pause",
         arity: Arity::AtLeast(3),
-        flags: ADMIN.and(Flags::AT_BARRIER),
+        flags: ADMIN.and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
         since: "3.0.0",
         summary: "Lets clients wait for a time, all of them or those that write.",
         syntax: "timeout [WRITE | ALL]",
@@ -139,7 +139,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|unpause",
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::ANNOUNCED),
         since: "6.2.0",
         summary: "Ends a pause.",
         complexity: "O(N) where N is the number of clients that wait",

@@ -275,7 +275,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
         run: Run::OnEveryCore { part: tracking_part, merge: tracking_merge },
-        flags: SUB.flags.and(Flags::AT_BARRIER),
+        flags: SUB.flags.and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
         ..SUB
     },
     CommandSpec {

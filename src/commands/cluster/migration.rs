@@ -67,7 +67,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|syncslots",
         arity: Arity::AtLeast(3),
         // A word that is refused while a script takes long would be missed for ever.
-        flags: ADMIN.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY),
+        flags: ADMIN.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY).and(Flags::ALL_CORES),
         since: "9.0.0",
         summary: "What the two ends of a move of slots say to each other.",
         complexity: "Depends on subcommand.",

@@ -34,7 +34,12 @@ use crate::resp::{Args, write_request};
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "debug",
     arity: Arity::AtLeast(2),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::PROTECTED),
+    flags: Flags::ADMIN
+        .and(Flags::NOSCRIPT)
+        .and(Flags::LOADING)
+        .and(Flags::STALE)
+        .and(Flags::PROTECTED)
+        .and(Flags::ALL_CORES),
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

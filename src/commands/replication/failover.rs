@@ -13,7 +13,7 @@ use crate::resp::Args;
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "failover",
     arity: Arity::AtLeast(1),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::AT_BARRIER),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ALL_CORES),
     keys: Keys::None,
     group: Group::Server,
     since: "6.2.0",

@@ -145,7 +145,12 @@ fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 const REPLICAOF: CommandSpec = CommandSpec {
     name: "replicaof",
     arity: Arity::Exactly(3),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING).and(Flags::AT_BARRIER),
+    flags: Flags::ADMIN
+        .and(Flags::NOSCRIPT)
+        .and(Flags::STALE)
+        .and(Flags::NO_ASYNC_LOADING)
+        .and(Flags::AT_BARRIER)
+        .and(Flags::ALL_CORES),
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",

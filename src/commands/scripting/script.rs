@@ -13,8 +13,8 @@ use crate::script::Digest;
 
 /// SCRIPT LOAD script: every core learns it.
 fn load_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let code = args.shared(2).unwrap_or_else(|| Bytes::copy_from_slice(&args[2]));
-    cache::load(cx.core, code).map(Part::new)
+    let announces = cx.caller.client.core == cx.core.id && !cx.core.obeys();
+    cache::load(cx.core, &args[2], announces).map(Part::new)
 }
 
 fn load_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
@@ -152,7 +152,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "script|flush",
         // No script that a core has just learnt may be on its way to the others.
-        flags: Flags::NOSCRIPT.and(Flags::STALE).and(Flags::AT_BARRIER),
+        flags: Flags::NOSCRIPT.and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
         summary: "Forgets all scripts.",
         complexity: "O(N) in the number of scripts",
         syntax: "[ASYNC | SYNC]",

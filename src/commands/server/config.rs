@@ -81,7 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "config|resetstat",
         arity: Arity::Exactly(2),
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::ALL_CORES),
         keys: Keys::None,
         group: Group::Server,
         since: "2.0.0",

@@ -65,7 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..row(
             "memory|purge",
             Arity::Exactly(2),
-            Flags::LOADING,
+            Flags::LOADING.and(Flags::ALL_CORES),
             "Gives free memory back to the system.",
             Run::OnEveryCore { part: purge_part, merge: purge_merge },
         )
@@ -140,7 +140,7 @@ impl Stat {
 
 /// MEMORY STATS.
 fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let figures = Figures::merge(cx.core, parts);
+    let figures = Figures::merge(cx.core, parts, (!cx.caller.needs_all_keys).then(Wanted::default));
     let (before, after) = stats_around_databases(&figures);
     let used = || figures.databases.iter().enumerate().filter(|(_, database)| database.keys > 0);
     cx.reply.map(before.len() + used().count() + after.len());
@@ -204,7 +204,7 @@ fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
 
 /// MEMORY DOCTOR.
 fn doctor(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let figures = Figures::merge(cx.core, parts);
+    let figures = Figures::merge(cx.core, parts, (!cx.caller.needs_all_keys).then(Wanted::default));
     let text = report(&figures);
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())

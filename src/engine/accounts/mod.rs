@@ -66,6 +66,13 @@ pub struct UserChanges {
     users: Vec<(Vec<u8>, Option<User>)>,
 }
 
+/// All users with their ids, for a core that has missed changes.
+pub struct AccountsCopy {
+    users: Vec<(Vec<u8>, UserId, User)>,
+    last_id: u32,
+    changes_count: u64,
+}
+
 impl Account {
     fn new(name: &[u8], user: User) -> Rc<Account> {
         Rc::new(Account { name: name.to_vec(), rights: Rights::compile(&user), user })
@@ -131,6 +138,21 @@ impl Accounts {
     /// A copy of all users, for files.
     pub fn users(&self) -> Users {
         self.all().map(|account| (account.name.clone(), account.user.clone())).collect()
+    }
+
+    pub fn copy(&self) -> AccountsCopy {
+        let users = self.ids.iter().map(|(name, id)| (name.clone(), *id, self.get(*id).user.clone())).collect();
+        AccountsCopy { users, last_id: self.last_id, changes_count: self.changes_count }
+    }
+
+    /// Replaces all users. This core must have no clients.
+    pub fn adopt(&mut self, copy: &AccountsCopy) {
+        if std::mem::replace(&mut self.changes_count, copy.changes_count) != copy.changes_count {
+            self.last_id = copy.last_id;
+            self.by_id.retain(|id, _| *id == UserId::NODE);
+            self.ids = copy.users.iter().map(|(name, id, _)| (name.clone(), *id)).collect();
+            copy.users.iter().for_each(|(name, _, user)| _ = self.set(name, user.clone()));
+        }
     }
 
     /// The user, if a client may log in as it with this password.

@@ -2,7 +2,8 @@
 //!
 //! A script of SCRIPT LOAD stays until SCRIPT FLUSH. Of the others, the [`EVICTABLE_MAX`] most recently used stay.
 //!
-//! Each core has a copy of the cache, and tells the other cores about uses ([`ScriptUse`]). Each new script begins a
+//! The code of a script exists once.
+//! Each working core has a copy of the cache, and tells the others about uses ([`ScriptUse`]). Each new script begins a
 //! *generation*, and only the first use of a script in a generation is recorded. So a steady set of scripts costs no
 //! messages. The order of uses within a generation is unknown, so a generation is evicted as a whole, once the later
 //! ones hold [`EVICTABLE_MAX`] scripts. The cache thus grows to twice that number at worst. The rule looks only at the
@@ -26,17 +27,18 @@ const EVICTABLE_MAX: usize = 500;
 /// A script is far from eviction until later generations hold so many scripts.
 const RECENT_SCRIPTS: usize = 400;
 
-/// A use of a script that came with EVAL. It has the code, because the receiver may not have the script.
+/// A use of a script. It has the code, because the receiver may not have the script.
 #[derive(Clone, Debug)]
 pub struct ScriptUse {
     digest: Digest,
     pub code: Bytes,
-    generation: u64,
+    /// `None` for SCRIPT LOAD.
+    generation: Option<u64>,
     flushes_count: u64,
 }
 
 /// One core's copy of the cache.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct ScriptCache {
     scripts: HashMap<Digest, CachedScript>,
     /// The digests by code, so that EVAL need not compute them.
@@ -55,6 +57,7 @@ pub struct ScriptCache {
     known_flushes_count: u64,
 }
 
+#[derive(Clone)]
 pub(super) struct CachedScript {
     pub code: Bytes,
     pub profile: Profile,
@@ -119,7 +122,7 @@ impl ScriptCache {
 
     /// A use on this core. A new script begins a generation.
     fn new_use(&self, digest: Digest, code: Bytes) -> ScriptUse {
-        let generation = self.generation + u64::from(!self.contains(digest));
+        let generation = Some(self.generation + u64::from(!self.contains(digest)));
         ScriptUse { digest, code, generation, flushes_count: self.known_flushes_count }
     }
 
@@ -136,6 +139,10 @@ impl ScriptCache {
             return Vec::new();
         }
         self.known_flushes_count = self.known_flushes_count.max(flushes_count);
+        let Some(generation) = generation else {
+            self.pin(digest, code);
+            return Vec::new();
+        };
         self.generation = self.generation.max(generation);
         match self.scripts.get_mut(&digest).map(|script| &mut script.generation) {
             Some(Some(last)) if *last < generation => {
@@ -176,12 +183,14 @@ impl ScriptCache {
         self.evictable_count -= 1;
     }
 
-    /// Keeps a script until the cache is flushed.
+    /// Keeps a script until the cache is flushed. `code` replaces this core's own copy.
     fn pin(&mut self, digest: Digest, code: Bytes) {
-        match self.scripts.get_mut(&digest).map(|script| script.generation.take()) {
-            Some(Some(generation)) => self.leave_generation(generation, digest),
-            Some(None) => {}
-            None => self.insert(digest, code, None),
+        let Some(script) = self.scripts.get_mut(&digest) else { return self.insert(digest, code, None) };
+        self.digests.remove(&code);
+        self.digests.insert(code.clone(), digest);
+        script.code = code;
+        if let Some(generation) = script.generation.take() {
+            self.leave_generation(generation, digest);
         }
     }
 
@@ -197,16 +206,21 @@ fn read_profile(code: &[u8], shebang: &Shebang) -> Profile {
     Profile::new(Reach::of_script(code.get(shebang.length_bytes..).unwrap_or_default()), shebang.flags)
 }
 
-/// Caches a script for SCRIPT LOAD. It is never evicted, even if EVAL has brought it first.
+/// Caches a script for SCRIPT LOAD. It is never evicted, even if EVAL has brought it first. With `announces`, the other
+/// cores get this copy of the code.
 ///
 /// # Errors
 /// Redis's text for a script that does not compile.
-pub fn load(core: &mut Core, code: Bytes) -> Result<Digest, CommandError> {
-    let digest = Digest::of(&code);
-    if !core.scripting.cache.contains(digest) {
-        compile(core, digest, &code)?;
+pub fn load(core: &mut Core, code: &[u8], announces: bool) -> Result<Digest, CommandError> {
+    let digest = core.scripting.cache.digest_of(code).unwrap_or_else(|| Digest::of(code));
+    match core.scripting.cache.get(digest) {
+        Some(CachedScript { generation: None, .. }) => return Ok(digest),
+        Some(_) => {}
+        None => compile(core, digest, code)?,
     }
-    core.scripting.cache.pin(digest, code);
+    let used = ScriptUse { generation: None, ..core.scripting.cache.new_use(digest, Bytes::copy_from_slice(code)) };
+    core.effects.extend(announces.then(|| Effect::ScriptUse(Box::new(used.clone()))));
+    record_use(core, used);
     Ok(digest)
 }
 

@@ -51,7 +51,12 @@ impl Detour {
         core.scripting.questions_count += 1;
         let caller = Caller { needs_all_keys: false, ..caller };
         let question = Question { number: core.scripting.questions_count, command, caller, args: called.args.clone() };
-        Detour { called, question, shares: (0..core.facts.cores_count).map(|_| None).collect() }
+        Detour { called, question, shares: Vec::from([None]) }
+    }
+
+    /// The question goes to the first `count` cores.
+    pub fn expect_answers(&mut self, count: usize) {
+        self.shares.resize_with(count, || None);
     }
 
     /// Takes an answer, if it is to this question.

@@ -28,7 +28,7 @@ pub struct Library {
 }
 
 /// A set of libraries, in which no two have the same name or a function of the same name.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Libraries {
     by_name: BTreeMap<Vec<u8>, Library>,
     /// For the name of a function in lower case: the name of its library, and its index there.

@@ -102,7 +102,7 @@ impl ScriptFigures {
     /// The share of another core, which knows the same scripts, or will.
     pub fn add(&mut self, other: ScriptFigures) {
         self.machine_bytes += other.machine_bytes;
-        self.scripts_bytes += other.scripts_bytes;
+        self.scripts_bytes = self.scripts_bytes.max(other.scripts_bytes);
         self.scripts_count = self.scripts_count.max(other.scripts_count);
     }
 }
@@ -166,6 +166,13 @@ impl Scripting {
             true => self.libraries.profile_of(name),
             false => self.cache.get(Digest::named(name)?).map(|script| script.profile),
         }
+    }
+
+    /// Replaces all scripts and libraries by copies of another core's, with which they share their code.
+    pub fn adopt(&mut self, cache: ScriptCache, libraries: Libraries) {
+        self.cache = cache;
+        self.libraries = libraries;
+        self.discard_machine();
     }
 
     /// Forgets all scripts, and the machine with all that they have left in it.

@@ -123,6 +123,13 @@ pub struct Busy {
     lenders: CoreSet,
 }
 
+impl Busy {
+    /// Whether the script may still be parked when something else begins at the barrier. A mere detour ends before.
+    pub fn may_last(self) -> bool {
+        self.is_slow || self.is_transaction
+    }
+}
+
 /// For how long a parked script goes on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stretch {
@@ -190,6 +197,13 @@ impl Scripting {
     pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
         if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()) {
             detour.add_answer(from, number, share);
+        }
+    }
+
+    /// The question of this core's script goes to the first `count` cores.
+    pub fn expect_answers(&mut self, count: usize) {
+        if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()) {
+            detour.expect_answers(count);
         }
     }
 

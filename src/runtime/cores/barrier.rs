@@ -6,7 +6,7 @@
 //!
 //! No function here waits. A core arrives, and polls for the result until another core wakes it.
 //!
-//! A call may be for the first cores only, so that the others sleep on. Each arrival can extend it to more cores.
+//! A call may be for the *working* cores only, so that the others sleep on. Each arrival can extend it to more cores.
 //!
 //! # Slow cores
 //!
@@ -18,7 +18,7 @@
 //! again also waits for as long as it has been late in earlier rounds. Only such cores ever wait longer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 
 use crate::base::core_id::CoreId;
 use crate::runtime::io::wake::Wakers;
@@ -165,6 +165,8 @@ struct Shared {
     /// How many calls have ended. Calls for fewer cores can overwrite the last result before a core has taken it. Core 0 is
     /// in each call, and counts before that can happen.
     ended_count: AtomicU64,
+    /// How many of the first cores work (`server::resting`).
+    working_count: AtomicUsize,
 }
 
 /// A core's stay at one meeting.
@@ -203,6 +205,26 @@ impl Barrier {
             late_us: 0,
         };
         (0..cores_count).map(end).collect()
+    }
+
+    /// How many of the first cores work.
+    #[inline]
+    pub fn working_count(&self) -> usize {
+        self.shared.working_count.load(Ordering::SeqCst)
+    }
+
+    /// Only allowed at the start of the node, or while all cores are at a meeting.
+    pub fn set_working_count(&self, count: usize) {
+        self.shared.working_count.store(count, Ordering::SeqCst);
+    }
+
+    /// Makes this core a working one. Returns false if a call has begun without it. It must take no client then.
+    pub fn join_working(&self) -> bool {
+        self.shared.working_count.fetch_max(self.me.index() + 1, Ordering::SeqCst);
+        // Pairs with the fence in `arrive`: this core sees the call, or its second meeting is for this core too.
+        fence(Ordering::SeqCst);
+        let state = self.state();
+        !state.is_open || self.me.index() < usize::from(state.called)
     }
 
     /// Whether a call is open and this core, which is not at a meeting, must arrive.
@@ -252,6 +274,7 @@ impl Barrier {
         }
         let ended_count = report.ends_call().then(|| self.shared.ended_count.load(Ordering::Acquire));
         let (old, new) = self.update(|old| old.with_arrival(report, cores_count as u8));
+        fence(Ordering::SeqCst);
         let began_us = self.shared.round_began_us.load(Ordering::Relaxed);
         let late_us = if old.is_open { now_us.saturating_sub(began_us) } else { 0 };
         let mut until_us = now_us + PATIENCE_US;

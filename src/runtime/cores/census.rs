@@ -1,13 +1,15 @@
 //! Who has how many clients: counted by all cores together, so that new ones go to where there are fewest.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::last_stop::LastStop;
 use super::ledger::NodeLedger;
 use super::stamps::NodeStamps;
 use crate::base::core_id::CoreId;
+use crate::base::immutable::Immutable;
+use crate::commands::server::info::Share;
 
 /// Counters that cores share: who has how many clients, and the next client's number. And what they share about memory.
 pub struct Census {
@@ -15,10 +17,10 @@ pub struct Census {
     pub stamps: Arc<NodeStamps>,
     pub last_stop: LastStop,
     connected: Vec<AtomicU32>,
-    changes: Vec<AtomicU64>,
+    /// By core: its last figures while it rested. A lock is held only to copy or replace a pointer.
+    figures: Vec<Mutex<Option<Immutable<Share>>>>,
     next_client_id: AtomicU64,
     links_count: AtomicU32,
-    used_count: AtomicUsize,
     first_tick_ms: AtomicU64,
 }
 
@@ -26,13 +28,12 @@ impl Census {
     pub fn new(cores_count: usize) -> Arc<Census> {
         Arc::new(Census {
             connected: (0..cores_count).map(|_| AtomicU32::new(0)).collect(),
-            changes: (0..cores_count).map(|_| AtomicU64::new(0)).collect(),
+            figures: (0..cores_count).map(|_| Mutex::default()).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
             stamps: Arc::new(NodeStamps::new(cores_count)),
             last_stop: LastStop::new(cores_count),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
-            used_count: AtomicUsize::new(1 + CoreId::STANDBY.index()),
             first_tick_ms: AtomicU64::new(0),
         })
     }
@@ -65,25 +66,24 @@ impl Census {
         cores.min_by_key(|index| self.connected[*index].load(Ordering::Relaxed)).map_or(CoreId::FIRST, CoreId::new)
     }
 
-    /// How many of the first cores are *in use*: the standby core, and those that are or have been active. The others have
-    /// neither clients nor keys.
-    pub fn used_cores_count(&self, active_cores: usize) -> usize {
-        active_cores.max(self.used_count.load(Ordering::Relaxed)).min(self.connected.len())
+    /// Replaces the figures of a resting core. `make` gets the last ones.
+    #[cold]
+    pub fn show_figures(&self, core: CoreId, make: impl FnOnce(Option<&Share>) -> Share) {
+        let last = self.figures_of(core.index()).clone();
+        let next = Immutable::new(make(last.as_deref()));
+        *self.figures_of(core.index()) = Some(next);
     }
 
-    /// Notes that the first `count` cores are in use from now on. All cores must stand at the barrier.
-    pub fn note_used_cores(&self, count: usize) {
-        self.used_count.fetch_max(count, Ordering::Relaxed);
+    /// The figures of all cores but the first `working_count`.
+    pub fn resting_figures(&self, working_count: usize) -> Vec<Immutable<Share>> {
+        let cores = working_count..self.figures.len();
+        let mut figures = Vec::with_capacity(cores.len());
+        figures.extend(cores.map_while(|index| self.figures_of(index).clone()));
+        figures
     }
 
-    /// How many messages may have changed the figures of a core while it was not active.
-    pub fn changes_count(&self, core: CoreId) -> u64 {
-        self.changes[core.index()].load(Ordering::Relaxed)
-    }
-
-    /// Counts such a message. The core does that before it answers.
-    pub fn note_change(&self, core: CoreId) {
-        self.changes[core.index()].fetch_add(1, Ordering::Relaxed);
+    fn figures_of(&self, index: usize) -> MutexGuard<'_, Option<Immutable<Share>>> {
+        self.figures[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn cores_count(&self) -> usize {

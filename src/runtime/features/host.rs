@@ -100,6 +100,12 @@ pub trait Cores {
     /// Sends a message to another core. Drivers use [`Driver::send`], which takes only their own messages.
     fn send(&mut self, to: CoreId, message: FeatureMessage);
 
+    /// Sends the other working cores a message that needs no answer (`Mesh::announce`).
+    fn announce(&mut self, message: impl Fn() -> FeatureMessage);
+
+    /// How many of the first cores work. The others have neither clients nor slots.
+    fn working_count(&self) -> usize;
+
     /// Sends a message to any core, which gets it after the records of all cores up to this core's place in the order.
     fn send_in_order(&mut self, to: CoreId, message: FeatureMessage);
 
@@ -230,11 +236,11 @@ pub trait Clients {
     /// Whether a core has clients.
     fn has_clients(&self, core: CoreId) -> bool;
 
-    /// At the barrier: gives the first `count` cores what they must know of other cores' clients in order to be active.
-    fn prepare_cores(&mut self, count: usize);
+    /// At the barrier: lets the first `count` cores work, and those with clients or slots. The others rest.
+    fn set_working_cores(&mut self, count: usize);
 
-    /// Whether that has grown so much that all cores must get it now.
-    fn must_prepare_cores(&self) -> bool;
+    /// Whether that would let more cores rest.
+    fn can_more_cores_rest(&self) -> bool;
 }
 
 /// The requests that run or wait on this core.

@@ -193,6 +193,12 @@ pub trait Driver: Feature {
         }
     }
 
+    /// Like [`Driver::send_to_all`], without the resting cores.
+    fn send_to_working(host: &mut impl Host, message: impl Fn() -> Self::Message) {
+        host.announce(|| Self::wrap(message()));
+        Self::receive(host, host.core().id, message());
+    }
+
     /// Sends to the other cores first, and then to this one.
     fn send_to_all(host: &mut impl Host, message: impl Fn() -> Self::Message) {
         Self::send_to_others(host, &message);

@@ -6,6 +6,7 @@ use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
+use crate::runtime::cores::barrier::Barrier;
 use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::{self, host::Host};
@@ -43,9 +44,17 @@ impl StandbyAcceptor {
     }
 
     /// Clients wait. Accepts them if core 0 is silent, and otherwise leaves them to it.
-    pub fn accept(&mut self, core: &Core, census: &Census, backend: &mut impl Backend) -> Vec<Accepted> {
+    pub fn accept(
+        &mut self,
+        core: &Core,
+        census: &Census,
+        barrier: &Barrier,
+        backend: &mut impl Backend,
+    ) -> Vec<Accepted> {
         let silent_ms = (core.clock.monotonic_us() / 1000).saturating_sub(census.first_tick_ms());
-        let Some(listeners) = self.listeners.as_mut().filter(|_| self.standby.accepts(silent_ms)) else {
+        let Some(listeners) =
+            self.listeners.as_mut().filter(|_| self.standby.accepts(silent_ms) && barrier.join_working())
+        else {
             backend.start_timer(Timer::Standby, CHECK_INTERVAL);
             return Vec::new();
         };

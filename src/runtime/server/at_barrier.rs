@@ -13,19 +13,20 @@
 //! A transaction takes several such steps. Between them no key expires, and no blocked client is served. So no client
 //! and no snapshot sees the request done on only some cores.
 //!
-//! A request that concerns only clients, such as CLIENT TRACKING, does not call the cores that rest (`resting`).
+//! Most requests do not call the cores that rest (`resting`).
 //!
 //! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
 //! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
 
 use super::CoreServer;
 use super::exec::Pieces;
+use super::gather::concerns_resting_cores;
 use super::message::Message;
-use super::resting::Audience;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, UnixMillis};
-use crate::commands::Reach;
+use crate::base::core_id::CoreSet;
+use crate::engine::spec::CommandSpec;
 use crate::engine::transactions::{self, Objection};
 use crate::engine::{gate, loans};
 use crate::runtime::cores::barrier::{Meeting, Report};
@@ -86,7 +87,7 @@ impl CoreServer {
 
     #[inline]
     fn wants_barrier(&self) -> bool {
-        self.waits.first(Until::Barrier).is_some() || has_step_of_node(self)
+        self.waits.first(Until::Barrier).is_some() || self.at_barrier.amid.is_some() || has_step_of_node(self)
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -145,6 +146,9 @@ impl CoreServer {
         let may_resume = !(self.core.running.is_at_barrier || self.mesh.loans.is_waiting());
         let has_resumed = may_resume && self.core.scripting.holds_requests() && self.resume_script();
         self.collect_for_others();
+        if has_step_of_node(self) {
+            self.share_settings();
+        }
         // A backlog may hold the watermark for longer than the cores may stand still.
         let is_merging = self.merging.has_waiting(&self.core, &self.mesh) && !self.mesh.order.is_stalled();
         let is_in_loan = self.mesh.loans.is_waiting() || self.mesh.loans.is_asking() || self.wants_loan();
@@ -161,7 +165,7 @@ impl CoreServer {
         self.at_barrier.has_called_all = needs_all_cores(self);
         let cores_count = match self.at_barrier.has_called_all {
             true => self.core.facts.cores_count,
-            false => Audience::of(&self.core, &self.census).working_count,
+            false => self.mesh.working_count().max(self.core.id.index() + 1),
         };
         self.mesh.barrier.arrive(report, cores_count, self.core.clock.monotonic_us());
         BarrierStep::Arrived
@@ -232,7 +236,8 @@ impl CoreServer {
         transaction.objection = None;
         let check = Box::new((caller, transaction.queue.clone()));
         self.at_barrier.amid = Some(Amid::Checking(client));
-        self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));
+        let others = CoreSet::first(self.mesh.working_count()).without(CoreSet::of(self.core.id));
+        self.mesh.multicast(others.iter().map(|core| (core, Message::CheckTransaction(check.clone()))));
         if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {
             self.on_objection(objection);
         }
@@ -248,22 +253,29 @@ impl CoreServer {
     }
 }
 
-/// Whether anything but a new request of a client waits for the barrier on this core.
+/// Whether this core has something to begin at the barrier that is no new request of a client.
 #[inline]
 fn has_step_of_node(server: &CoreServer) -> bool {
-    server.at_barrier.amid.is_some()
-        || server.at_barrier.suspended.is_some() && !server.core.is_any_script_parked()
+    server.at_barrier.suspended.is_some() && !server.core.is_any_script_parked()
         || replication::stream::wants_barrier(server) && server.core.cluster.enabled
         || relocation::wants_barrier(server)
         || snapshots::wants_barrier(server)
 }
 
-/// Whether what this core does next at the barrier concerns resting cores.
+/// Whether what this core does next at the barrier concerns resting cores. Once called, they stay until the call ends.
 fn needs_all_cores(server: &CoreServer) -> bool {
-    let reach = |client: ClientRef| {
-        let args = server.connections.get(client.index)?.input.parsed.front()?.as_args();
-        Some(Reach::of(gate::find_recorded(&args).ok()?.spec(), &args))
+    let core = &server.core;
+    // What resting cores report must not take effect between two pieces, such as the end of a load or of a handover.
+    let is_piece_for_all = |spec: &CommandSpec| {
+        spec.may_write() || spec.run.is_for_first_core() || core.disk.loading || concerns_resting_cores(core, spec)
     };
-    let is_about_clients = |client| matches!(reach(client), Some(Reach::Clients | Reach::Listeners));
-    has_step_of_node(server) || !server.waits.first(Until::Barrier).is_none_or(is_about_clients)
+    let is_for_all = |client: ClientRef| {
+        if let Some(transaction) = &core.clients.get(client.index as usize)?.transaction {
+            return Some(transaction.queue.iter().any(|queued| is_piece_for_all(queued.command.spec())));
+        }
+        let args = server.connections.get(client.index)?.input.parsed.front()?.as_args();
+        Some(concerns_resting_cores(core, gate::find_recorded(&args).ok()?.spec()))
+    };
+    has_step_of_node(server)
+        || server.waits.first(Until::Barrier).is_some_and(|client| is_for_all(client) != Some(false))
 }

@@ -27,6 +27,8 @@ use crate::runtime::features::replication;
 /// What the server keeps about the suspended script of its core.
 #[derive(Default)]
 pub struct BusyScript {
+    /// The resting cores know of the script too, because they may begin to work before it ends.
+    is_known_to_all: bool,
     /// The transaction that the script belongs to.
     pub transaction: Option<RunningExec>,
     /// The rest of the transaction must not write: since it began, the node has been a replica or got other data.
@@ -109,7 +111,12 @@ impl CoreServer {
     pub(super) fn announce_busy(&mut self) {
         *self.busy_script.news_numbers.entry(self.core.id).or_default() += 1;
         let news = self.busy_script.news(&self.core);
-        self.mesh.send_to_others(|| Message::Busy(news));
+        let is_for_all = self.busy_script.is_known_to_all || news.busy.is_some_and(|busy| busy.may_last());
+        self.busy_script.is_known_to_all = is_for_all && news.busy.is_some();
+        match is_for_all {
+            true => self.mesh.send_to_others(|| Message::Busy(news)),
+            false => _ = self.mesh.announce(|| Message::Busy(news)),
+        }
     }
 
     /// Notes the state of another core's script, unless later news have come.

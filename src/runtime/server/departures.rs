@@ -7,7 +7,6 @@ use super::lending::Lending;
 use super::listeners::Listeners;
 use super::message::{Departure, Message};
 use super::replies::Replies;
-use super::resting::Audience;
 use super::waiting::Waiting;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
@@ -21,7 +20,6 @@ use crate::engine::stalls::Stall;
 use crate::engine::{blocking, transactions};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
 
 /// The parts of a core that may know of a client. Nothing here runs a request.
@@ -34,14 +32,12 @@ pub struct Departures<'a> {
     spare_reply: &'a mut Option<Box<ReplyBuffer>>,
     lending: &'a mut Lending,
     busy_script: &'a mut BusyScript,
-    census: &'a Census,
 }
 
 impl CoreServer {
     pub(super) fn departures(&mut self) -> Departures<'_> {
-        let CoreServer { core, mesh, connections, waits, listeners, spare_reply, lending, busy_script, census, .. } =
-            self;
-        Departures { core, mesh, connections, waits, listeners, spare_reply, lending, busy_script, census }
+        let CoreServer { core, mesh, connections, waits, listeners, spare_reply, lending, busy_script, .. } = self;
+        Departures { core, mesh, connections, waits, listeners, spare_reply, lending, busy_script }
     }
 }
 
@@ -68,7 +64,7 @@ impl Departures<'_> {
 
     /// Tells all cores that a client of this core is leaving.
     pub fn announce(&mut self, client: ClientRef, departure: Departure) {
-        self.mesh.multicast(Audience::of(self.core, self.census).departures(self.core, client, departure));
+        self.mesh.announce(|| Message::Departure(client, departure));
         if self.core.are_slots_spread() && departure != Departure::Reset {
             // Behind the requests that this core has sent to itself.
             self.mesh.send(self.core.id, Message::Departure(client, departure));
@@ -164,7 +160,7 @@ impl Departures<'_> {
     /// Tells every core that a client of this one is no monitor any more.
     pub fn monitor_left(&mut self, client: ClientRef) {
         self.core.monitors.retain(|monitor| *monitor != client);
-        self.mesh.multicast(Audience::of(self.core, self.census).others(|| Message::MonitorLeft(client)));
+        self.mesh.announce(|| Message::MonitorLeft(client));
     }
 
     /// Ends a client's watches on these cores, whatever became of the keys.

@@ -3,10 +3,9 @@
 use super::CoreServer;
 use super::limits::evict_client;
 use super::message::{Departure, Message};
-use super::resting::Audience;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::acl::log::client_line;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
@@ -59,8 +58,7 @@ impl CoreServer {
             Effect::InvalidateAll => self.pushes().invalidate_all(),
             Effect::Redirect { client_id, redirect } => {
                 self.core.caching.redirects.set(client_id, redirect.as_deref().copied());
-                let message = || Message::Redirect { client_id, redirect: redirect.clone() };
-                self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
+                self.mesh.announce(|| Message::Redirect { client_id, redirect: redirect.clone() });
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
@@ -80,12 +78,11 @@ impl CoreServer {
             }
             Effect::Untrack { client, prefixes } => {
                 self.core.untrack(client, &prefixes);
-                let message = || Message::Untrack { client, prefixes: prefixes.clone() };
-                self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
+                self.mesh.announce(|| Message::Untrack { client, prefixes: prefixes.clone() });
             }
             Effect::Left(client) => self.departures().announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.departures().monitor_left(client),
-            Effect::ScriptUse(used) => self.mesh.send_to_others(|| Message::ScriptUse(used.clone())),
+            Effect::ScriptUse(used) => _ = self.mesh.announce(|| Message::ScriptUse(used.clone())),
             Effect::Script(message) => busy_script::tell(self, &message),
             Effect::Close { index, reason } => self.departures().close(index, reason),
             Effect::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
@@ -102,7 +99,7 @@ impl CoreServer {
             Effect::FlushSnapshot { is_partial: true, .. } => snapshots::flush::schedule(self),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
-            Effect::Flushed { db } => replication::feed::core_flushed(self, db),
+            Effect::Flushed { db } => replication::feed::core_flushed(self, db, CoreSet::default()),
             Effect::UnitPart { owner, bytes } => self.mesh.send(owner, Message::UnitPart(bytes)),
             Effect::Rewrite => manager::begin_rewrite(self),
             Effect::Sync { client, request } => {

@@ -18,6 +18,7 @@ use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, Share};
 use crate::engine::memory_limit::Charge;
 use crate::engine::{blocking, flush};
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
@@ -55,7 +56,18 @@ impl Host for CoreServer {
 
 impl Cores for CoreServer {
     fn send(&mut self, to: CoreId, message: FeatureMessage) {
+        if to.index() >= self.core.active_cores {
+            self.share_settings();
+        }
         self.mesh.send(to, Message::Feature(Box::new(message)));
+    }
+
+    fn announce(&mut self, message: impl Fn() -> FeatureMessage) {
+        self.mesh.announce(|| Message::Feature(Box::new(message())));
+    }
+
+    fn working_count(&self) -> usize {
+        self.mesh.working_count()
     }
 
     fn send_in_order(&mut self, to: CoreId, message: FeatureMessage) {
@@ -122,10 +134,8 @@ impl Cores for CoreServer {
 
 impl Announcements for CoreServer {
     fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
-        match reply {
-            Some((to, reply)) => self.publish_and_answer(updates, to, reply),
-            None => CoreServer::publish(self, updates, None),
-        }
+        let answer = reply.map(|(to, reply)| (ReplyScope::new(&self.core, KeyScope::None), to, reply));
+        CoreServer::publish(self, updates, answer);
     }
 
     fn publish_effects(&mut self) {
@@ -257,12 +267,12 @@ impl Clients for CoreServer {
         self.census.has_clients(core)
     }
 
-    fn prepare_cores(&mut self, count: usize) {
-        self.copy_listeners(count);
+    fn set_working_cores(&mut self, count: usize) {
+        super::resting::set_working(self, count);
     }
 
-    fn must_prepare_cores(&self) -> bool {
-        self.must_copy_listeners()
+    fn can_more_cores_rest(&self) -> bool {
+        super::resting::needed_count(self) < self.mesh.working_count()
     }
 }
 

@@ -1,26 +1,22 @@
-//! Commands that concern all cores. Each core does its share, and one core gathers the shares and merges them.
-
-use slab::Slab;
+//! Commands that concern all cores. Each working core does its share, and one core gathers the shares and merges them.
 
 use super::listeners::merges_pushes;
 use super::message::{Departure, Message, Progress};
 use super::replies::scope_of_call;
-use super::resting::{Audience, Question, RestingFigures};
 use super::state_updates::take_state_updates;
 use super::work::Work;
 use super::{CoreServer, subscriptions, tick};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::hash::HashMap;
-use crate::commands::{self, Reach, debug};
+use crate::commands::{self, debug};
 use crate::engine::client::{Endpoint, WaitState};
-use crate::engine::core::Effect;
+use crate::engine::core::{Core, Effect};
 use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
-use crate::engine::monitor;
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{Flags, Group, Part, Run};
+use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run};
+use crate::engine::{flush, monitor};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
@@ -37,60 +33,12 @@ pub struct Gather {
     /// By core.
     shares: Vec<Option<Share>>,
     missing_count: usize,
-    questions: HashMap<CoreId, Question>,
 }
 
-/// The commands whose shares one core gathers.
-#[derive(Default)]
-pub struct Gathers {
-    open: Slab<Gather>,
-    pub resting: RestingFigures,
-}
-
-impl Gathers {
-    pub fn is_empty(&self) -> bool {
-        self.open.is_empty()
-    }
-
-    /// Each with its number.
-    pub fn iter(&self) -> impl Iterator<Item = (usize, &Gather)> {
-        self.open.iter()
-    }
-}
-
-/// The cores that have a share in a command.
-struct Sharers {
-    /// They are the first so many.
-    count: usize,
-    /// Those that the reply waits for. The others do their shares when they next wake.
-    awaited: CoreSet,
-    /// For the resting cores whose shares can be used again.
-    questions: HashMap<CoreId, Question>,
-}
-
-impl Sharers {
-    fn first(count: usize) -> Sharers {
-        Sharers { count, awaited: CoreSet::first(count), questions: HashMap::default() }
-    }
-
-    fn of(server: &mut CoreServer, call: &Call<'_>, reach: Reach) -> Sharers {
-        let CoreServer { core, census, gathers, .. } = server;
-        let audience = Audience::of(core, census);
-        let working = CoreSet::first(audience.working_count);
-        let count = match reach {
-            Reach::Keys => core.owners.cores_count(),
-            Reach::Clients => audience.working_count,
-            Reach::Listeners | Reach::History => audience.used_count,
-            Reach::All => core.facts.cores_count,
-        };
-        let awaited = match reach {
-            // Only the own share is in the reply.
-            _ if call.command.spec().is_subscription() => core.slot_cores().iter().chain([core.id]).collect(),
-            Reach::Listeners => working,
-            _ => CoreSet::first(count),
-        };
-        Sharers { count, awaited, questions: gathers.resting.prepare(call, awaited.without(working), census) }
-    }
+/// Whether even the resting cores have a part in a command. A flush replaces the append-only file of each core.
+pub(super) fn concerns_resting_cores(core: &Core, spec: &CommandSpec) -> bool {
+    spec.flags.has(Flags::ALL_CORES)
+        || flush::drops_all_keys(spec) && flush::is_flush_shared(core) && core.config.appendonly
 }
 
 impl CoreServer {
@@ -98,21 +46,28 @@ impl CoreServer {
     pub(super) fn begin_gather(&mut self, call: &Call<'_>, sequence: u32) {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
         let is_order = spec.name == "debug" && debug::is_order(&call.args);
-        let reach = Reach::of(spec, &call.args);
-        if let Some(preview) = subscriptions::send_preview(&self.core, &mut self.mesh, &self.census, call) {
+        let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
+        if let Some(preview) = subscriptions::send_preview(&self.core, &mut self.mesh, call) {
             self.core.subscriptions.expect(preview);
         }
-        let sharers = Sharers::of(self, call, reach);
-        let cores_count = sharers.count;
+        let cores_count = match () {
+            () if reads_keys => self.core.owners.cores_count(),
+            () if concerns_resting_cores(&self.core, spec) => self.core.facts.cores_count,
+            () => self.mesh.working_count(),
+        };
+        let skipped = CoreSet::first(self.core.facts.cores_count).without(CoreSet::first(cores_count));
+        if skipped.contains(CoreId::STANDBY) && (spec.flags.has(Flags::ANNOUNCED) || spec.is_subscription()) {
+            self.mesh.send(CoreId::STANDBY, Message::Missed(Box::new(OwnedCall::new(call)), self.core.clock));
+        }
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
         // A share that concerns keys, scripts or pushes must have the same place in the order on all cores.
         let is_about_scripts = spec.group == Group::Scripting && !spec.flags.has(Flags::ALLOW_BUSY);
         let is_about_pushes = spec.group == Group::PubSub || self.listeners.contains(target.client);
-        let is_ordered = (reach == Reach::Keys || is_about_scripts || is_about_pushes)
+        let is_ordered = (reads_keys || is_about_scripts || is_about_pushes)
             && merges_pushes(&self.core, self.core.id)
             && !self.core.running.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
-        let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
+        let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share_for(call, skipped)));
         let has_own_later = !has_own_now && self.core.id.index() < cores_count;
         if !(has_own_later || self.core.monitors.is_empty()) {
             monitor::feed(&mut self.core, call, None);
@@ -129,7 +84,7 @@ impl CoreServer {
             // Other cores may still send messages, which must come before the confirmation.
             self.replies().report(target, Progress::Delayed);
         }
-        self.ask_for_shares(call, target, sharers, own);
+        self.ask_for_shares(call, target, cores_count, own);
     }
 
     /// If DEBUG has asked for a reload, a relocation or a restart, gives that order to its feature, which replies.
@@ -164,7 +119,7 @@ impl CoreServer {
                 let updates = take_state_updates(&mut self.core);
                 self.publish(updates, None);
                 let own = self.run_share(call);
-                self.ask_for_shares(call, target, Sharers::first(self.core.facts.cores_count), Some((scope, own)));
+                self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
             }
             Run::OnFirstCoreAfterAll { .. } => {
                 let own = self.run_share(call);
@@ -174,33 +129,26 @@ impl CoreServer {
         }
     }
 
-    /// Asks the cores for their shares. `own` is that of this core if it has been done, with the scope
+    /// Asks the first `count` cores for their shares. `own` is that of this core if it has been done, with the scope
     /// that was taken before.
-    fn ask_for_shares(
-        &mut self,
-        call: &Call<'_>,
-        target: ReplyTarget,
-        Sharers { count, awaited, questions }: Sharers,
-        own: Option<(ReplyScope, Share)>,
-    ) {
+    fn ask_for_shares(&mut self, call: &Call<'_>, target: ReplyTarget, count: usize, own: Option<(ReplyScope, Share)>) {
         let (to, has_own) = (self.core.id, own.is_some());
         let cores = CoreSet::first(count);
-        let known_part = |core| match awaited.contains(core) {
-            true => questions.get(&core).and_then(|_| self.gathers.resting.answer(core)),
-            // The own share of a subscription is found by its position.
-            false => call.command.spec().is_subscription().then(Part::done),
+        // The reply to a subscription has only the own share, which is found by its position.
+        let awaited = match call.command.spec().is_subscription() {
+            true => self.core.slot_cores().iter().chain([to]).collect(),
+            false => cores,
         };
-        let share_of = |part| Share { part: Ok(part), duration_ns: 0, counted_bytes: 0 };
-        let shares: Vec<Option<Share>> = cores.iter().map(|core| known_part(core).map(share_of)).collect();
-        let answered: CoreSet = awaited.iter().filter(|core| shares[core.index()].is_some()).collect();
-        let missing_count = awaited.without(answered).iter().count();
+        let empty = || Share { part: Ok(Part::done()), duration_ns: 0, counted_bytes: 0 };
+        let shares = cores.iter().map(|core| (!awaited.contains(core)).then(empty)).collect();
+        let missing_count = awaited.iter().count();
         let call = Box::new(OwnedCall::new(call));
         let is_monitored = !self.core.monitors.is_empty();
         let peer = self.core.own_client(target.client).filter(|_| is_monitored).map(|own| own.peer.clone());
-        let gather = Gather { call: call.clone(), target, peer, shares, missing_count, questions };
-        let gather = self.gathers.open.insert(gather) as u32;
+        let gather = Gather { call: call.clone(), target, peer, shares, missing_count };
+        let gather = self.gathers.insert(gather) as u32;
         let work = |core| Work::Share { call: call.clone(), to, gather: awaited.contains(core).then_some(gather) };
-        let asked = cores.without(answered).iter().filter(|core| !(has_own && *core == to));
+        let asked = cores.iter().filter(|core| !(has_own && *core == to));
         self.mesh.multicast(asked.map(|core| (core, Message::Work(work(core)))));
         if let Some((scope, own)) = own {
             self.finish_share(scope, (target.client, to), gather, own);
@@ -219,7 +167,7 @@ impl CoreServer {
         let refused = |error| Share { part: Err(error), duration_ns: 0, counted_bytes: 0 };
         let share = refusal.map_or_else(|| self.run_share(call), refused);
         if to == self.core.id && !(is_refused || self.core.monitors.is_empty()) {
-            let peer = gather.and_then(|gather| self.gathers.open[gather as usize].peer.as_ref());
+            let peer = gather.and_then(|gather| self.gathers[gather as usize].peer.as_ref());
             monitor::feed(&mut self.core, call, peer);
         }
         match gather {
@@ -235,6 +183,11 @@ impl CoreServer {
 
     /// Does this core's share of a command.
     pub(super) fn run_share(&mut self, call: &Call<'_>) -> Share {
+        self.run_share_for(call, CoreSet::default())
+    }
+
+    /// The same on the core that gathers. It stands in for the `skipped` cores.
+    fn run_share_for(&mut self, call: &Call<'_>, skipped: CoreSet) -> Share {
         let spec = call.command.spec();
         self.core.memory.transfers.set_messages(self.mesh.gained_bytes());
         if commands::shows_client_buffers(&self.core, spec, &call.args) {
@@ -248,12 +201,12 @@ impl CoreServer {
             share.counted_bytes = grown_bytes.max(0);
         }
         if spec.is_subscription() {
-            self.listeners.offers.after_change(&self.core, &mut self.mesh, &self.census);
+            self.offers.after_change(&self.core, &mut self.mesh);
         }
         // The files and the replicas must learn of a flush before anything else is recorded.
         let flushed = self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed { .. })).next();
         if let Some(Effect::Flushed { db }) = flushed {
-            replication::feed::core_flushed(self, db);
+            replication::feed::core_flushed(self, db, skipped);
         }
         share
     }
@@ -282,17 +235,14 @@ impl CoreServer {
     }
 
     /// Takes the share of a core. After the last one, merges them and replies.
-    pub(super) fn on_share(&mut self, from: CoreId, gather: u32, mut share: Share) {
-        let waiting = &mut self.gathers.open[gather as usize];
-        if let Some(question) = waiting.questions.get(&from) {
-            share.part = share.part.map(|part| self.gathers.resting.keep(from, *question, part));
-        }
+    pub(super) fn on_share(&mut self, from: CoreId, gather: u32, share: Share) {
+        let waiting = &mut self.gathers[gather as usize];
         waiting.shares[from.index()] = Some(share);
         waiting.missing_count -= 1;
         if waiting.missing_count > 0 {
             return;
         }
-        let Gather { call, target, shares, .. } = self.gathers.open.remove(gather as usize);
+        let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
         let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
         // The cores of the shares have told the client which files to wait for.
         let scope = ReplyScope::new(&self.core, KeyScope::None);

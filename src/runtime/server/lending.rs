@@ -113,6 +113,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn end_pass(&mut self) {
         reruns::report_ended(self);
+        super::resting::show_figures(self);
         self.send_envelopes();
         if self.wants_loan() && !(self.mesh.loans.is_asking() || self.mesh.loans.is_waiting()) {
             self.ask_for_loan();

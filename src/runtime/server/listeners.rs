@@ -4,22 +4,13 @@
 //! Its replies go through its core's merge, like its pushes (`ordering`). So it sees both as one thread would have sent
 //! them, and still pipelines its requests. A request that may change which pushes it gets first *catches up*: it takes a
 //! place in the order, and begins when the merge has released all that comes before.
-//!
-//! Only the cores in use know the listeners and what they listen to, so that a core that was never active costs a
-//! listener nothing. A core gets a copy when it comes into use. All cores stand still for that, so all come into use
-//! before the copy would be large. Subscriptions do not count for that, because their copies share memory.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-
-use bytes::Bytes;
 
 use super::CoreServer;
 use super::connections::Connections;
 use super::message::{Departure, Message};
-use super::resting::Audience;
 use super::routing::{awaits_script, enter_lane};
-use super::subscriptions::Offers;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -29,14 +20,9 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
-use crate::engine::pubsub::Subscriptions;
-use crate::engine::tracking::{self, Redirect};
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication::throttle;
-
-/// With more listeners, prefixes and redirects than this, all cores come into use.
-const COPIED_ENTRIES_MAX: usize = 1000;
 
 /// What one core knows about listeners.
 #[derive(Default)]
@@ -45,16 +31,6 @@ pub struct Listeners {
     ids: HashSet<u64>,
     /// The places of this core's clients that catch up, in order. The watermark must stay below the first.
     places_ns: VecDeque<u64>,
-    pub(super) offers: Offers,
-}
-
-/// The listeners and the subscriptions of the node, for the cores that come into use.
-pub struct ListenersCopy {
-    ids: Vec<u64>,
-    subscriptions: Subscriptions,
-    prefixes: Vec<(Bytes, ClientRef)>,
-    redirects: Vec<Redirect>,
-    monitors: Vec<ClientRef>,
 }
 
 impl Listeners {
@@ -62,6 +38,15 @@ impl Listeners {
     #[inline]
     pub fn contains(&self, client: ClientRef) -> bool {
         !self.ids.is_empty() && self.ids.contains(&client.id)
+    }
+
+    pub fn ids(&self) -> &HashSet<u64> {
+        &self.ids
+    }
+
+    /// Replaces all listeners.
+    pub fn reset(&mut self, ids: HashSet<u64>) {
+        self.ids = ids;
     }
 
     pub fn set(&mut self, client_id: u64, is_listener: bool) {
@@ -88,16 +73,14 @@ pub(super) fn listens(client: &Client) -> bool {
     client.is_listening() || client.tracking.is_some() || client.is_receiver || client.monitor
 }
 
-/// Gives a client of this core a place in the order. The `messages` take effect there too. Returns the wait
+/// Gives a client of this core a place in the order. All cores handle the `news` there. Returns the wait
 /// that ends when every core has sent all that it has produced or pinned before that place.
-pub fn catch_up_with_pushes(
-    mesh: &mut Mesh<Message>,
-    client: ClientRef,
-    messages: impl IntoIterator<Item = (CoreId, Message)>,
-) -> Until {
+pub fn catch_up_with_pushes(mesh: &mut Mesh<Message>, client: ClientRef, news: Option<&dyn Fn() -> Message>) -> Until {
     // The merge waits for the number before that place.
     mesh.order.next_place();
-    mesh.multicast(messages.into_iter().chain([(client.core, Message::CatchUp(client))]));
+    let place = news.map(|news| mesh.announce(news)).unwrap_or_else(|| mesh.order.next_place());
+    news.inspect(|news| mesh.send_to_self(place, news()));
+    mesh.send_to_self(place, Message::CatchUp(client));
     Until::MergeHasCaughtUp
 }
 
@@ -117,56 +100,6 @@ pub(super) fn wait_for_script(
 }
 
 impl CoreServer {
-    /// How many of the first cores can have clients or keys before more cores become active.
-    pub fn used_cores_count(&self) -> usize {
-        self.census.used_cores_count(self.core.active_cores)
-    }
-
-    /// Whether this core knows of any listener or subscription, or one may be on its way.
-    pub fn may_have_listeners(&self) -> bool {
-        let Core { subscriptions, caching, monitors, .. } = &self.core;
-        !(self.listeners.ids.is_empty() && subscriptions.is_empty() && self.gathers.is_empty())
-            || caching.prefixes.has_prefixes()
-            || !(caching.redirects.is_empty() && monitors.is_empty())
-    }
-
-    /// Whether the cores that are not in use must get their copy now, before it grows.
-    pub(super) fn must_copy_listeners(&self) -> bool {
-        let Core { caching, facts, .. } = &self.core;
-        let count =
-            || self.listeners.ids.len() + caching.prefixes.listeners().count() + caching.redirects.iter().count();
-        self.used_cores_count() < facts.cores_count && count() > COPIED_ENTRIES_MAX
-    }
-
-    /// Brings the first `count` cores into use, or all if that is due. No message may be in flight.
-    pub(super) fn copy_listeners(&mut self, count: usize) {
-        let count = if self.must_copy_listeners() { self.core.facts.cores_count } else { count };
-        let unused = self.used_cores_count()..count;
-        self.census.note_used_cores(unused.start.max(count));
-        if !unused.is_empty() {
-            let copy = Arc::new(ListenersCopy {
-                ids: self.listeners.ids.iter().copied().collect(),
-                subscriptions: self.core.subscriptions.clone(),
-                prefixes: self.core.caching.prefixes.all().collect(),
-                redirects: self.core.caching.redirects.iter().copied().collect(),
-                monitors: self.core.monitors.clone(),
-            });
-            self.mesh.multicast(unused.map(|core| (CoreId::new(core), Message::Listeners(copy.clone()))));
-        }
-    }
-
-    /// This core comes into use.
-    pub(super) fn take_listeners(&mut self, from: CoreId, copy: Arc<ListenersCopy>) {
-        self.listeners.ids = copy.ids.iter().copied().collect();
-        self.core.subscriptions.clone_from(&copy.subscriptions);
-        let caching = &mut self.core.caching;
-        copy.prefixes.iter().for_each(|(prefix, client)| caching.prefixes.add_prefix(prefix, *client));
-        copy.redirects.iter().for_each(|redirect| caching.redirects.set(redirect.from.id, Some(*redirect)));
-        tracking::prefixes_changed(&mut self.core);
-        self.core.monitors.clone_from(&copy.monitors);
-        self.mesh.drop_from(from, copy);
-    }
-
     /// Finds out whether a client of this core is a listener from this request on. Returns what the request must wait for
     /// then.
     #[inline]
@@ -186,8 +119,7 @@ impl CoreServer {
             }
             connection.pending.set_merged(is_wanted);
             self.core.clients[client.index as usize].has_footprint = true;
-            let message = || Message::Listener { client_id: client.id, is_listener: is_wanted };
-            self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
+            self.mesh.announce(|| Message::Listener { client_id: client.id, is_listener: is_wanted });
             self.listeners.set(client.id, is_wanted);
         }
         let is_throttled = throttle::is_on(self);
@@ -200,16 +132,12 @@ impl CoreServer {
         {
             if own.is_receiver && is_word(&args[0], "QUIT") {
                 // An invalidation that found its receiver gone would be reported behind later pushes.
-                let message = || Message::ReceiverQuits(client.id);
-                let messages = Audience::of(core, &self.census).others(message).chain([(client.core, message())]);
-                return Some(catch_up_with_pushes(&mut self.mesh, client, messages));
+                return Some(catch_up_with_pushes(&mut self.mesh, client, Some(&|| Message::ReceiverQuits(client.id))));
             }
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
-            let resets = (args.len() == 1 && is_word(&args[0], "RESET")).then(|| {
-                let others = Audience::of(core, &self.census).departures(core, client, Departure::Reset);
-                others.chain([(client.core, Message::Departure(client, Departure::Reset))])
-            });
-            return Some(catch_up_with_pushes(&mut self.mesh, client, resets.into_iter().flatten()));
+            let reset: &dyn Fn() -> Message = &|| Message::Departure(client, Departure::Reset);
+            let is_reset = args.len() == 1 && is_word(&args[0], "RESET");
+            return Some(catch_up_with_pushes(&mut self.mesh, client, is_reset.then_some(reset)));
         }
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
         let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
@@ -225,7 +153,7 @@ impl CoreServer {
             && merges_pushes(&self.core, client.core)
             && !self.connections.at(client.index).has_caught_up;
         if is_behind {
-            let until = catch_up_with_pushes(&mut self.mesh, client, []);
+            let until = catch_up_with_pushes(&mut self.mesh, client, None);
             self.waiting().begin(client, until);
         }
         is_behind

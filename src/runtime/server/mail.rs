@@ -108,7 +108,7 @@ impl CoreServer {
         stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
         replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
         let mut begin = 0;
-        for Letter { requests_before, due, message } in messages.drain(..) {
+        for Letter { requests_before, due, message, .. } in messages.drain(..) {
             self.run_batch(source, requests, std::mem::replace(&mut begin, requests_before)..requests_before);
             match due {
                 Due::AtPlace(place) => self.handle_letter(source, Timestamp::at(stamp + u64::from(place)), message),
@@ -153,7 +153,6 @@ impl CoreServer {
     }
 
     pub(super) fn handle_message(&mut self, from: CoreId, message: Message) {
-        resting::note_message(&self.core, &self.census, &message);
         match message {
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
@@ -164,8 +163,18 @@ impl CoreServer {
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::SubscriptionsPreview(preview) => self.core.subscriptions.expect(preview),
-            Message::Subscriptions(offer) => self.listeners.offers.receive(&mut self.core.subscriptions, offer),
-            Message::Listeners(copy) => self.take_listeners(from, copy),
+            Message::Subscriptions(offer) => self.offers.receive(&mut self.core.subscriptions, offer),
+            Message::Briefing(briefing) => {
+                briefing.apply(self);
+                self.mesh.drop_from(from, briefing);
+            }
+            Message::Rest => resting::begin(self),
+            Message::Records(records) => records.add_to(&mut self.core),
+            Message::Missed(call, clock) => {
+                let now = self.core.replace_clock(clock);
+                self.run_share(&call.as_call());
+                self.core.replace_clock(now);
+            }
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
             Message::MergeIsBehind(is_behind) => _ = self.core.stalls.set(Stall::Merge, is_behind),
@@ -176,9 +185,7 @@ impl CoreServer {
                 let client = ClientRef { core: self.core.id, index: copy.index, id: copy.id };
                 self.core.own_client(client).into_iter().zip([*copy]).for_each(|(own, copy)| own.take_over(copy));
             }
-            Message::Departure(client, departure) | Message::QuietDeparture(client, departure) => {
-                self.departures().on_departure(client, departure);
-            }
+            Message::Departure(client, departure) => self.departures().on_departure(client, departure),
             Message::ReceiverQuits(client_id) => self.core.caching.redirects.on_receiver_gone(client_id),
             Message::Abandoned(client) => self.departures().abandon(client),
             Message::Dismiss(client) => self.departures().dismiss(client),
@@ -222,6 +229,7 @@ impl CoreServer {
                 let role = self.core.replication.role.is_replica();
                 let changes_role = matches!(&update, StateUpdate::Replication(view) if view.role.is_replica() != role);
                 self.apply_state_update(update);
+                let Some(ticket) = ticket else { return };
                 match changes_role {
                     // The log has what this core has recorded in its old role then.
                     true => self.send_in_order(from, Message::Published { ticket }),

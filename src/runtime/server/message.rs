@@ -1,13 +1,12 @@
 //! Everything that one core can tell another.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::accepting::StandbyMessage;
-use super::listeners::ListenersCopy;
+use super::resting::{Briefing, Records};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::clock::Clock;
 use crate::base::immutable::Immutable;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
@@ -70,8 +69,12 @@ pub enum Message {
         client_id: u64,
         is_listener: bool,
     },
-    /// The receiver is about to come into use.
-    Listeners(Arc<ListenersCopy>),
+    /// The receiver works from now on, or rests and answers with its records.
+    Briefing(Immutable<Briefing>),
+    Rest,
+    Records(Box<Records>),
+    /// The working cores have run this command at this time. The resting standby core does its share too.
+    Missed(Box<OwnedCall>, Clock),
     /// This client of the receiver has its place in the order here (`listeners`).
     CatchUp(ClientRef),
     /// This client has got all pushes that come before its next request.
@@ -84,9 +87,9 @@ pub enum Message {
     Subscriptions(Immutable<Subscriptions>),
     /// About what the subscriptions will be after the sender's next request.
     SubscriptionsPreview(Immutable<Subscriptions>),
-    /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
+    /// A value from core 0 for every core. The receiver takes it over and, with a ticket, sends `Published`.
     Publish {
-        ticket: u32,
+        ticket: Option<u32>,
         update: StateUpdate,
         /// Its memory.
         counted_bytes: i64,
@@ -117,8 +120,6 @@ pub enum Message {
     Progress(ReplyTarget, Progress),
     /// A client of the sender is leaving.
     Departure(ClientRef, Departure),
-    /// The same for a resting core, which is not woken for it.
-    QuietDeparture(ClientRef, Departure),
     /// The client with this id, which gets the invalidations of others, is about to run QUIT.
     ReceiverQuits(u64),
     /// The sender has cancelled the blocking command of this client of the receiver, whose input has ended.
@@ -221,6 +222,7 @@ impl Mail for Message {
             Message::ToMerge(message) => return message.queued_bytes(),
             Message::Publish { .. } | Message::Published { .. } => return 0,
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. })
+            | Message::Missed(call, _)
             | Message::Rerun(Work::Call { call, .. }) => of_call(call),
             Message::Work(Work::Exec { exec, .. }) | Message::Rerun(Work::Exec { exec, .. }) => {
                 exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
@@ -244,7 +246,8 @@ impl Mail for Message {
                 | Message::Subscriptions(_)
                 | Message::SubscriptionsPreview(_)
                 | Message::EndWait { .. }
-                | Message::QuietDeparture(..)
+                | Message::Missed(..)
+                | Message::Publish { ticket: None, .. }
                 | Message::ReceiverQuits(_)
                 | Message::MonitorLeft(_)
                 | Message::Untrack { .. }
@@ -255,6 +258,7 @@ impl Mail for Message {
     fn counted_bytes(&self) -> i64 {
         match self {
             Message::Work(work) | Message::Rerun(work) => work_bytes(work),
+            Message::Missed(call, _) => call.args.allocations().chain([size_of::<OwnedCall>()]).map(counted).sum(),
             Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
             Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
                 *counted_bytes

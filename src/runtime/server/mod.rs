@@ -12,7 +12,7 @@
 //! - `ordering`, `backlog`, `merging`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
-//! - `resting`: the cores that a request need not wake
+//! - `resting`: the cores that take no part in requests
 //! - `waits`, `waiting`, `resuming`, `writers`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`, `listeners`, `subscriptions`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
@@ -81,7 +81,7 @@ use background::Background;
 use backlog::Backlog;
 use busy_script::BusyScript;
 use connections::Connections;
-use gather::Gathers;
+use gather::Gather;
 use held_output::Awaiting;
 use lending::Lending;
 use limits::Limits;
@@ -97,6 +97,8 @@ use waits::Waits;
 use super::cores::census::Census;
 use super::cores::mesh::Mesh;
 use super::features::{self, Features, loading, migration};
+use crate::base::core_id::CoreId;
+use crate::commands::server::info::Share;
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, tracking};
@@ -124,11 +126,12 @@ pub struct CoreServer {
     precautions: Precautions,
     merging: Merging,
     listeners: Listeners,
+    offers: subscriptions::Offers,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
-    gathers: Gathers,
+    gathers: Slab<Gather>,
     disk_waits: Vec<disk_waits::DiskWait>,
-    publishing: Slab<Publishing>,
+    publishing: Publishing,
     at_barrier: AtBarrier,
     lending: Lending,
     /// The closed connection to the primary, until all that has come over it is applied.
@@ -149,12 +152,19 @@ pub struct CoreServer {
 impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
         core.memory.end_startup();
+        if core.id == CoreId::FIRST {
+            mesh.barrier.set_working_count(core.active_cores.max(core.owners.cores_count()));
+        } else {
+            census.show_figures(core.id, |_| Share::at_rest(&core, None));
+        }
         CoreServer {
+            publishing: Publishing::new(&core.config),
             waits: Waits::new(core.id),
             awaiting: Awaiting::default(),
             backlog: Backlog::default(),
             precautions: Precautions::default(),
             listeners: Listeners::default(),
+            offers: Default::default(),
             merging: Merging::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
             core,
@@ -166,9 +176,8 @@ impl CoreServer {
             ahead: Lookahead::default(),
             spare_reply: None,
             has_pause_changed: false,
-            gathers: Gathers::default(),
+            gathers: Slab::new(),
             disk_waits: Vec::new(),
-            publishing: Slab::new(),
             at_barrier: AtBarrier::default(),
             lending: Lending::default(),
             ended_link: None,

@@ -86,7 +86,7 @@ impl CoreServer {
     /// Sends the collected envelopes, and shows how far this core has come. The stamps of writes go with them, so that no
     /// reply arrives before its stamp.
     #[inline]
-    pub(super) fn send_envelopes(&mut self) {
+    pub(crate) fn send_envelopes(&mut self) {
         if !self.core.stamps.unsent.is_empty() {
             self.core.stamps.unsent.drain(..).for_each(|stamp| self.mesh.send_stamp(stamp));
         }

@@ -79,7 +79,7 @@ impl Precautions {
             is_known &= announcement.is_known;
         }
         self.forget_slots(&last);
-        (!is_known).then(|| catch_up_with_pushes(mesh, client, []))
+        (!is_known).then(|| catch_up_with_pushes(mesh, client, None))
     }
 
     /// Stops the pinning of requests. The client must wait until those that are pinned already have their places in the order.
@@ -97,7 +97,7 @@ impl Precautions {
         }
         self.lockers.push(client);
         mesh.order.show_obstacles(true, is_stalled);
-        Some(catch_up_with_pushes(mesh, client, []))
+        Some(catch_up_with_pushes(mesh, client, None))
     }
 
     /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The

@@ -69,7 +69,7 @@ impl Pushes<'_> {
     pub fn invalidate_all(&mut self) {
         let (told, redirected) = tracking::invalidate_all_redirected(self.core);
         redirected.into_iter().for_each(|(to, delivery)| self.deliver(&[to], &delivery));
-        for core in CoreSet::first(self.core.facts.cores_count) {
+        for core in CoreSet::first(self.mesh.working_count()) {
             match core == self.core.id && !self.is_merged(core) {
                 true => self.invalidate_all_here(&told),
                 false => self.send(core, Message::InvalidateAll { told: told.clone() }),

@@ -1,114 +1,157 @@
-//! Lets the cores sleep that have nothing to do with a request.
+//! Keeps the cores that have neither clients nor slots out of all requests.
 //!
-//! | The first cores are | They have | Of listeners and of clients that leave, they learn |
-//! |---|---|---|
-//! | *working* | clients or slots, or may get clients | at once |
-//! | then *resting*, but in use | neither, but have been active or stand by | when they next wake |
-//! | then resting, and not in use | never had any | when they come into use (`listeners`) |
+//! The first cores are *working*, and the others *rest*. That changes in a relocation, while all stand at the barrier.
 //!
-//! INFO adds up the figures of all cores. Those of a resting core change only with its messages and its background work. So
-//! a core that has asked for them uses them again, until a message or its own next tick.
+//! - A core that begins to work gets a [`Briefing`]: a copy of all that the working cores have announced to each other.
+//! - A core that begins to rest forgets that, and hands its [`Records`] in to core 0.
+//! - A resting core shows its figures after each pass, and INFO reads them there.
+//!
+//! The standby core begins to work while core 0 is stuck, when nobody can brief it. So it gets all announcements, but is not
+//! woken for them. Resting cores still take part in what concerns the node's files, role and slots.
 
-use super::message::{Departure, Message};
-use super::work::Work;
+use bytes::Bytes;
+
+use super::CoreServer;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::hash::HashMap;
-use crate::commands::server::info::{self, Wanted};
+use crate::base::hash::{HashMap, HashSet};
+use crate::base::immutable::Immutable;
+use crate::base::slot::Slot;
+use crate::commands::server::info::Share;
+use crate::engine::accounts::AccountsCopy;
+use crate::engine::command_log::LogEntry;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
-use crate::engine::spec::Part;
-use crate::runtime::cores::census::Census;
+use crate::engine::latency::LatencyEvents;
+use crate::engine::pubsub::Subscriptions;
+use crate::engine::scripting::cache::ScriptCache;
+use crate::engine::scripting::libraries::Libraries;
+use crate::engine::slot_usage::SlotCost;
+use crate::engine::stalls::Stalls;
+use crate::engine::tracking::{self, Redirect};
+use crate::replication::machine::Receipt;
 
-/// The cores that must know about clients, as one core sees them. That core counts as working.
-#[derive(Clone, Copy)]
-pub struct Audience {
-    me: CoreId,
-    pub working_count: usize,
-    /// The working cores are among these.
-    pub used_count: usize,
-}
-
-impl Audience {
-    pub fn of(core: &Core, census: &Census) -> Audience {
-        let least_count = core.active_cores.max(core.owners.cores_count()).max(core.id.index() + 1);
-        let used_count = census.used_cores_count(least_count);
-        let last = (least_count..used_count).rfind(|index| census.has_clients(CoreId::new(*index)));
-        Audience { me: core.id, working_count: last.map_or(least_count.min(used_count), |last| last + 1), used_count }
-    }
-
-    /// A message for each other core in use.
-    pub fn others(self, message: impl Fn() -> Message) -> impl Iterator<Item = (CoreId, Message)> {
-        CoreSet::first(self.used_count).without(CoreSet::of(self.me)).iter().map(move |core| (core, message()))
-    }
-
-    /// What tells the other cores that a client is leaving.
-    pub fn departures(
-        self,
-        core: &Core,
-        client: ClientRef,
-        departure: Departure,
-    ) -> impl Iterator<Item = (CoreId, Message)> + use<> {
-        // All cores know the address of a client that has moved.
-        let has_moved = core.caching.moved_clients.contains_key(&client.id);
-        let cores = CoreSet::first(if has_moved { core.facts.cores_count } else { self.used_count });
-        cores.without(CoreSet::of(self.me)).iter().map(move |to| match to.index() < self.working_count {
-            true => (to, Message::Departure(client, departure)),
-            false => (to, Message::QuietDeparture(client, departure)),
-        })
-    }
-}
-
-/// What a resting core was asked for, and its `Census::changes_count` before that.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Question {
-    wanted: Wanted,
-    changes_count: u64,
-}
-
-/// The shares of INFO that one core has got from resting cores since its last tick.
+/// What only the working cores and the standby core know. The default is what a resting core keeps.
 #[derive(Default)]
-pub struct RestingFigures {
-    shares: HashMap<CoreId, (Question, Box<info::Share>)>,
+pub struct Briefing {
+    state_version: u64,
+    accounts: Option<AccountsCopy>,
+    scripts: ScriptCache,
+    libraries: Libraries,
+    listeners: HashSet<u64>,
+    subscriptions: Subscriptions,
+    prefixes: Vec<(Bytes, ClientRef)>,
+    redirects: Vec<Redirect>,
+    moved_clients: HashMap<u64, ClientRef>,
+    monitors: Vec<ClientRef>,
+    stalls: Stalls,
+    receipts: Vec<Receipt>,
 }
 
-impl RestingFigures {
-    /// Returns the questions of a call to those of the `resting` cores whose answers can be kept, and drops other answers.
-    /// This must precede the own share, which would otherwise count their memory.
-    pub fn prepare(&mut self, call: &Call<'_>, resting: CoreSet, census: &Census) -> HashMap<CoreId, Question> {
-        let wanted = (call.command.spec().name == "info" && !resting.is_empty()).then(|| info::wanted(&call.args));
-        let Some(wanted) = wanted else { return HashMap::default() };
-        // The figures by command are too large to keep.
-        let kept = resting.iter().filter(|_| !(wanted.commands || wanted.latencies));
-        let questions: HashMap<CoreId, Question> =
-            kept.map(|core| (core, Question { wanted, changes_count: census.changes_count(core) })).collect();
-        self.shares.retain(|core, (question, _)| questions.get(core) == Some(question));
-        questions
+impl Briefing {
+    fn of(CoreServer { core, mesh, listeners, .. }: &CoreServer) -> Briefing {
+        Briefing {
+            state_version: mesh.state_version(),
+            accounts: Some(core.accounts.copy()),
+            scripts: core.scripting.cache.clone(),
+            libraries: core.scripting.libraries().clone(),
+            listeners: listeners.ids().clone(),
+            subscriptions: core.subscriptions.clone(),
+            prefixes: core.caching.prefixes.all().collect(),
+            redirects: core.caching.redirects.iter().copied().collect(),
+            moved_clients: core.caching.moved_clients.clone(),
+            monitors: core.monitors.clone(),
+            stalls: core.stalls,
+            receipts: core.stamps.receipts.clone(),
+        }
     }
 
-    /// The kept answer of a core to its question of [`RestingFigures::prepare`].
-    pub fn answer(&self, core: CoreId) -> Option<Part> {
-        self.shares.get(&core).map(|(_, share)| info::Share::clone(share).part())
-    }
-
-    /// Keeps a copy of an answer.
-    pub fn keep(&mut self, from: CoreId, question: Question, part: Part) -> Part {
-        let share: info::Share = part.take();
-        self.shares.insert(from, (question, Box::new(share.clone())));
-        share.part()
-    }
-
-    /// Drops all answers. Called with each tick.
-    pub fn clear(&mut self) {
-        self.shares.clear();
+    /// Replaces what a core knows.
+    pub(super) fn apply(&self, CoreServer { core, mesh, listeners, offers, .. }: &mut CoreServer) {
+        mesh.set_state_version(self.state_version);
+        self.accounts.iter().for_each(|copy| core.accounts.adopt(copy));
+        core.scripting.adopt(self.scripts.clone(), self.libraries.clone());
+        listeners.reset(self.listeners.clone());
+        core.subscriptions.clone_from(&self.subscriptions);
+        *offers = Default::default();
+        core.caching = Default::default();
+        self.prefixes.iter().for_each(|(prefix, client)| core.caching.prefixes.add_prefix(prefix, *client));
+        self.redirects.iter().for_each(|redirect| core.caching.redirects.set(redirect.from.id, Some(*redirect)));
+        core.caching.moved_clients.clone_from(&self.moved_clients);
+        tracking::prefixes_changed(core);
+        core.monitors.clone_from(&self.monitors);
+        core.stalls.adopt_client_pause(&self.stalls);
+        core.stamps.receipts.clone_from(&self.receipts);
     }
 }
 
-/// Makes the figures invalid that others keep of this core, if the message may change them.
+/// What a core has noted while it worked, and commands can show or reset.
+pub struct Records {
+    logged: Vec<LogEntry>,
+    latency: LatencyEvents,
+    slot_costs: Vec<(Slot, SlotCost)>,
+    dirty: u64,
+    dirty_at_flush: Option<u64>,
+}
+
+impl Records {
+    fn take(core: &mut Core) -> Records {
+        core.ledger.offer_changes(0);
+        Records {
+            logged: core.observed.command_logs.take_all(),
+            latency: core.observed.latency.take_all(),
+            slot_costs: core.observed.slot_usage.take_all(),
+            dirty: std::mem::take(&mut core.keyspace.stats.dirty),
+            dirty_at_flush: core.keyspace.stats.dirty_at_flush.take(),
+        }
+    }
+
+    pub(super) fn add_to(self, core: &mut Core) {
+        core.observed.command_logs.merge(self.logged, &core.config);
+        core.observed.latency.merge(self.latency);
+        self.slot_costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
+        let stats = &mut core.keyspace.stats;
+        stats.dirty += self.dirty;
+        self.dirty_at_flush.inspect(|dirty| *stats.dirty_at_flush.get_or_insert(0) += dirty);
+    }
+}
+
+/// How many of the first cores must go on working.
+pub(super) fn needed_count(CoreServer { core, mesh, census, .. }: &CoreServer) -> usize {
+    let least_count = core.active_cores.max(core.owners.cores_count());
+    // A slow script may have outlived its client.
+    let is_needed = |index: &usize| core.is_busy() || census.has_clients(CoreId::new(*index));
+    (least_count..mesh.working_count()).rfind(is_needed).map_or(least_count, |last| last + 1)
+}
+
+/// On core 0: lets the needed cores work, and at least the first `count`. No message may be in flight.
+pub(super) fn set_working(server: &mut CoreServer, count: usize) {
+    let count = count.max(needed_count(server));
+    let new = CoreSet::first(count).without(server.mesh.informed_cores());
+    let needless = CoreSet::first(server.mesh.working_count()).without(CoreSet::first(count));
+    if !new.is_empty() {
+        server.share_settings();
+        let briefing = Immutable::new(Briefing::of(server));
+        server.mesh.multicast(new.iter().map(|core| (core, Message::Briefing(briefing.clone()))));
+    }
+    server.mesh.multicast(needless.iter().map(|core| (core, Message::Rest)));
+    server.mesh.barrier.set_working_count(count);
+}
+
+/// This core rests from now on.
+pub(super) fn begin(server: &mut CoreServer) {
+    if server.core.id != CoreId::STANDBY {
+        Briefing::default().apply(server);
+    }
+    server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
+    server.census.show_figures(server.core.id, |_| Share::at_rest(&server.core, None));
+}
+
+/// Shows this core's figures if it rests. That must precede its envelopes, so that INFO agrees with what it has confirmed.
 #[inline]
-pub fn note_message(core: &Core, census: &Census, message: &Message) {
-    let is_info = || matches!(message, Message::Work(Work::Share { call, .. }) if call.command.spec().name == "info");
-    if core.id.index() >= core.active_cores && !is_info() {
-        census.note_change(core.id);
+pub(super) fn show_figures(CoreServer { core, mesh, census, .. }: &mut CoreServer) {
+    if core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count() {
+        core.memory.transfers.set_messages(mesh.gained_bytes());
+        census.show_figures(core.id, |last| Share::at_rest(core, last));
     }
 }

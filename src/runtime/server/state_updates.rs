@@ -1,21 +1,64 @@
 //! State updates: values that core 0 publishes to all cores, in one order (see `mesh`).
+//!
+//! Resting cores (`resting`) get users and libraries when they begin to work. They get most settings late: with core 0's next
+//! tick, or before it gives them anything to do.
+
+use slab::Slab;
 
 use super::CoreServer;
 use super::message::{Message, Progress};
 use super::waits::Until;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::view::GroupRole;
+use crate::config::{AppendFsync, Config};
 use crate::engine::blocking;
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{replication, shutdown};
 use crate::runtime::process::{allocator, log};
 
-/// State updates that core 0 has sent, until every core has applied them.
+/// What core 0 has published, and other cores lack.
 pub struct Publishing {
+    open: Slab<Unconfirmed>,
+    /// The [`urgent_settings`] that the resting cores have, and whether they lack others.
+    urgent_settings: (bool, AppendFsync, u64),
+    owes_settings: bool,
+}
+
+impl Publishing {
+    pub fn new(config: &Config) -> Publishing {
+        Publishing { open: Slab::new(), urgent_settings: urgent_settings(config), owes_settings: false }
+    }
+
+    /// Whether no confirmation is missing.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Whether the resting cores need an update at once.
+    fn is_for_all(&self, update: &StateUpdate) -> bool {
+        match update {
+            StateUpdate::Users(..) | StateUpdate::Libraries(_) => false,
+            StateUpdate::Config(config) => urgent_settings(config) != self.urgent_settings,
+            _ => true,
+        }
+    }
+}
+
+/// The settings that a core acts on even while it rests: it has a file, and memory.
+fn urgent_settings(config: &Config) -> (bool, AppendFsync, u64) {
+    (config.appendonly, config.appendfsync, config.maxmemory.bytes)
+}
+
+fn message_of(update: &StateUpdate, ticket: Option<u32>) -> Message {
+    let (update, counted_bytes) = allocator::measure(|| update.clone());
+    Message::Publish { ticket, update, counted_bytes }
+}
+
+/// State updates that core 0 has sent, until every core has applied them.
+struct Unconfirmed {
     /// The reply that waits until then. `None` if no client waits.
     answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>,
     missing: usize,
@@ -30,40 +73,45 @@ impl CoreServer {
             self.replies().report(target, Progress::Delayed);
             return self.publish(updates, None);
         };
-        if !updates.is_empty() && self.core.facts.cores_count > 1 {
-            if self.listeners.contains(target.client) {
-                // The pushes that the request has caused follow its reply.
-                self.replies().report_in_order(target, Progress::HasRun);
-            }
-            return self.publish(updates, Some((scope, target, reply)));
+        if updates.is_empty() {
+            return self.replies().finish(scope, target, reply);
         }
-        updates.into_iter().for_each(|update| self.apply_state_update(update));
-        self.replies().finish(scope, target, reply);
+        if self.listeners.contains(target.client) && self.core.facts.cores_count > 1 {
+            // The pushes that the request has caused follow its reply.
+            self.replies().report_in_order(target, Progress::HasRun);
+        }
+        self.publish(updates, Some((scope, target, reply)));
     }
 
-    /// Sends updates to every core. The reply leaves when all cores have them.
+    /// Sends updates to the cores that need them. The reply leaves when these have them.
     pub fn publish(&mut self, updates: Vec<StateUpdate>, answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>) {
         assert!(self.core.id == CoreId::FIRST || updates.is_empty(), "only core 0 gives state updates their order");
-        let others: Vec<CoreId> = self.mesh.others().collect();
-        let missing = updates.len() * others.len();
-        let ticket = (missing > 0).then(|| self.publishing.insert(Publishing { answer, missing }) as u32);
+        let ticket = self.publishing.open.insert(Unconfirmed { answer, missing: 1 });
         for update in updates {
-            for (core, ticket) in others.iter().zip(std::iter::repeat(ticket)) {
-                let ticket = ticket.expect("there are others");
-                let (update, counted_bytes) = allocator::measure(|| update.clone());
-                self.mesh.send(*core, Message::Publish { ticket, update, counted_bytes });
+            let is_for_all = self.publishing.is_for_all(&update);
+            if let StateUpdate::Config(config) = &update {
+                self.publishing.urgent_settings = urgent_settings(config);
+                self.publishing.owes_settings = !is_for_all;
+            } else if is_for_all {
+                self.share_settings();
+            }
+            let awaited_count = if is_for_all { self.core.facts.cores_count } else { self.mesh.working_count() };
+            self.publishing.open[ticket].missing += awaited_count - 1;
+            for core in self.mesh.others().take_while(|core| core.index() < awaited_count || *core == CoreId::STANDBY) {
+                self.mesh.send(core, message_of(&update, (core.index() < awaited_count).then_some(ticket as u32)));
             }
             self.apply_state_update(update);
         }
+        self.published(ticket as u32);
     }
 
-    /// Like `publish`, with a reply that has recorded nothing. It is sent also if there are no other cores.
-    pub fn publish_and_answer(&mut self, updates: Vec<StateUpdate>, to: ReplyTarget, reply: Box<ReplyBuffer>) {
-        if self.mesh.others().next().is_some() {
-            return self.publish(updates, Some((ReplyScope::new(&self.core, KeyScope::None), to, reply)));
+    /// Sends the resting cores the settings if they lack some. That wakes none of them.
+    pub(super) fn share_settings(&mut self) {
+        if std::mem::take(&mut self.publishing.owes_settings) {
+            let update = StateUpdate::Config(self.core.config.clone());
+            let resting = CoreSet::first(self.core.facts.cores_count).without(self.mesh.informed_cores());
+            self.mesh.multicast(resting.iter().map(|core| (core, message_of(&update, None))));
         }
-        self.publish(updates, None);
-        self.replies().answer(to, reply);
     }
 
     /// Publishes what work outside of a request has left as effects, and then carries out the other effects.
@@ -115,15 +163,15 @@ impl CoreServer {
         }
         // The gate may redirect or refuse these writes now.
         self.waits.end_all(|until| until == Until::WritesHaveRoom);
-        self.mesh.advance_state_version();
+        self.mesh.set_state_version(self.mesh.state_version() + 1);
     }
 
-    /// Another core has applied a state update.
+    /// A core has applied a state update.
     pub fn published(&mut self, ticket: u32) {
-        let waiting = &mut self.publishing[ticket as usize];
+        let waiting = &mut self.publishing.open[ticket as usize];
         waiting.missing -= 1;
         if waiting.missing == 0
-            && let Some((scope, target, reply)) = self.publishing.remove(ticket as usize).answer
+            && let Some((scope, target, reply)) = self.publishing.open.remove(ticket as usize).answer
         {
             self.replies().finish(scope, target, reply);
         }

@@ -1,12 +1,11 @@
 //! Keeps the subscriptions stored once, although each core changes its own copy of their table.
 //!
-//! After changes, core 0 *offers* its copy to the other cores in use. They adopt the parts that equal their own, and free
+//! After changes, core 0 *offers* its copy to the other working cores. They adopt the parts that equal their own, and free
 //! those. An offer never changes what a core sees, so it needs no place in the order and wakes nobody.
 //!
 //! For a request with many names, the offer would come too late. So its core sends a *preview* of the result ahead.
 
 use super::message::Message;
-use super::resting::Audience;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::base::trie::Adopt;
@@ -14,7 +13,6 @@ use crate::commands::pubsub::subscribed_kind;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::pubsub::{Kind, Subscriptions};
-use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
 
 /// An offer is due at once when `Subscriptions::changed_bytes` has grown by this much. Otherwise it waits for the tick.
@@ -25,18 +23,13 @@ const URGENT_BYTES_PER_NAME: usize = 48;
 /// A request with so many names has a preview.
 const PREVIEW_NAMES_MIN: usize = 1000;
 
-/// If this request subscribes to many names, sends a preview to the other cores in use, and returns it for this one.
-pub fn send_preview(
-    core: &Core,
-    mesh: &mut Mesh<Message>,
-    census: &Census,
-    call: &Call<'_>,
-) -> Option<Immutable<Subscriptions>> {
+/// If this request subscribes to many names, sends a preview to the other working cores, and returns it for this one.
+pub fn send_preview(core: &Core, mesh: &mut Mesh<Message>, call: &Call<'_>) -> Option<Immutable<Subscriptions>> {
     if call.args.len() <= PREVIEW_NAMES_MIN || core.active_cores == 1 {
         return None;
     }
     let preview = core.subscriptions.preview(subscribed_kind(call.command.spec())?, &call.args, call.caller.client);
-    mesh.multicast(Audience::of(core, census).others(|| Message::SubscriptionsPreview(preview.clone())));
+    mesh.announce(|| Message::SubscriptionsPreview(preview.clone()));
     Some(preview)
 }
 
@@ -53,21 +46,21 @@ pub struct Offers {
 
 impl Offers {
     /// Makes an offer if this is core 0, and its subscriptions have changed much.
-    pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
+    pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
         // The changes after an offer must copy their nodes again. The copy of the standby core alone is not worth that.
-        if core.active_cores > 1 || census.used_cores_count(1) > CoreId::STANDBY.index() + 1 {
+        if core.active_cores > 1 {
             let names_count: usize = [Kind::Channel, Kind::Pattern, Kind::Shard]
                 .map(|kind| core.subscriptions.names_count(kind))
                 .iter()
                 .sum();
-            let share_bytes = names_count * URGENT_BYTES_PER_NAME / census.used_cores_count(core.active_cores);
-            self.make(core, mesh, census, URGENT_BYTES.max(share_bytes as u64));
+            let share_bytes = names_count * URGENT_BYTES_PER_NAME / mesh.working_count();
+            self.make(core, mesh, URGENT_BYTES.max(share_bytes as u64));
         }
     }
 
     /// Makes an offer if this is core 0, and its subscriptions have changed at all.
-    pub fn tick(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
-        self.make(core, mesh, census, 1);
+    pub fn tick(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
+        self.make(core, mesh, 1);
     }
 
     /// Adopts an offer of core 0.
@@ -84,7 +77,7 @@ impl Offers {
         }
     }
 
-    fn make(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census, changed_bytes_min: u64) {
+    fn make(&mut self, core: &Core, mesh: &mut Mesh<Message>, changed_bytes_min: u64) {
         // The cores give offers up in their order.
         let unused_count = self.made.iter().take_while(|offer| !offer.is_shared()).count();
         self.made.drain(..unused_count);
@@ -93,7 +86,7 @@ impl Offers {
         if is_due && core.id == CoreId::FIRST && core.facts.cores_count > 1 {
             self.shared_at_bytes = changed_bytes;
             let offer = Immutable::new(core.subscriptions.clone());
-            mesh.multicast(Audience::of(core, census).others(|| Message::Subscriptions(offer.clone())));
+            mesh.announce(|| Message::Subscriptions(offer.clone()));
             self.made.push(offer);
         }
     }

@@ -32,9 +32,9 @@ impl CoreServer {
         }
         features::begin_tick(self);
         self.precautions.forget_ended(&self.core, &mut self.mesh, &mut self.connections);
-        self.gathers.resting.clear();
-        self.listeners.offers.tick(&self.core, &mut self.mesh, &self.census);
-        self.listeners.offers.catch_up(&mut self.core.subscriptions);
+        self.share_settings();
+        self.offers.tick(&self.core, &mut self.mesh);
+        self.offers.catch_up(&mut self.core.subscriptions);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.blocked.resume_put_off();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));

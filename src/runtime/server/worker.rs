@@ -476,7 +476,8 @@ impl<B: Backend> Worker<B> {
     /// Accepts waiting clients and assigns each to a core.
     fn accept(&mut self) {
         let Some(acceptor) = &self.acceptor else {
-            let clients = self.server.standby.accept(&self.server.core, &self.server.census, &mut self.backend);
+            let CoreServer { standby, core, census, mesh, .. } = &mut self.server;
+            let clients = standby.accept(core, census, &mesh.barrier, &mut self.backend);
             return self.server.admit_clients(clients);
         };
         let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);

@@ -28,6 +28,7 @@ use super::assembly::{self, FirstCoreSetup, NodeSetup};
 use super::cores::mesh::Mesh;
 use super::features::aof;
 use super::features::bus::links::Bus;
+use super::features::host::Clients;
 use super::features::relocation;
 use super::io::wake::Wakers;
 use super::process::allocator;
@@ -167,17 +168,25 @@ impl Node {
 
     /// Connects a client to a core. It is served when core 0 and that core have taken a step.
     ///
-    /// A core that is not in use lacks the subscriptions. So if there may be any, the last core in use gets the client.
-    pub fn connect(&mut self, mut core: usize) -> ClientId {
-        if self.cores.iter().any(|core| core.worker.server.may_have_listeners()) {
-            core = core.min(self.cores[0].worker.server.used_cores_count() - 1);
-        }
-        self.cores[0].worker.server.census.note_used_cores(core + 1);
+    /// A resting core can be briefed only while nothing is under way. Otherwise the last working core gets the client.
+    pub fn connect(&mut self, core: usize) -> ClientId {
+        let count = self.cores[0].worker.server.mesh.working_count();
+        let is_calm = self.cores[..count].iter().map(|core| &core.worker.server).all(|server| {
+            let has_exchange = count > 1 && (server.mesh.has_mail() || server.has_waits());
+            !(has_exchange || server.is_barrier_due() || server.core.scripting.holds_requests())
+        });
+        let core = if is_calm { core } else { core.min(count - 1) };
         let client = self.new_client(false);
         let SimulatedCore { worker, balance, .. } = &mut self.cores[0];
         let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
         worker.server.census.place(CoreId::new(core));
-        counted_in(balance, || worker.server.assign(CoreId::new(core), accepted));
+        counted_in(balance, || {
+            if core >= count {
+                worker.server.set_working_cores(core + 1);
+                worker.server.send_envelopes();
+            }
+            worker.server.assign(CoreId::new(core), accepted);
+        });
         worker.server.mesh.waker().wake();
         client
     }

@@ -19,6 +19,7 @@ mod queues;
 #[expect(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../../blackbox/support/reply.rs"]
 mod reply;
+mod resting;
 mod scaling;
 mod script;
 mod search;

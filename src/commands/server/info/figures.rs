@@ -3,6 +3,7 @@
 use super::common::CommonFigures;
 use crate::base::account;
 use crate::base::clock::Clock;
+use crate::base::immutable::Immutable;
 use crate::base::leadership::Condition;
 use crate::base::verdict::Verdict;
 use crate::cluster::group::{GroupStatus, PortFigures};
@@ -19,7 +20,7 @@ use crate::engine::scripting::ScriptFigures;
 use crate::engine::search::SearchFigures;
 use crate::engine::spec::Part;
 use crate::engine::stalls::{self, StallSet};
-use crate::engine::stats::CoreStats;
+use crate::engine::stats::{CommandStats, CoreStats};
 use crate::engine::table::table;
 use crate::engine::verdict;
 use crate::keyspace::packing::PackStats;
@@ -74,6 +75,8 @@ struct KeyspaceFigures {
     stats: KeyspaceStats,
     lazyfree_pending: u64,
     packing: PackStats,
+    /// Keys of which clients keep copies, and pairs of such a key and a client.
+    tracked: (usize, usize),
 }
 
 /// One core's share.
@@ -82,12 +85,12 @@ pub struct Share {
     pub verdict: Verdict,
     stalls: StallSet,
     stats: CoreStats,
+    /// Of a resting core: the counters of the commands that it has run, by `CommandId`. They no longer change.
+    calls: Option<Immutable<[(usize, CommandStats)]>>,
     keyspace: KeyspaceFigures,
     memory: CoreMemory,
     clients: ClientFigures,
     waits: WaitFigures,
-    /// Keys of which clients keep copies, and pairs of such a key and a client.
-    tracked: (usize, usize),
     own_expiries: usize,
     migrate_sockets: usize,
     append: AppendFigures,
@@ -257,12 +260,14 @@ impl Share {
         Share {
             verdict,
             stalls: stalls::present(core),
+            calls: None,
             search: if wanted.search { SearchFigures::of(core) } else { SearchFigures::default() },
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
             keyspace: KeyspaceFigures {
                 stats: core.keyspace.stats,
                 lazyfree_pending: core.keyspace.lazyfree_pending(),
                 packing: core.keyspace.packing.stats(),
+                tracked: (core.keyspace.readers().keys_count(), core.keyspace.readers().pairs_count()),
             },
             memory: CoreMemory {
                 allocated_bytes,
@@ -273,7 +278,6 @@ impl Share {
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),
-            tracked: (core.keyspace.readers().keys_count(), core.keyspace.readers().pairs_count()),
             own_expiries: core.own_expiries.len(),
             migrate_sockets: core.key_moves.sockets_count,
             append: AppendFigures {
@@ -286,6 +290,24 @@ impl Share {
                 .collect(),
             node,
         }
+    }
+
+    /// The share of a resting core. `last` is its previous one.
+    pub fn at_rest(core: &Core, last: Option<&Share>) -> Share {
+        let mut share = Share::with_clients(core, Wanted::default(), ClientFigures::default());
+        // It learns late of scripts and pauses, or never. Only its file can hold up a request.
+        share.scripts = ScriptFigures::default();
+        share.databases = Vec::new();
+        if !share.append.is_stalled {
+            share.verdict = Verdict::default();
+            share.stalls = StallSet::default();
+        }
+        let commands = core.stats.commands.iter().cloned().enumerate();
+        share.calls = match last.filter(|last| last.resets_count() == share.resets_count()) {
+            Some(last) => last.calls.clone(),
+            None => Some(commands.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0).collect()),
+        };
+        share
     }
 
     fn core_figures(&self, held_bytes: i64) -> CoreFigures {
@@ -340,13 +362,33 @@ impl DatabaseFigures {
     }
 }
 
+/// The shares of all cores but the first `working_count`.
+fn resting_shares(core: &Core, working_count: usize) -> Vec<Immutable<Share>> {
+    (core.resting_figures)(working_count).take()
+}
+
+/// Adds the counters by command of all cores but the first `working_count`.
+pub fn add_resting_calls(core: &Core, working_count: usize, stats: &mut CoreStats) {
+    for calls in resting_shares(core, working_count).iter().filter_map(|share| share.calls.as_ref()) {
+        calls.iter().for_each(|(index, theirs)| stats.commands[*index].merge(theirs));
+    }
+    if !core.config.latency_tracking {
+        stats.forget_latencies();
+    }
+}
+
 impl<'a> Figures<'a> {
-    /// Merges the cores' shares on the core that answers.
-    pub fn merge(core: &'a Core, parts: Vec<Part>) -> Figures<'a> {
-        let shares: Vec<Share> = parts.into_iter().map(Part::take).collect();
-        let figures = Figures::of(&core.config, &core.facts, core.clock, CommonFigures::of(core), shares.iter());
+    /// Merges the shares of the working cores on the core that answers. `of_resting` is what the others add, if anything.
+    pub fn merge(core: &'a Core, parts: Vec<Part>, of_resting: Option<Wanted>) -> Figures<'a> {
+        let working: Vec<Share> = parts.into_iter().map(Part::take).collect();
+        let resting = of_resting.map_or_else(Vec::new, |_| resting_shares(core, working.len()));
+        let shares = working.iter().chain(resting.iter().map(|share| &**share));
+        let mut figures = Figures::of(&core.config, &core.facts, core.clock, CommonFigures::of(core), shares);
+        if of_resting.is_some_and(|wanted| wanted.commands || wanted.latencies) {
+            add_resting_calls(core, working.len(), &mut figures.stats);
+        }
         // The peak must not fall below what is shown now. Cores free each other's memory, so only the whole sum is right.
-        if shares.len() == core.facts.cores_count {
+        if figures.cores.len() == core.facts.cores_count {
             core.ledger.raise_peak(figures.allocated_bytes);
         }
         figures
@@ -424,14 +466,14 @@ impl<'a> Figures<'a> {
         self.packing.add(&share.keyspace.packing, share.resets_count() == self.stats.resets_count);
         self.clients.add(share.clients);
         self.waits.add(share.waits);
-        self.tracked_keys += share.tracked.0;
-        self.tracked_items += share.tracked.1;
+        self.tracked_keys += share.keyspace.tracked.0;
+        self.tracked_items += share.keyspace.tracked.1;
         self.own_expiries += share.own_expiries;
         self.migrate_sockets += share.migrate_sockets;
         self.append.add(share.append);
         self.scripts.add(share.scripts);
         self.search.add(share.search);
-        self.databases.resize(share.databases.len(), DatabaseFigures::default());
+        self.databases.resize(share.databases.len().max(self.databases.len()), DatabaseFigures::default());
         for (ours, theirs) in self.databases.iter_mut().zip(&share.databases) {
             ours.add(*theirs);
         }

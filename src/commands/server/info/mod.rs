@@ -9,9 +9,8 @@ mod figures;
 
 pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
-pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
+pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, add_resting_calls, human, ratio};
 
-use crate::commands::Reach;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
@@ -62,28 +61,13 @@ pub fn shows_replication(args: &Args<'_>) -> bool {
     sections(args).contains(&Section::Replication)
 }
 
-/// Which cores have figures that this INFO shows.
-pub fn reach(args: &Args<'_>) -> Reach {
-    use Section::{Clients, Cluster, ClusterInfo, Cpu, Keyspace, Modules, Replication, Server};
-    let mut rest = sections(args);
-    rest.retain(|one| {
-        !matches!(one, Server | Clients | Cpu | Modules | Cluster | ClusterInfo | Section::Group | Keyspace)
-    });
-    match rest[..] {
-        [] => Reach::Clients,
-        [Replication] => Reach::History,
-        _ => Reach::All,
-    }
-}
-
 /// INFO [section ...], one core's share.
 fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Share::of(cx, wanted(args)).part())
+    Ok(Share::of(cx, wanted(&sections(args))).part())
 }
 
 /// What the shares of this INFO must contain.
-pub fn wanted(args: &Args<'_>) -> Wanted {
-    let sections = sections(args);
+fn wanted(sections: &[Section]) -> Wanted {
     Wanted {
         commands: sections.contains(&Section::Commandstats),
         latencies: sections.contains(&Section::Latencystats),
@@ -97,7 +81,10 @@ pub fn wanted(args: &Args<'_>) -> Wanted {
 
 fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let sections = sections(args);
-    let mut figures = Figures::merge(cx.core, parts);
+    let has_totals =
+        |one: &Section| !matches!(one, Section::Server | Section::Clients | Section::Cluster | Section::Keyspace);
+    let of_resting = (sections.iter().any(has_totals) && !cx.caller.needs_all_keys).then(|| wanted(&sections));
+    let mut figures = Figures::merge(cx.core, parts, of_resting);
     if sections.contains(&Section::Cores) {
         figures.common.count_slots(cx.core);
     }

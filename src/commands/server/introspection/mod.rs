@@ -13,7 +13,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::keys::{access_at, key_indexes, keys_count};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, category};
-use crate::engine::table::{CommandId, table};
+use crate::engine::table::{CommandId, ConstantReply, table};
 use crate::resp::{Args, ArgsBuf, Reply};
 
 const COMMAND: CommandSpec = CommandSpec {
@@ -110,8 +110,11 @@ fn count(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 /// COMMAND and COMMAND INFO [command-name ...].
 fn info(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if args.len() <= 2 {
-        cx.reply.array(top_level().count());
-        top_level().for_each(|command| describe(&mut cx.reply, command));
+        static ALL: ConstantReply = ConstantReply::unmade();
+        ALL.write(&mut cx.reply, |reply| {
+            reply.array(top_level().count());
+            top_level().for_each(|command| describe(reply, command));
+        });
         return Ok(());
     }
     cx.reply.array(args.len() - 2);
@@ -422,10 +425,15 @@ fn list(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 // ---- DOCS -----------------------------------------------------------------------------------------------------------------
 
 fn docs(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let commands: Vec<CommandId> = match args.len() {
-        2 => top_level().collect(),
-        _ => args.iter().skip(2).filter_map(|name| table().find_full(name)).collect(),
-    };
+    if args.len() == 2 {
+        static ALL: ConstantReply = ConstantReply::unmade();
+        ALL.write(&mut cx.reply, |reply| {
+            reply.map(top_level().count());
+            top_level().for_each(|command| document(reply, command));
+        });
+        return Ok(());
+    }
+    let commands: Vec<CommandId> = args.iter().skip(2).filter_map(|name| table().find_full(name)).collect();
     cx.reply.map(commands.len());
     commands.into_iter().for_each(|command| document(&mut cx.reply, command));
     Ok(())

@@ -163,6 +163,7 @@ fn histogram_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandErr
 
 fn histogram_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let mut stats = CoreStats::new(table().len());
+    super::info::add_resting_calls(cx.core, parts.len(), &mut stats);
     parts.into_iter().for_each(|part| stats.merge(&part.take()));
     let shown: Vec<CommandId> = if args.len() == 2 {
         table().rows().map(|(id, _)| id).collect()

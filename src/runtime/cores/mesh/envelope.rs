@@ -40,6 +40,8 @@ pub enum Due {
 pub struct Letter<M> {
     /// How many requests of the envelope come before it.
     pub requests_before: usize,
+    /// The receiver is not woken for it.
+    pub is_quiet: bool,
     pub due: Due,
     pub message: M,
 }
@@ -98,7 +100,7 @@ impl<M: Mail> Envelope<M> {
         has_only_messages
             && self.handover.is_none()
             && self.confirmed_bytes == 0
-            && self.messages.iter().all(|letter| letter.message.is_quiet())
+            && self.messages.iter().all(|letter| letter.is_quiet)
     }
 
     /// Empties the envelope. It keeps its buffers unless they have grown large.

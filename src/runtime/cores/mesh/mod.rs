@@ -210,9 +210,20 @@ impl<M: Mail> Mesh<M> {
         None
     }
 
-    /// Notes that this core has applied the next state update.
-    pub fn advance_state_version(&mut self) {
-        self.state_version += 1;
+    /// Notes that this core has the state after the update with this number.
+    pub fn set_state_version(&mut self, version: u64) {
+        self.state_version = version;
+    }
+
+    /// How many of the first cores work. The others rest (`server::resting`).
+    #[inline]
+    pub fn working_count(&self) -> usize {
+        self.barrier.working_count()
+    }
+
+    /// The working cores, and the standby core.
+    pub fn informed_cores(&self) -> CoreSet {
+        CoreSet::first(self.working_count().max(CoreId::STANDBY.index() + 1).min(self.links.len()))
     }
 
     /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.

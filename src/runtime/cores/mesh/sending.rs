@@ -98,9 +98,26 @@ impl<M: Mail> Mesh<M> {
     /// Sends messages that take effect at the same place of this turn's batch.
     pub fn multicast(&mut self, messages: impl IntoIterator<Item = (CoreId, M)>) {
         let place = self.order.next_place();
-        messages.into_iter().for_each(|(core, message)| self.post(core, Due::AtPlace(place), message));
+        messages.into_iter().for_each(|(core, message)| _ = self.post(core, Due::AtPlace(place), message));
     }
 
+    /// Tells the other working cores something, at one place of this turn's batch. A resting standby core reads it when it
+    /// next wakes, so it must need no answer. Returns that place.
+    pub fn announce(&mut self, message: impl Fn() -> M) -> u32 {
+        let place = self.order.next_place();
+        for core in self.informed_cores().without(CoreSet::of(self.me)) {
+            let is_resting = core.index() >= self.working_count();
+            self.post(core, Due::AtPlace(place), message()).is_quiet |= is_resting;
+        }
+        place
+    }
+
+    /// Sends this core a message for a place that has been reserved last.
+    pub fn send_to_self(&mut self, place: u32, message: M) {
+        self.post(self.me, Due::AtPlace(place), message);
+    }
+
+    /// Sends a message to all other cores, also to those that rest.
     pub fn send_to_others(&mut self, message: impl Fn() -> M) {
         self.multicast(self.others().map(|core| (core, message())));
     }
@@ -110,13 +127,14 @@ impl<M: Mail> Mesh<M> {
         self.post(core, Due::InOrder(timestamp), message);
     }
 
-    fn post(&mut self, core: CoreId, due: Due, message: M) {
+    fn post(&mut self, core: CoreId, due: Due, message: M) -> &mut Letter<M> {
         let bytes = message.queued_bytes();
-        let envelope = self.envelope(core, Content::Other);
-        envelope.messages.push(Letter { requests_before: envelope.requests.len(), due, message });
         if bytes > 0 {
             self.count(core, bytes);
         }
+        let Envelope { messages, requests, .. } = self.envelope(core, Content::Other);
+        messages.push(Letter { requests_before: requests.len(), is_quiet: message.is_quiet(), due, message });
+        messages.last_mut().expect("a letter has just been added")
     }
 
     /// Counts bytes against the limit of the queue to `core`. Returns true if it is full.

@@ -51,8 +51,11 @@ impl Feature for BusyScriptDriver {
 /// Sends a message of a script of this core. All receivers get it at one place in the order.
 pub fn tell(host: &mut impl Host, message: &ScriptMessage) {
     let wrapped = || BusyScriptDriver::wrap(BusyScriptMessage::OfScript(Box::new(message.clone())));
-    let receivers = CoreSet::first(host.core().facts.cores_count);
-    host.multicast(receivers.iter().map(|to| (to, wrapped())).collect());
+    let count = host.working_count();
+    if let ScriptMessage::Question(_) = message {
+        host.core_mut().scripting.expect_answers(count);
+    }
+    host.multicast(CoreSet::first(count).iter().map(|to| (to, wrapped())).collect());
 }
 
 fn handle_message(host: &mut impl Host, from: CoreId, message: ScriptMessage) {

@@ -126,6 +126,8 @@ impl<H: Host> Cores for First<'_, H> {
         fn send(&mut self, to: CoreId, message: FeatureMessage);
         fn send_in_order(&mut self, to: CoreId, message: FeatureMessage);
         fn multicast(&mut self, messages: Vec<(CoreId, FeatureMessage)>);
+        fn announce(&mut self, message: impl Fn() -> FeatureMessage);
+        fn working_count(&self) -> usize;
         fn receive_messages(&mut self);
         fn is_publishing(&self) -> bool;
         fn last_stop(&self) -> &LastStop;
@@ -166,8 +168,8 @@ impl<H: Host> Clients for First<'_, H> {
         fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient>;
         fn put_client(&mut self, client: MovingClient) -> Option<ClientRef>;
         fn has_clients(&self, core: CoreId) -> bool;
-        fn prepare_cores(&mut self, count: usize);
-        fn must_prepare_cores(&self) -> bool;
+        fn set_working_cores(&mut self, count: usize);
+        fn can_more_cores_rest(&self) -> bool;
     }
 }
 

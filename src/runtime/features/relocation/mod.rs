@@ -94,7 +94,7 @@ impl Feature for RelocationDriver {
             RelocationMessage::Tables(moved) => moved.put(host.core_mut()),
             RelocationMessage::Client(moving) => {
                 if let Some(client) = host.put_client(*moving) {
-                    Self::send_to_all(host, || RelocationMessage::Arrived(client));
+                    Self::send_to_working(host, || RelocationMessage::Arrived(client));
                 }
             }
             RelocationMessage::Arrived(client) => host.core_mut().client_moved(client),
@@ -113,7 +113,7 @@ impl Feature for RelocationDriver {
     }
 
     fn tick(host: &mut impl Host) {
-        if host.core().id == CoreId::FIRST && host.must_prepare_cores() && !has_orders(host) {
+        if host.core().id == CoreId::FIRST && host.can_more_cores_rest() && !has_orders(host) {
             order(host, Relocation::default(), None);
         }
     }
@@ -276,6 +276,10 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 /// Takes the next step of that relocation. All cores stand at the barrier, and no message is in flight. Returns true if
 /// another step must follow.
 pub fn step_at_barrier(host: &mut impl Host) -> bool {
+    if !is_under_way(host) {
+        // The slots and the clients have moved.
+        host.set_working_cores(0);
+    }
     step(host, Orders::step_at_barrier)
 }
 
@@ -314,7 +318,7 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
         Action::Check => RelocationDriver::send_to_all(host, || RelocationMessage::Check),
         Action::Apply => {
             let relocation = state(host).attempt.as_ref().map(|attempt| &attempt.relocation);
-            host.prepare_cores(relocation.map_or(0, Relocation::needed_cores_count));
+            host.set_working_cores(relocation.map_or(0, Relocation::needed_cores_count));
             RelocationDriver::send_to_all(host, || RelocationMessage::Apply);
         }
         Action::Cancel => RelocationDriver::send_to_all(host, || RelocationMessage::Cancel),

@@ -8,7 +8,7 @@ use slab::Slab;
 use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::config::OutputLimit;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
@@ -74,7 +74,8 @@ pub fn keep_from_start(host: &mut impl Host) {
 }
 
 /// This core has removed all its keys, or those of the database `db`, and other cores have keys too.
-pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
+/// It speaks for the `resting` cores too, which have no keys.
+pub fn core_flushed(host: &mut impl Host, db: Option<u16>, resting: CoreSet) {
     // It may have been within a transaction of the primary.
     host.core_mut().journal.break_unit();
     if db.is_none() && host.core().journal.is_for(JournalReader::File) {
@@ -84,15 +85,15 @@ pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
     // The primary's stream has its flushes already.
     if !host.core().replication.role.is_replica() {
         let term = host.core().replication.term;
-        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db });
+        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db, resting });
     }
 }
 
-pub(super) fn flush_passed(host: &mut impl FirstHost, core: CoreId, term: u64, db: Option<u16>) {
+pub(super) fn flush_passed(host: &mut impl FirstHost, cores: CoreSet, term: u64, db: Option<u16>) {
     let books = &mut host.node_mut().replication;
     if books.term == term {
         let is_said = books.feeds_log();
-        books.intake.pass_flush(&mut books.log, core.index(), db, is_said);
+        cores.iter().for_each(|core| books.intake.pass_flush(&mut books.log, core.index(), db, is_said));
         // The flush may select a database.
         return host.core_mut().journal.restart();
     }

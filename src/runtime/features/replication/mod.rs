@@ -34,7 +34,7 @@ use bytes::Bytes;
 use super::aof::writer;
 use super::host::First;
 use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
@@ -54,6 +54,8 @@ use crate::runtime::process::allocator::counted_list;
 pub enum ReplicationMessage {
     /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
     FlushPassed {
+        /// The cores that have had no share in it.
+        resting: CoreSet,
         /// The database, unless it has flushed all.
         db: Option<u16>,
         term: u64,
@@ -135,8 +137,8 @@ impl Feature for ReplicationDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::FlushPassed { term, db } => {
-                host.on_first(|host| feed::flush_passed(host, from, term, db))
+            ReplicationMessage::FlushPassed { term, db, resting } => {
+                host.on_first(|host| feed::flush_passed(host, resting.iter().chain([from]).collect(), term, db))
             }
             ReplicationMessage::BeginTerm(term) => commit::begin_term(host, term),
             ReplicationMessage::TermBegun { term, number } => state_mut(host).machines.commit.core_began(term, number),

@@ -73,7 +73,7 @@ pub(super) fn after_poll(host: &mut impl Host) {
 fn send_receipts(host: &mut impl FirstHost) {
     let (core, own) = host.split_first::<ReplicationDriver>();
     if let Some(receipts) = own.machines.waits.new_receipts(&core.node().replication) {
-        ReplicationDriver::send_to_all(host, || ReplicationMessage::Receipts(receipts.clone()));
+        ReplicationDriver::send_to_working(host, || ReplicationMessage::Receipts(receipts.clone()));
         host.carry_out_effects();
     }
 }

@@ -406,7 +406,7 @@ fn remove(host: &mut impl FirstHost, number: u64) -> Option<Requester> {
     jobs.memory_bytes -= memory_bytes;
     if matches!(state, State::InRound(_, 1.., _)) {
         links.cancel(|ask| ask.job == number, "");
-        SearchDriver::send_to_all(host, || SearchMessage::Cancel(number));
+        SearchDriver::send_to_working(host, || SearchMessage::Cancel(number));
     }
     requester
 }

@@ -5,7 +5,7 @@ mod budget;
 pub mod peak;
 mod pipelines;
 mod sweep;
-mod values;
+pub mod values;
 
 use std::time::Duration;
 

@@ -8,6 +8,7 @@ use slotcore::runtime::process::allocator::{CountingAllocator, count};
 thread_local! {
     /// The thread's first and highest balance since [`growth_in`] began.
     static BALANCES: Cell<Option<(i64, i64)>> = const { Cell::new(None) };
+    static BLOCKS_COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
 pub struct PeakAllocator;
@@ -25,6 +26,7 @@ fn note_balance() {
 // SAFETY: every call is passed on unchanged.
 unsafe impl GlobalAlloc for PeakAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        BLOCKS_COUNT.set(BLOCKS_COUNT.get() + 1);
         note_balance();
         // SAFETY: as above.
         unsafe { CountingAllocator.alloc(layout) }
@@ -48,4 +50,11 @@ pub fn growth_in(step: impl FnOnce()) -> i64 {
     BALANCES.set(None);
     step();
     BALANCES.get().map_or(0, |(first, highest)| highest - first)
+}
+
+/// How many blocks `work` has allocated.
+pub fn allocations_in(work: impl FnOnce()) -> u64 {
+    let before = BLOCKS_COUNT.get();
+    work();
+    BLOCKS_COUNT.get() - before
 }

@@ -2,7 +2,7 @@
 
 use super::Cache;
 
-const SCRIPT: &str = "return redis.call('LRANGE', KEYS[1], 0, -1)";
+pub const SCRIPT: &str = "return redis.call('LRANGE', KEYS[1], 0, -1)";
 
 /// Each key with the Lua code that makes its value. `each` calls a function with 2000 numbers and members of 250 bytes.
 pub const VALUES: &[(&str, &str)] = &[

@@ -1,0 +1,121 @@
+//! Cores without clients and slots take no part in requests, and no client can tell.
+
+mod sweep;
+
+use std::time::Duration;
+
+use super::scaling::set_active;
+use super::script::TestNode;
+
+fn load(name: &str, result: u32) -> String {
+    format!(
+        "FUNCTION LOAD REPLACE \"#!lua name={name}\\nredis.register_function('{name}', function() return {result} end)\""
+    )
+}
+
+#[test]
+fn a_core_that_becomes_active_has_the_scripts_functions_users_and_settings_of_the_node() {
+    // Core 1 is the standby core, core 2 has worked before, and core 3 has not.
+    let mut node = TestNode::new(4, "active-cores 3");
+    let admin = node.client(0);
+    node.expect(
+        admin,
+        &format!("ACL SETUSER old on nopass\n{}\n{}", load("gone", 1), load("f", 1)),
+        &["+OK", "'gone'", "'f'"],
+    );
+    let flushed = node.call(admin, "SCRIPT LOAD return(1)").text();
+    (0..20).for_each(|key| node.expect(admin, &format!("FCALL f 1 {key}\nEVALSHA {flushed} 1 {key}"), &[":1"; 2]));
+    set_active(&mut node, admin, 1);
+
+    node.expect(admin, &format!("SCRIPT FLUSH\nFUNCTION DELETE gone\n{}", load("f", 2)), &["+OK", "+OK", "'f'"]);
+    node.expect(admin, "ACL DELUSER old\nACL SETUSER new on nopass ~* +@all -get", &[":1", "+OK"]);
+    node.expect(admin, "CONFIG SET set-max-intset-entries 0 set-max-listpack-entries 0", &["+OK"]);
+    let loaded = node.call(admin, "SCRIPT LOAD return(3)").text();
+    let own_digest = "return(redis.sha1hex(ARGV[1]))";
+    let evaluated = node.call(admin, &format!("EVAL {own_digest} 0 {own_digest}")).text();
+    set_active(&mut node, admin, 4);
+
+    for core in 1..4 {
+        let client = node.client(core);
+        let key = node.key(core, "key");
+        node.expect(client, &format!("AUTH new any\nFCALL f 1 {key}\nEVALSHA {loaded} 1 {key}"), &["+OK", ":2", ":3"]);
+        node.expect(client, &format!("SADD {key} 1\nOBJECT ENCODING {key}"), &[":1", "'hashtable'"]);
+        assert_eq!(node.call(client, &format!("EVALSHA {evaluated} 1 {key} {own_digest}")).text(), evaluated);
+        for start in ["GET", "AUTH old", "FCALL gone 1", &format!("EVALSHA {flushed} 1")] {
+            assert!(node.call(client, &format!("{start} {key}")).is_error(), "{start} on core {core}");
+        }
+    }
+}
+
+#[test]
+fn a_pause_ends_at_the_same_time_on_cores_that_have_slept_through_its_beginning() {
+    let mut node = TestNode::new(3, "active-cores 1");
+    let admin = node.client(0);
+    node.expect(admin, "CLIENT PAUSE 5000 WRITE", &["+OK"]);
+    node.jump(Duration::from_secs(4));
+    let writers = [1, 2].map(|core| node.client(core));
+    writers.iter().for_each(|writer| node.send(*writer, "SET key 1"));
+    node.advance(Duration::from_millis(800));
+    assert!(writers.iter().all(|writer| node.frames(*writer).is_empty()));
+    node.advance(Duration::from_millis(400));
+    assert!(writers.iter().all(|writer| node.frames(*writer) == ["+OK"]));
+}
+
+#[test]
+fn what_a_core_has_counted_and_logged_is_shown_once_whether_it_rests_or_not() {
+    let mut node = TestNode::new(3, "slowlog-log-slower-than 0");
+    let [admin, client] = [0, 2].map(|core| node.client(core));
+    let key = node.key(2, "key");
+    node.expect(client, &format!("INCR {key}\nGET {key}\nQUIT"), &[":1", "'1'", "+OK"]);
+    for count in [1, 3, 2] {
+        set_active(&mut node, admin, count);
+        let info = node.call(admin, "INFO all").text();
+        for line in ["cmdstat_incr:calls=1,", "keyspace_hits:1\r", "rdb_changes_since_last_save:1\r", "usec_incr:"] {
+            assert!(info.contains(line), "{line} with {count} cores");
+        }
+        assert!(node.call(admin, "LATENCY HISTOGRAM incr").to_string().contains("'calls', :1,"));
+        assert_eq!(node.call(admin, "SLOWLOG GET -1").to_string().matches("'INCR'").count(), 1);
+    }
+    node.expect(admin, "SLOWLOG RESET\nCONFIG RESETSTAT", &["+OK"; 2]);
+    for count in [2, 3] {
+        set_active(&mut node, admin, count);
+        assert!(!node.call(admin, "INFO all").text().contains("cmdstat_incr"));
+        assert!(!node.call(admin, "SLOWLOG GET -1").to_string().contains("'INCR'"));
+    }
+}
+
+#[test]
+fn the_code_of_a_script_exists_once() {
+    const CODE_BYTES: usize = 10_000;
+    let mut node = TestNode::new(8, "");
+    let client = node.client(3);
+    let mut load_some = |numbers: std::ops::Range<usize>| {
+        for number in numbers {
+            assert!(
+                !node.call(client, &format!("SCRIPT LOAD return({number})--{}", "x".repeat(CODE_BYTES))).is_error()
+            );
+        }
+        node.advance(Duration::from_secs(3));
+        node.allocated_bytes()
+    };
+    let before_bytes = load_some(0..1);
+    let each_bytes = (load_some(1..51) - before_bytes) / 50;
+    assert!(each_bytes < 2 * CODE_BYTES as i64, "{each_bytes}");
+}
+
+#[test]
+fn the_standby_core_takes_no_client_in_the_middle_of_a_transaction_that_has_not_called_it() {
+    let mut node = TestNode::new(2, "active-cores 1");
+    let reader = node.client(0);
+    node.expect(reader, "MULTI\nDBSIZE\nSLOWLOG LEN\nDBSIZE", &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
+    node.send(reader, "EXEC");
+    (0..5).for_each(|_| _ = node.step(0));
+    node.hold(0);
+    let writer = node.arrive(None);
+    node.send(writer, "PING\nSET key 1");
+    node.advance(Duration::from_millis(300));
+    assert_eq!(node.frames(writer), [""; 0]);
+    node.release(0);
+    assert_eq!(node.reply(reader).to_string(), "[:0, :0, :0]");
+    node.expect(writer, "", &["+PONG", "+OK"]);
+}

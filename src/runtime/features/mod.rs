@@ -128,6 +128,11 @@ pub trait Feature: Default {
         false
     }
 
+    /// Whether the next turn must follow when the sends of this one have completed.
+    fn has_more_output(_: &impl Host) -> bool {
+        false
+    }
+
     /// When `time_out` must be called, in monotonic milliseconds.
     fn deadline_ms(_: &impl Host) -> Option<u64> {
         None
@@ -332,6 +337,11 @@ macro_rules! features {
         #[inline]
         pub fn needs_short_timer(host: &impl Host) -> bool {
             $(<$feature>::needs_short_timer(host))||*
+        }
+
+        #[inline]
+        pub fn has_more_output(host: &impl Host) -> bool {
+            $(<$feature>::has_more_output(host))||*
         }
 
         #[inline]

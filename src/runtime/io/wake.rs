@@ -5,11 +5,14 @@
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering, fence};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
+
+/// So many neighbouring cores are a group, of which one can wake the others.
+const GROUP_CORES: usize = u8::BITS as usize;
 
 /// What a core's backend watches for `Operation::Wake`.
 pub trait WakeFd: Send + Sync {
@@ -37,6 +40,8 @@ struct Sleeper {
     wake_fd: Box<dyn WakeFd>,
     /// Whether the core sleeps, or is about to, and nobody has signalled it yet.
     is_waiting: AtomicBool,
+    /// A bit for each core of its group that it must wake when it wakes.
+    followers: AtomicU8,
 }
 
 /// Wakes any core of a node.
@@ -55,7 +60,11 @@ impl Wakers {
 
     /// Uses `wake_fds`, which are in the order of the cores.
     pub fn of(wake_fds: impl IntoIterator<Item = impl WakeFd + 'static>) -> Wakers {
-        let sleeper = |wake_fd| Sleeper { wake_fd: Box::new(wake_fd), is_waiting: AtomicBool::new(false) };
+        let sleeper = |wake_fd| Sleeper {
+            wake_fd: Box::new(wake_fd),
+            is_waiting: AtomicBool::new(false),
+            followers: AtomicU8::new(0),
+        };
         Wakers(wake_fds.into_iter().map(sleeper).collect())
     }
 
@@ -65,12 +74,52 @@ impl Wakers {
 
     /// Wakes a core if it sleeps, so that it finds what was left for it before this call.
     pub fn wake(&self, core: CoreId) {
+        self.signal_if_waiting(core);
+    }
+
+    /// Wakes those of the cores that sleep. A signal costs microseconds, so of many only one in each group gets it from here.
+    #[inline]
+    pub fn wake_all(&self, cores: CoreSet) {
+        match cores.is_empty() || cores.iter().nth(GROUP_CORES).is_none() {
+            true => cores.iter().for_each(|core| self.wake(core)),
+            false => self.wake_in_groups(cores),
+        }
+    }
+
+    #[inline(never)]
+    fn wake_in_groups(&self, cores: CoreSet) {
+        fence(Ordering::SeqCst);
+        let mut sleeping =
+            cores.iter().filter(|core| self.0[core.index()].is_waiting.load(Ordering::Relaxed)).peekable();
+        while let Some(leader) = sleeping.next() {
+            let is_of_group = |core: &CoreId| core.index() / GROUP_CORES == leader.index() / GROUP_CORES;
+            let followers = std::iter::from_fn(|| sleeping.next_if(is_of_group));
+            let bits = followers.fold(0, |bits, core| bits | 1 << (core.index() % GROUP_CORES));
+            self.0[leader.index()].followers.fetch_or(bits, Ordering::SeqCst);
+            // A core that has woken meanwhile may be in a slow command.
+            if !self.signal_if_waiting(leader) {
+                self.wake_followers(leader);
+            }
+        }
+    }
+
+    #[cold]
+    fn wake_followers(&self, leader: CoreId) {
+        let bits = self.0[leader.index()].followers.swap(0, Ordering::SeqCst);
+        let first = leader.index() / GROUP_CORES * GROUP_CORES;
+        CoreSet::from_bits(u128::from(bits) << first).iter().for_each(|core| self.wake(core));
+    }
+
+    /// Returns whether the core has got a signal.
+    fn signal_if_waiting(&self, core: CoreId) -> bool {
         let sleeper = &self.0[core.index()];
         // Pairs with the fence in `begin_wait`: either the caller sees the flag, or the core sees what was left.
         fence(Ordering::SeqCst);
-        if sleeper.is_waiting.load(Ordering::Relaxed) && sleeper.is_waiting.swap(false, Ordering::Relaxed) {
+        let is_waiting = sleeper.is_waiting.load(Ordering::Relaxed) && sleeper.is_waiting.swap(false, Ordering::SeqCst);
+        if is_waiting {
             sleeper.wake_fd.signal();
         }
+        is_waiting
     }
 
     /// Announces that a core is about to sleep. It must look into its queues once more after this.
@@ -79,9 +128,13 @@ impl Wakers {
         fence(Ordering::SeqCst);
     }
 
-    /// Notes that a core is awake.
+    /// Notes that a core is awake, and wakes its followers.
     pub fn end_wait(&self, core: CoreId) {
-        self.0[core.index()].is_waiting.store(false, Ordering::Relaxed);
+        let sleeper = &self.0[core.index()];
+        sleeper.is_waiting.store(false, Ordering::SeqCst);
+        if sleeper.followers.load(Ordering::SeqCst) != 0 {
+            self.wake_followers(core);
+        }
     }
 
     /// The descriptor by which a core is woken. The core's backend must watch it.
@@ -119,5 +172,22 @@ impl Waker {
         // Before it sleeps, a core looks into the mesh, but not into the queue of this thread. So it must be signalled
         // even if it is awake.
         self.wakers.0[self.core.index()].wake_fd.signal();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_sleeping_cores_wake_each_other() {
+        let wakers = Wakers::new(20).unwrap();
+        let signalled = || (0..20).filter(|index| wakers.take_wake_ups(CoreId::new(*index)) > 0).collect::<Vec<_>>();
+        // Core 8 is busy, and core 19 is not wanted.
+        (1..20).filter(|index| *index != 8).for_each(|index| wakers.begin_wait(CoreId::new(index)));
+        wakers.wake_all(CoreSet::first(19));
+        assert_eq!(signalled(), [1, 9, 16]);
+        [1, 9, 16].into_iter().for_each(|index| wakers.end_wait(CoreId::new(index)));
+        assert_eq!(signalled(), [2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 15, 17, 18]);
     }
 }

@@ -363,7 +363,8 @@ impl<B: Backend> Worker<B> {
         }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
         // socket was full, that event may be the end of the nap.
-        let want = sends.count + usize::from(!sends.has_more);
+        let want =
+            sends.count + usize::from(!(sends.has_more || sends.count > 0 && features::has_more_output(&self.server)));
         self.idle.is_waiting = !is_busy && self.server.begin_wait();
         if self.idle.is_waiting && features::leaves_keys(&self.server) {
             self.leave_keys();

@@ -177,3 +177,26 @@ fn the_replica_of_a_projection_applies_and_acknowledges() {
         assert!(changes_counts[0] > 16 && changes_counts[0] == changes_counts[1], "{changes_counts:?}");
     }
 }
+
+/// The stream must neither be limited by the cores that the replica wakes, nor pause while the primary holds its writers.
+#[test]
+fn a_replica_with_64_cores_applies_large_writes_at_a_steady_rate() {
+    let costs = Costs {
+        receive_ns: 2205.0,
+        send_ns: 7459.0,
+        byte_ns: 0.062,
+        system_call_ns: 1384.0,
+        wake_ns: 8591.0,
+        line_ns: 133.0,
+        client_ns: 50_000.0,
+    };
+    let set = |number: usize| super::script::encode(&["SET", &format!("key:{number}"), &"v".repeat(1024)]);
+    let pipeline = |first: usize| Pipeline { replies_count: 8, bytes: (first..first + 8).flat_map(set).collect() };
+    let directives = "cluster-enabled yes";
+    let options = Options { seed: 1, cores_count: 64, directives, has_short_io: false, clock_reading_ns: 1000 };
+    let machine = Machine { costs, cpus: 64.0, ..machine() };
+    let mut projection = Projection::new(Shard::with_replica(&options).unwrap(), machine, 512).unwrap();
+    projection.set_load(&(0..8000).step_by(8).map(pipeline).collect::<Vec<_>>(), 512, Duration::ZERO);
+    let counts = [(); 2].map(|()| projection.run(Duration::from_millis(10)).unwrap().replica.unwrap().changes_count);
+    assert!(counts.iter().all(|count| *count > 30_000), "{counts:?}");
+}

@@ -190,7 +190,7 @@ impl<M: Mail> Mesh<M> {
         woken.extend(self.order.report(next_ns));
         woken.extend(std::mem::take(&mut self.to_wake));
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
-        woken.iter().for_each(|core| self.wakers.wake(core));
+        self.wakers.wake_all(woken);
         if let Some((now_ms, has_replicas)) = self.beats.take() {
             self.send_heartbeat(now_ms, has_replicas);
         }

@@ -111,6 +111,14 @@ pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
     }
 }
 
+/// Whether the log has more for a replica than its connection has got.
+#[inline]
+pub(super) fn has_unsent_log(host: &impl Host) -> bool {
+    host.core().node.as_ref().map(|node| &node.replication).is_some_and(|state| {
+        state.replicas.list.iter().any(|replica| replica.state.is_online() && replica.place < state.log.end())
+    })
+}
+
 fn send_to_replicas_now(host: &mut impl FirstHost) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let (core, connections) = host.outputs();

@@ -238,6 +238,11 @@ impl Feature for ReplicationDriver {
             || host.core().stalls.has(Stall::SlowCore)
     }
 
+    #[inline]
+    fn has_more_output(host: &impl Host) -> bool {
+        feed::has_unsent_log(host)
+    }
+
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {
         arrivals::is_departing(host, index) || primary::is_paused(host, index)
     }

@@ -99,3 +99,21 @@ fn a_monitor_of_a_replica_sees_the_commands_of_all_cores() {
     let source = format!("[0 127.0.0.1:{}]", primary.port);
     lines.take(200).for_each(|line| assert!(line.contains(&source), "{line}"));
 }
+
+#[test]
+fn a_flush_that_cores_have_slept_through_reaches_the_replica_once() {
+    let primary = alone(&["--cores", "4", "--active-cores", "1"]);
+    let replica = node(Kind::Slotcore, &[]);
+    meet(&primary, &[&replica]);
+    replicate(&[&primary, &replica], &replica, &primary);
+    wait_until_linked(&replica);
+    let writer = &mut primary.connect();
+    for count in [2, 4, 1] {
+        writer.must("FLUSHALL");
+        append_everywhere(writer, "x");
+        set_active(writer, count);
+        append_everywhere(writer, "y");
+        assert_eq!(writer.must("WAIT 1 20000").integer(), 1);
+        assert_eq!(replica.connect().must("DEBUG DIGEST").text(), writer.must("DEBUG DIGEST").text());
+    }
+}

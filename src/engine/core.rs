@@ -145,6 +145,8 @@ pub struct Core {
     /// Whether any limit applies to a reply while it grows.
     pub limits_replies: bool,
     pub running: RunningCommand,
+    /// All cores stand between two requests, and one of them runs a request alone.
+    pub is_at_barrier: bool,
     pub observed: Observations,
     pub caching: Caching,
     /// What handlers want the runtime to do. Emptied after every request.
@@ -175,7 +177,7 @@ impl Core {
     #[inline]
     pub fn has_waiters_to_serve(&self) -> bool {
         self.blocked.has_ready()
-            && !self.running.is_at_barrier
+            && !self.is_at_barrier
             && !self.journal.ordering.is_in_part()
             && !self.is_any_script_half_done()
     }

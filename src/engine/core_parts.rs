@@ -42,8 +42,6 @@ pub struct RunningCommand {
     pub in_script: bool,
     /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).
     pub serves_import_source: bool,
-    /// All cores stand between two requests, and one of them runs a request alone.
-    pub is_at_barrier: bool,
 }
 
 /// What a core logs and measures of single calls.

@@ -18,7 +18,7 @@ pub fn drops_all_keys(spec: &CommandSpec) -> bool {
 /// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.
 #[inline]
 pub fn needs_barrier(core: &Core) -> bool {
-    is_flush_shared(core) && !core.running.is_at_barrier
+    is_flush_shared(core) && !core.is_at_barrier
 }
 
 /// Whether each core flushes by itself, and has its own append-only file. Without cluster mode, core 0 flushes for all.

@@ -18,7 +18,7 @@ use crate::resp::Args;
 pub fn may_wait(core: &Core, caller: &Caller) -> bool {
     let is_in_snapshot =
         core.keyspace.is_in_snapshot() || core.is_borrowing() && core.keyspace.borrowed().any(Keyspace::is_in_snapshot);
-    is_in_snapshot && !caller.must_not_wait && !core.running.is_at_barrier
+    is_in_snapshot && !caller.must_not_wait && !core.is_at_barrier
 }
 
 /// The keys that a request would change, and whose large values a snapshot has still to take.

@@ -71,7 +71,7 @@ impl Core {
         let time_of_keys = self.keyspace.now();
         let (now, now_ns) = self.core_clock.now(&mut self.nanos);
         self.set_clock(now);
-        if self.running.is_at_barrier {
+        if self.is_at_barrier {
             self.set_time_of_keys(time_of_keys);
         }
         self.stats.last_instant_ns = now_ns;
@@ -106,7 +106,7 @@ impl Core {
             && self.stats.turn_ns() > (if order.is_pinned { SLOW_PINNED_TURN_NS } else { SLOW_TURN_NS })
         {
             order.pass(self.clock.unix());
-            if !self.running.is_at_barrier {
+            if !self.is_at_barrier {
                 self.reset_time_of_keys();
             }
         }
@@ -128,7 +128,7 @@ impl Core {
         let slow_until = self.order_time.map_or(UnixMillis(0), |last| last.slow_until.min(self.clock.unix()));
         let activity_count = self.activity_count();
         self.order_time = Some(OrderTime { time, is_pinned, slow_until, seen: self.seen_time(), activity_count });
-        if !self.running.is_at_barrier {
+        if !self.is_at_barrier {
             self.reset_time_of_keys();
         }
     }

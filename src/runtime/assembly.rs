@@ -299,6 +299,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         ),
         limits_replies: false,
         running: Default::default(),
+        is_at_barrier: false,
         observed: Default::default(),
         caching: Default::default(),
         effects: Vec::new(),

@@ -16,7 +16,8 @@ const CORE_WRITERS: &[(&str, &str)] = &[
     ("node", "engine/node commands/debug/ commands/server/config runtime/server/effects"),
     ("active_clients", "runtime/server/"),
     ("client_sums", "runtime/server/client_walk"),
-    ("running", "engine/ runtime/server/at_barrier"),
+    ("running", "engine/"),
+    ("is_at_barrier", "runtime/server/at_barrier"),
     ("clock core_clock nanos", "engine/time"),
     ("order_time", "engine/time runtime/server/lending"),
     // Copies of the node's state.

@@ -52,7 +52,7 @@ fn judge_call_by(core: &Core, call: &Call<'_>, refusal: Refusal) -> Result<bool,
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
     // The keys of a transaction in pieces have been judged together.
-    let is_piece = call.caller.must_not_wait && core.running.is_at_barrier;
+    let is_piece = call.caller.must_not_wait && core.is_at_barrier;
     let of_fence = || rules::fence_refusal(core, asked).filter(|_| !is_piece);
     let refusal =
         redirection(core, asked, &call.caller).or_else(of_fence).or_else(|| refusal(core, asked, &call.caller));
@@ -81,7 +81,7 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
         return Err(core.busy_error());
     }
     let uses_keys = spec.flags.has_any(Flags::WRITE.and(Flags::READONLY));
-    if !has_keys || !uses_keys || core.running.is_at_barrier {
+    if !has_keys || !uses_keys || core.is_at_barrier {
         return Ok(());
     }
     let asked = asked_by(call);

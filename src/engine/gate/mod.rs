@@ -178,7 +178,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());
     let needs_barrier = core.facts.cores_count > 1
-        && !core.running.is_at_barrier
+        && !core.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
             || is_exec(command.spec()) && transactions::needs_barrier(core, queue));

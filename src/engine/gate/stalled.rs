@@ -31,7 +31,7 @@ fn needs_room(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
         Some(_) => asked.queue.iter().any(|queued| writes(queued.command.spec(), queued.flags)),
         None => writes(asked.spec, core.scripting.flags_of(asked.spec, asked.args)),
     };
-    may_write && !(client.is_node() || core.running.is_at_barrier || rules::is_read_only(core))
+    may_write && !(client.is_node() || core.is_at_barrier || rules::is_read_only(core))
 }
 
 /// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,

@@ -146,7 +146,7 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
         return;
     }
     invalidate_all_here(core);
-    if core.running.is_at_barrier {
+    if core.is_at_barrier {
         return;
     }
     // Another core may have flushed earlier, and its clients may have read keys here since it told them.

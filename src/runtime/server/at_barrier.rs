@@ -100,7 +100,7 @@ impl CoreServer {
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
-        let may_leave = !(self.core.running.is_at_barrier || self.at_barrier.is_ending);
+        let may_leave = !(self.core.is_at_barrier || self.at_barrier.is_ending);
         let meeting = self.mesh.barrier.poll(self.core.clock.monotonic_us(), may_leave);
         self.at_barrier.is_ending &= matches!(meeting, Meeting::Waiting);
         match meeting {
@@ -126,7 +126,7 @@ impl CoreServer {
             self.at_barrier.is_ending = true;
             return self.end_moment();
         }
-        self.core.running.is_at_barrier = true;
+        self.core.is_at_barrier = true;
         if let Some(time) = self.at_barrier.suspended_time.take_if(|_| !self.core.is_transaction_suspended()) {
             self.core.set_time_of_keys(time);
         }
@@ -143,7 +143,7 @@ impl CoreServer {
         let sent_before = sent(self);
         self.catch_up();
         // Detours end before anything begins here. Otherwise a snapshot might never find a gap between them.
-        let may_resume = !(self.core.running.is_at_barrier || self.mesh.loans.is_waiting());
+        let may_resume = !(self.core.is_at_barrier || self.mesh.loans.is_waiting());
         let has_resumed = may_resume && self.core.scripting.holds_requests() && self.resume_script();
         self.collect_for_others();
         if has_step_of_node(self) {
@@ -154,11 +154,11 @@ impl CoreServer {
         let is_in_loan = self.mesh.loans.is_waiting() || self.mesh.loans.is_asking() || self.wants_loan();
         // What follows the end of the request and concerns other cores must be done before any core goes on.
         let has_waiters = self.core.blocked.has_ready() && loans::has_ties(&self.core);
-        let must_serve = self.core.running.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
+        let must_serve = self.core.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
         let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
         self.end_pass();
         let has_messages = has_served || has_resumed || is_merging || is_in_loan || sent(self) != sent_before;
-        let has_begun = self.core.running.is_at_barrier;
+        let has_begun = self.core.is_at_barrier;
         let report = Report { has_messages, has_begun, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
         // The messages may have contained a slow command.
         self.core.read_clock();
@@ -179,7 +179,7 @@ impl CoreServer {
             // The borrower's unit was still open when the keys came back, so their changes are recorded only now.
             writer::on_keys_arrived(self);
         }
-        self.core.running.is_at_barrier = false;
+        self.core.is_at_barrier = false;
         self.core.reset_time_of_keys();
         if !(self.core.is_under_script() || self.mesh.loans.is_waiting()) {
             replication::apply::run_deferred(self);

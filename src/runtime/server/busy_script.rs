@@ -125,7 +125,7 @@ impl CoreServer {
             self.busy_script.news_numbers.insert(from, news.number);
             let was_under_script = self.core.is_under_script();
             self.core.note_busy(from, news.busy);
-            if was_under_script && !self.core.running.is_at_barrier {
+            if was_under_script && !self.core.is_at_barrier {
                 self.after_script();
             }
         }

@@ -28,7 +28,7 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
     // Free memory is for those that have waited.
     let free_bytes = if waits.first(Until::WorkHasRoom).is_some() { 0 } else { core.memory.work.free_bytes() / 2 };
     let is_large = match work {
-        _ if core.running.is_at_barrier || core.is_under_script() => false,
+        _ if core.is_at_barrier || core.is_under_script() => false,
         Work::Call { call, .. } if call.command.spec().run.is_for_owner() && !call.caller.must_not_wait => {
             memory_limit::is_large_call(core, &call.as_call(), free_bytes)
         }
@@ -67,7 +67,7 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
     let is_alone = || {
         !server.gathers.iter().any(|(_, gather)| lists_keys(gather.call.command.spec(), &gather.call.args.as_args()))
     };
-    if !work.is_on() || server.core.running.is_at_barrier {
+    if !work.is_on() || server.core.is_at_barrier {
         return true;
     }
     if work.is_congested() {

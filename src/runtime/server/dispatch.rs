@@ -128,7 +128,7 @@ impl CoreServer {
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         // A wait for the indexes is the shortest.
         if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
-            && !self.core.running.is_at_barrier
+            && !self.core.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
         {
@@ -281,7 +281,7 @@ impl CoreServer {
             };
         }
         let sequence = connection.pending.reserve(call.caller.wants_reply);
-        if self.core.running.is_at_barrier {
+        if self.core.is_at_barrier {
             // All pushes from now on come from this request or from later ones.
             connection.pending.note_effect(connection.pending.len() - 1);
         }

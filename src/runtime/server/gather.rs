@@ -65,7 +65,7 @@ impl CoreServer {
         let is_about_pushes = spec.group == Group::PubSub || self.listeners.contains(target.client);
         let is_ordered = (reads_keys || is_about_scripts || is_about_pushes)
             && merges_pushes(&self.core, self.core.id)
-            && !self.core.running.is_at_barrier;
+            && !self.core.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share_for(call, skipped)));
         let has_own_later = !has_own_now && self.core.id.index() < cores_count;

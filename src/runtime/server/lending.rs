@@ -169,7 +169,7 @@ impl CoreServer {
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
                     writer::on_keys_arrived(self);
-                    self.at_barrier.has_lent |= self.core.running.is_at_barrier;
+                    self.at_barrier.has_lent |= self.core.is_at_barrier;
                     self.on_script_news(borrower, parcel.script);
                 }
                 self.carry_out_effects();
@@ -249,7 +249,7 @@ impl CoreServer {
             self.carry_out_effects();
         }
         // The pieces of a transaction must not wait for a pause that has begun since the gate.
-        let is_piece = self.core.running.is_at_barrier;
+        let is_piece = self.core.is_at_barrier;
         let mut run: Option<InputRun> = None;
         self.lending.clients.clear();
         for mut work in std::mem::take(&mut self.lending.queue) {

@@ -59,7 +59,7 @@ impl CoreServer {
 
     /// Draws a reading, and collects the envelopes below it. Returns true if there was anything to do before that.
     pub(super) fn collect_envelopes(&mut self, may_lend: bool) -> bool {
-        let is_free = !(self.mesh.loans.is_waiting() || self.core.running.is_at_barrier);
+        let is_free = !(self.mesh.loans.is_waiting() || self.core.is_at_barrier);
         let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
         if self.mesh.records.has_published() {
@@ -118,7 +118,7 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
-        if self.core.active_cores > 1 && !self.core.running.is_at_barrier {
+        if self.core.active_cores > 1 && !self.core.is_at_barrier {
             // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
             self.send_collected_invalidations();
         }

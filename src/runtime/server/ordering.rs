@@ -61,7 +61,7 @@ impl CoreServer {
 
     /// Puts into the envelopes what otherwise goes there at the end of a turn.
     pub(super) fn collect_for_others(&mut self) {
-        if !self.core.running.is_at_barrier {
+        if !self.core.is_at_barrier {
             self.send_collected_invalidations();
         }
         replication::feed::flush_journal(self);

@@ -91,7 +91,7 @@ impl Precautions {
         client: ClientRef,
         is_stalled: bool,
     ) -> Option<Until> {
-        let is_needed = core.are_slots_spread() && !core.running.is_at_barrier;
+        let is_needed = core.are_slots_spread() && !core.is_at_barrier;
         if !is_needed || self.lockers.contains(&client) {
             return None;
         }
@@ -107,9 +107,8 @@ impl Precautions {
         let slow_before_us = core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
         let waited = self.awaited_turns_us.remove(&client.id);
         let before_us = waited.map_or(slow_before_us, |(_, before_us)| before_us);
-        let must_wait = !spec.flags.has(Flags::ALLOW_BUSY)
-            && !core.running.is_at_barrier
-            && mesh.order.is_any_in_turn_since(before_us);
+        let must_wait =
+            !spec.flags.has(Flags::ALLOW_BUSY) && !core.is_at_barrier && mesh.order.is_any_in_turn_since(before_us);
         if must_wait {
             self.awaited_turns_us.insert(client.id, (client, before_us));
         }
@@ -162,11 +161,7 @@ impl CoreServer {
     #[cold]
     fn await_log(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> Option<Until> {
         let view = &self.core.replication;
-        if !view.feeds
-            || view.role.is_replica()
-            || self.core.running.is_at_barrier
-            || !commands::shows_offset(spec, args)
-        {
+        if !view.feeds || view.role.is_replica() || self.core.is_at_barrier || !commands::shows_offset(spec, args) {
             return None;
         }
         if !self.core.are_slots_spread() {

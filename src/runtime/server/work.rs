@@ -362,7 +362,7 @@ impl CoreServer {
         let (caller, lack) = (*work.caller(), if is_queued { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
-            let may_slow_down = work.is_for_keys() && !self.core.running.is_at_barrier && lack.is_none();
+            let may_slow_down = work.is_for_keys() && !self.core.is_at_barrier && lack.is_none();
             // A disk that stalls stops no reads.
             let may_slow_down = may_slow_down && (wait.until != Until::WritesHaveRoom || work.may_write());
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
@@ -389,7 +389,7 @@ impl CoreServer {
         {
             return self.replies().hold(work, Until::PauseEnds);
         }
-        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.running.is_at_barrier;
+        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
         }
@@ -399,7 +399,7 @@ impl CoreServer {
         {
             return self.replies().hold(work, Until::WorkHasRoom);
         }
-        let may_defer = !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier && !self.core.is_borrowing();
+        let may_defer = !has_waited && verdict.is_ok() && !self.core.is_at_barrier && !self.core.is_borrowing();
         if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
             return self.replies().hold(work, Until::WritesAreAllowed);
         }

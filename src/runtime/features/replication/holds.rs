@@ -60,7 +60,7 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
 pub(super) fn is_still(host: &impl Host) -> bool {
     !state(host).core_holds.still_after_script.is_empty()
         && !host.core().is_any_script_half_done()
-        && !host.core().running.is_at_barrier
+        && !host.core().is_at_barrier
         && !host.has_pending(Pending::Backlog)
 }
 

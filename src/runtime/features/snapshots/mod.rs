@@ -428,7 +428,7 @@ fn facts(host: &impl Host) -> Facts {
         now_ms: host.now_ms(),
         now_s: core.clock.unix().seconds(),
         is_ending: Condition::ShuttingDown.holds(host),
-        are_cores_tied: core.running.is_at_barrier || core.is_borrowing(),
+        are_cores_tied: core.is_at_barrier || core.is_borrowing(),
         is_replica: core.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.is_busy(),

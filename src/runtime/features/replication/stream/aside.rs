@@ -73,7 +73,7 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    wants_barrier(host) && !host.core().cluster.enabled && !host.core().running.is_at_barrier
+    wants_barrier(host) && !host.core().cluster.enabled && !host.core().is_at_barrier
 }
 
 /// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed

@@ -34,7 +34,7 @@ const UNIT_BYTES_MAX: u64 = 2 << 30;
 /// everything behind it. `may_wait` allows waits for the barrier. Returns false if the stream has ended with an error.
 pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool) -> bool {
     let has_loan = has_loan(host);
-    let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().running.is_at_barrier;
+    let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().is_at_barrier;
     if !has_own_batch {
         apply::run_own(host);
     }

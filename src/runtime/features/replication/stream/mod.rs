@@ -303,7 +303,7 @@ fn may_hand_on(host: &impl Host) -> bool {
     may_apply(host)
         && !state(host).dealer.awaits_barrier
         && core.are_slots_spread()
-        && !(core.is_borrowing() || core.running.is_at_barrier || needs_one_core(host) || core.disk.refusal.is_some())
+        && !(core.is_borrowing() || core.is_at_barrier || needs_one_core(host) || core.disk.refusal.is_some())
 }
 
 /// Monitors must see the commands in their order, and clients that are blocked on several cores each change.

@@ -15,6 +15,7 @@ pub mod core_id;
 pub mod folder;
 pub mod geo;
 pub mod glob;
+pub mod gradual;
 mod grisu;
 pub mod hash;
 pub mod hex;

@@ -5,6 +5,7 @@
 
 use std::hash::BuildHasher;
 
+use crate::base::gradual::GradualMap;
 use crate::base::hash::{HashMap, HashSet};
 use crate::base::slot::{SlotSet, key_slot};
 use crate::base::sparse::Sparse;
@@ -51,7 +52,7 @@ impl WatchedKeys {
 /// Everything watched on one core.
 #[derive(Default)]
 pub struct Watches {
-    by_key: HashMap<(usize, Box<[u8]>), Vec<u64>>,
+    by_key: GradualMap<(usize, Box<[u8]>), Vec<u64>>,
     by_client: HashMap<u64, Watching>,
 }
 
@@ -97,10 +98,10 @@ impl Watches {
             return MovedWatches(moved);
         }
         let is_among = |place: &(usize, Box<[u8]>)| slots.contains(key_slot(&place.1));
-        self.by_key.retain(|place, _| !is_among(place));
         for (client_id, watching) in &mut self.by_client {
             let touched = watching.touched;
             for watched in watching.keys.extract_if(.., |watched| is_among(&watched.place)) {
+                self.by_key.remove(&watched.place);
                 keyspace.unmark(watched.place.0, &watched.place.1);
                 moved.push(MovedWatch { client_id: *client_id, watched, touched });
             }
@@ -115,7 +116,7 @@ impl Watches {
             let watching = self.by_client.entry(client_id).or_default();
             watching.touched |= touched;
             keyspace.mark(watched.place.0, &watched.place.1);
-            self.by_key.entry(watched.place.clone()).or_default().push(client_id);
+            self.by_key.get_or_default(watched.place.clone()).push(client_id);
             watching.keys.push(watched);
         }
     }
@@ -123,7 +124,7 @@ impl Watches {
     /// Watches a key for a client. One that is there but expired counts as not there.
     pub fn add(&mut self, keyspace: &mut Keyspace, db: usize, key: Key<'_>, client_id: u64) {
         let place = (db, Box::from(key.bytes));
-        let clients = self.by_key.entry(place.clone()).or_default();
+        let clients = self.by_key.get_or_default(place.clone());
         if clients.contains(&client_id) {
             return;
         }
@@ -138,7 +139,7 @@ impl Watches {
         if self.by_client.is_empty() {
             return;
         }
-        for client_id in self.by_key.get(&(db, Box::from(key))).into_iter().flatten() {
+        for client_id in self.by_key.get_mut(&(db, Box::from(key))).into_iter().flatten() {
             if let Some(watching) = self.by_client.get_mut(client_id) {
                 watching.touched = true;
             }
@@ -172,7 +173,6 @@ impl Watches {
                 }
             }
         }
-        self.by_key.shrink_if_sparse();
         self.by_client.shrink_if_sparse();
     }
 }

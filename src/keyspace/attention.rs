@@ -5,14 +5,12 @@
 //! ([`super::Keyspace::set_notes`]), and takes the notes after each command. While nobody cares a change costs one test of a
 //! flag here, one with marks somewhere a look-up in the table of marks.
 
-use hashbrown::HashTable;
-
 use super::Key;
 use super::readers::Readers;
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
+use crate::base::gradual::{GradualTable, Hashed};
 use crate::base::slot::Slot;
-use crate::base::sparse;
 use crate::search::index::Indexes;
 
 /// Something that happened to a key.
@@ -63,7 +61,7 @@ pub struct NotesWanted {
 /// The notes of one core.
 #[derive(Default)]
 pub(super) struct Attention {
-    marks: HashTable<Mark>,
+    marks: GradualTable<Mark>,
     readers: Readers,
     wanted: NotesWanted,
     /// Something is marked or has readers, or every change is wanted, or there are search indexes.
@@ -87,6 +85,12 @@ impl Mark {
     }
 }
 
+impl Hashed for Mark {
+    fn table_hash(&self) -> u64 {
+        self.hash
+    }
+}
+
 impl Attention {
     /// `hash`: of database and key together, the same one each time.
     pub fn mark(&mut self, db: usize, key: &[u8], hash: u64) {
@@ -94,7 +98,7 @@ impl Attention {
             Some(mark) => mark.count += 1,
             None => {
                 let mark = Mark { db, key: key.into(), hash, count: 1 };
-                self.marks.insert_unique(hash, mark, |mark| mark.hash);
+                self.marks.insert_unique(mark);
             }
         }
         self.notes_changes = true;
@@ -102,14 +106,9 @@ impl Attention {
 
     /// Takes one mark back.
     pub fn unmark(&mut self, db: usize, key: &[u8], hash: u64) {
-        if let Ok(mut found) = self.marks.find_entry(hash, |mark| mark.is(db, key)) {
-            found.get_mut().count -= 1;
-            if found.get().count == 0 {
-                found.remove();
-            }
-        }
-        if sparse::is_sparse(self.marks.len(), size_of::<Mark>(), self.marks.allocation_size()) {
-            self.marks.shrink_to(sparse::room_for(self.marks.len()), |mark| mark.hash);
+        match self.marks.find_mut(hash, |mark| mark.is(db, key)) {
+            Some(mark) if mark.count > 1 => mark.count -= 1,
+            _ => _ = self.marks.remove(hash, |mark| mark.is(db, key)),
         }
         self.renew_flag();
     }

@@ -5,15 +5,15 @@
 
 mod client_map;
 
+use hashbrown::HashMap;
 use hashbrown::hash_map::IntoValues;
-use hashbrown::hash_table::{Entry, IntoIter};
-use hashbrown::{HashMap, HashTable};
 
 use self::client_map::ClientMap;
 use super::{Key, Keyspace};
 use crate::base::client_ref::ClientRef;
+use crate::base::gradual::{GradualTable, Hashed};
 use crate::base::slot::{Slot, SlotSet};
-use crate::base::sparse::{self, Sparse};
+use crate::base::sparse::Sparse;
 
 /// A key, and who has read it since its last change.
 pub struct ReadKey {
@@ -35,6 +35,12 @@ impl ReadKey {
 
     fn is(&self, db: usize, key: &[u8]) -> bool {
         self.db as usize == db && *self.key == *key
+    }
+}
+
+impl Hashed for Box<ReadKey> {
+    fn table_hash(&self) -> u64 {
+        table_hash(self.hash)
     }
 }
 
@@ -79,7 +85,7 @@ impl Tally {
 #[derive(Default)]
 pub(super) struct SlotReaders {
     /// In boxes, because about half of a table's places are empty.
-    keys: HashTable<Box<ReadKey>>,
+    keys: GradualTable<Box<ReadKey>>,
     /// Each reader, counted once for each of its keys.
     clients: Tally,
     pairs_count: usize,
@@ -100,7 +106,7 @@ pub struct Readers {
     clients: Tally,
     /// Forgotten slots whose memory is not free yet, and the keys of the one that is being freed.
     discarded: Vec<IntoValues<Slot, Box<SlotReaders>>>,
-    discarded_keys: IntoIter<Box<ReadKey>>,
+    discarded_keys: <GradualTable<Box<ReadKey>> as IntoIterator>::IntoIter,
 }
 
 impl Readers {
@@ -133,22 +139,21 @@ impl Readers {
         let all = slot.is_none().then(|| self.by_slot.values()).into_iter().flatten();
         one.into_iter()
             .chain(all)
-            .flat_map(|slot| &slot.keys)
+            .flat_map(|slot| slot.keys.iter())
             .filter(move |read| read.db as usize == db)
             .map(|read| &*read.key)
     }
 
     pub(super) fn add(&mut self, db: usize, key: Key<'_>, hash: u64, client: ClientRef) {
         let slot = self.by_slot.entry(key.slot).or_default();
-        let read = match slot.keys.entry(table_hash(hash), |read| read.is(db, key.bytes), |read| table_hash(read.hash))
-        {
-            Entry::Occupied(found) => found.into_mut(),
-            Entry::Vacant(free) => {
+        let read = match slot.keys.find_mut(table_hash(hash), |read| read.is(db, key.bytes)) {
+            Some(found) => found,
+            None => {
                 self.slots.insert(key.slot);
                 self.keys_count += 1;
                 let read =
                     ReadKey { key: key.bytes.into(), db: db as u32, hash: hash as u32, readers: ClientMap::Empty };
-                free.insert(Box::new(read)).into_mut()
+                slot.keys.insert_unique(Box::new(read))
             }
         };
         self.clients.update(client);
@@ -162,8 +167,7 @@ impl Readers {
     }
 
     pub(super) fn remove(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<ReadKey> {
-        let found = self.by_slot.get_mut(&key.slot)?.keys.find_entry(table_hash(hash), |read| read.is(db, key.bytes));
-        let (read, _) = found.ok()?.remove();
+        let read = self.by_slot.get_mut(&key.slot)?.keys.remove(table_hash(hash), |read| read.is(db, key.bytes))?;
         self.count_removed(key.slot, &read);
         Some(*read)
     }
@@ -173,12 +177,7 @@ impl Readers {
         let chosen = self.slots.first_from(self.next_slot).or_else(|| self.slots.first_from(0))?;
         self.next_slot = chosen.index() + 1;
         let slot = self.by_slot.get_mut(&chosen)?;
-        let buckets_count = slot.keys.num_buckets();
-        let mut buckets = (0..buckets_count).map(|step| (slot.next_bucket + step) % buckets_count);
-        let bucket = buckets.find(|bucket| slot.keys.get_bucket(*bucket).is_some())?;
-        // A long stride spreads the gaps, so that no search has far to go.
-        slot.next_bucket = bucket + ((buckets_count / 8 * 5) | 1);
-        let (read, _) = slot.keys.get_bucket_entry(bucket).ok()?.remove();
+        let read = slot.keys.remove_any(&mut slot.next_bucket)?;
         self.count_removed(chosen, &read);
         Some(*read)
     }
@@ -196,9 +195,6 @@ impl Readers {
             if slot.clients.remove(reader.id) {
                 self.clients.remove(reader.id);
             }
-        }
-        if sparse::is_sparse(slot.keys.len(), size_of::<Box<ReadKey>>(), slot.keys.allocation_size()) {
-            slot.keys.shrink_to(sparse::room_for(slot.keys.len()), |read| table_hash(read.hash));
         }
     }
 
@@ -234,7 +230,7 @@ impl Readers {
     pub(super) fn free_discarded(&mut self, mut keys_max: usize) {
         while let Some(slots) = self.discarded.last_mut() {
             keys_max -= self.discarded_keys.by_ref().take(keys_max).count();
-            if self.discarded_keys.len() > 0 {
+            if self.discarded_keys.size_hint().0 > 0 {
                 return;
             }
             match slots.next() {

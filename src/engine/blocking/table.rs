@@ -6,6 +6,7 @@ use slab::Slab;
 
 use super::ties::{Span, Ties};
 use super::wait::{Nothing, Wait};
+use crate::base::gradual::GradualMap;
 use crate::base::hash::HashMap;
 use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::base::sparse::Sparse;
@@ -64,7 +65,7 @@ pub struct Blocked {
     pub(super) waiters: Slab<Waiter>,
     /// The highest `Waiter::arrival` so far.
     pub(super) last_arrival: u64,
-    by_key: HashMap<KeyInDb, Line>,
+    by_key: GradualMap<KeyInDb, Line>,
     /// How many of these keys have a waiter whose wait ends when the key is removed.
     keys_or_removed: usize,
     pub(super) by_client: HashMap<u64, usize>,
@@ -252,7 +253,7 @@ impl Blocked {
         let index = self.waiters.insert(waiter);
         let (waiters, waiter) = (&self.waiters, &self.waiters[index]);
         for key in waiter.own_keys() {
-            let line = self.by_key.entry((db, key.as_slice().into())).or_default();
+            let line = self.by_key.get_or_default((db, key.as_slice().into()));
             let place = line.waiters.partition_point(|other| waiters[*other].arrival < waiter.arrival);
             if line.waiters.get(place) != Some(&index) {
                 line.waiters.insert(place, index);
@@ -304,7 +305,6 @@ impl Blocked {
         }
         self.for_copies.remove(&index);
         self.by_client.remove(&waiter.caller.client.id);
-        self.by_key.shrink_if_sparse();
         self.by_client.shrink_if_sparse();
         waiter
     }
@@ -318,7 +318,7 @@ mod tests {
     fn the_end_of_a_move_looks_only_at_keys_that_were_put_off_and_at_each_once() {
         let place = |number: u32| (0, Box::from(number.to_be_bytes()));
         let mut blocked = Blocked::default();
-        blocked.by_key.extend((0..1000).map(|number| (place(number), Line::default())));
+        (0..1000).for_each(|number| _ = blocked.by_key.get_or_default(place(number)));
         blocked.resume_put_off();
         assert!(!blocked.has_ready());
         // Nobody waits for the last one any more.

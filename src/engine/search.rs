@@ -276,6 +276,15 @@ pub fn run_task(
     end_ns: u64,
 ) -> Option<Result<Share, Failure>> {
     let (is_down, is_replica) = (routing::is_down_for(core, false), core.replication.role.is_replica());
+    if matches!(task, Task::Series(_)) {
+        for holder in loans::lenders(core).chain([core.id]) {
+            while core.keyspace.keyspace_of(holder).update_labels() {
+                if core.nanos.now_ns() >= end_ns {
+                    return None;
+                }
+            }
+        }
+    }
     loop {
         let step_bytes = core.memory.work.step_bytes(task.memory_bytes());
         let end_bytes = core.memory.work_bytes().saturating_add_unsigned(step_bytes);

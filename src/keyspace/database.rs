@@ -1,11 +1,10 @@
 //! One database on one core: a table for each slot, and what is known about all of them together.
 
-use super::Value;
 use super::modules::ModuleKinds;
-use super::modules::time_series::{IndexChange, LabelIndex, TimeSeries};
+use super::modules::time_series::{IndexChange, LabelIndex};
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
-use super::table::{EntryPlace, SlotTable};
+use super::table::{EntryPlace, KeyHash, SlotTable};
 use crate::base::account::Account;
 use crate::base::slot::SlotSet;
 
@@ -97,7 +96,28 @@ impl Database {
         self.tables.get_mut(slot)
     }
 
-    /// For changes of any kind: the counts follow.
+    /// Puts another table in a slot's place, in a time that depends on neither. [`Database::update_labels`] does the rest.
+    pub fn replace_table(&mut self, slot: usize, new: SlotTable) -> SlotTable {
+        let has_series =
+            |table: &SlotTable| table.rare_counts().is_some_and(|counts| counts.of(Class::TIME_SERIES) > 0);
+        if has_series(&new) || self.table(slot).is_some_and(has_series) {
+            let _scope = Account::Data.enter();
+            self.label_index.get_or_insert_default().outdate(slot);
+        }
+        self.edit(slot, |table| std::mem::replace(table, new))
+    }
+
+    /// Brings the label index one short step further. Returns false if it was up to date.
+    pub fn update_labels(&mut self, hasher: &impl KeyHash) -> bool {
+        let Some(index) = &mut self.label_index else { return false };
+        let Some(slot) = index.first_outdated() else { return false };
+        let _scope = Account::Data.enter();
+        index.update_step(self.tables.get(slot).filter(|table| !table.is_empty()), hasher);
+        self.label_index.take_if(|index| index.is_empty());
+        true
+    }
+
+    /// For changes of any of a table's keys: the counts follow.
     pub fn edit<R>(&mut self, slot: usize, change: impl FnOnce(&mut SlotTable) -> R) -> R {
         let _scope = Account::Data.enter();
         if self.occupied.is_empty() {
@@ -183,20 +203,14 @@ impl Database {
         }
         let index = self.label_index.get_or_insert_default();
         let added_count = changes.iter().filter(|change| matches!(change, IndexChange::Added(..))).count() as u64;
-        if count_before + added_count == count + (changes.len() as u64 - added_count) {
-            for change in changes {
-                match change {
-                    IndexChange::Added(key, labels) => index.add(slot, &key, &labels),
-                    IndexChange::Removed(key) => index.remove(&key),
-                }
-            }
-        } else {
-            // The table has come or gone as a whole, or has been empty in between.
-            index.remove_slot(slot);
-            for entry in table.buckets().iter().filter(|_| count > 0).flat_map(|bucket| bucket.entries()) {
-                if let Some(Ok(series)) = entry.plain().map(Value::collection::<TimeSeries>) {
-                    index.add(slot, entry.key(), series.labels());
-                }
+        if count_before + added_count != count + (changes.len() as u64 - added_count) {
+            // The table has been empty or replaced in between, and has forgotten the changes before that.
+            index.note_emptied(slot);
+        }
+        for change in changes {
+            match change {
+                IndexChange::Added(key, labels) => index.add(slot, &key, &labels),
+                IndexChange::Removed(key) => index.remove(&key),
             }
         }
         self.label_index.take_if(|index| index.is_empty());
@@ -244,11 +258,11 @@ impl Database {
         self.hidden_len
     }
 
-    /// Hides the keys of these slots and of no others.
-    pub fn hide(&mut self, slots: &SlotSet) {
+    /// Hides the keys of these slots and of no others. Returns whether those are other slots than before.
+    pub fn hide(&mut self, slots: &SlotSet) -> bool {
         let wanted = if slots.is_empty() { Vec::new() } else { slots.words().to_vec() };
         if wanted == self.hidden {
-            return;
+            return false;
         }
         let is_in = |words: &[u64], slot: usize| {
             words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1)
@@ -258,12 +272,14 @@ impl Database {
         let changed: Vec<usize> = held.filter(|slot| is_in(&old, *slot) != is_in(&wanted, *slot)).collect();
         // Each table goes out as what it was and comes in as what it is.
         self.hidden = old;
-        let tables: Vec<_> = changed.into_iter().map(|slot| (slot, self.edit(slot, std::mem::take))).collect();
+        let tables: Vec<_> =
+            changed.into_iter().map(|slot| (slot, self.replace_table(slot, SlotTable::default()))).collect();
         self.hidden_occupied.resize(wanted.len(), 0);
         self.hidden = wanted;
         for (slot, table) in tables {
-            self.edit(slot, |place| *place = table);
+            self.replace_table(slot, table);
         }
+        true
     }
 
     /// The slot of the n-th key (from 0) in order of slots.
@@ -337,7 +353,7 @@ impl SlotSearch {
 #[cfg(test)]
 impl Database {
     /// Asserts everything that must hold between calls.
-    pub fn check(&self, hasher: &impl super::table::KeyHash) {
+    pub fn check(&self, hasher: &impl KeyHash) {
         let (mut len, mut volatile, mut hidden) = (0, 0, 0);
         for (slot, table) in (0..GROUPS_COUNT * GROUP_SLOTS).filter_map(|slot| Some((slot, self.table(slot)?))) {
             if !table.is_empty() {
@@ -385,7 +401,7 @@ mod tests {
 
     struct Sum;
 
-    impl super::super::table::KeyHash for Sum {
+    impl KeyHash for Sum {
         fn hash(&self, key: &[u8]) -> u64 {
             key.iter().fold(7, |sum: u64, byte| sum.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(*byte))
         }

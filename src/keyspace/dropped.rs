@@ -44,7 +44,7 @@ impl Keyspace {
     pub fn set_slot_aside(&mut self, db: usize, slot: Slot) -> u64 {
         assert!(!self.is_in_snapshot(), "a snapshot has still to see the keys");
         self.note_marked(db, Some(slot));
-        let table = self.databases[db].edit(slot.index(), std::mem::take);
+        let table = self.replace_table(db, slot, SlotTable::default());
         super::search::note_replaced_slot(self, db, slot);
         let removed = table.len();
         self.stats.dirty += removed;

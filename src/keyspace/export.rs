@@ -38,7 +38,7 @@ impl Keyspace {
     /// Hides the keys of these slots, and of no others, from whoever looks through keys, counts them, expires or evicts them. Who names
     /// a key finds it.
     pub fn hide_slots(&mut self, slots: &SlotSet) {
-        self.databases.iter_mut().for_each(|database| database.hide(slots));
+        self.databases.iter_mut().for_each(|database| self.has_replaced_tables |= database.hide(slots));
     }
 
     /// Keys of a database that are hidden.

@@ -223,7 +223,7 @@ impl Keyspace {
     /// Removes all keys of one slot; how many there were.
     pub fn flush_slot(&mut self, db: usize, slot: Slot, disposal: Disposal) -> u64 {
         self.note_marked(db, Some(slot));
-        let table = self.databases[db].edit(slot.index(), std::mem::take);
+        let table = self.replace_table(db, slot, SlotTable::default());
         super::search::note_replaced_slot(self, db, slot);
         let removed = table.len();
         let number = self.databases[db].cut_number;

@@ -231,6 +231,8 @@ pub struct Keyspace {
     random: Random,
     garbage: Garbage,
     dropped: DroppedSlots,
+    /// A label index may have outdated slots.
+    has_replaced_tables: bool,
     eviction: EvictionPool,
     attention: Attention,
     expire_cursor: maintenance::ExpireCursor,
@@ -265,6 +267,7 @@ impl Keyspace {
             access: AccessClock::new(access, now),
             random: Random::new(a ^ b.rotate_left(32)),
             garbage: Garbage::default(),
+            has_replaced_tables: false,
             dropped: DroppedSlots::default(),
             eviction: EvictionPool::default(),
             attention: Attention::default(),

@@ -62,7 +62,7 @@ impl Keyspace {
         assert!(self.has_walked(slots), "a slot stays until the walk has been through it");
         let mut moved = Vec::new();
         for (db, slot) in self.used_slots(slots) {
-            let table = self.databases[db].edit(slot.index(), std::mem::take);
+            let table = self.replace_table(db, slot, SlotTable::default());
             moved.push(MovedTable { db, slot, table });
         }
         let take =
@@ -90,11 +90,26 @@ impl Keyspace {
         self.packing.note_news();
         for MovedTable { db, slot, mut table } in moved.tables {
             self.snapshot.adopt(&mut table);
-            self.databases[db].edit(slot.index(), |place| {
-                assert!(place.is_empty(), "a slot has its keys on one core");
-                *place = table;
-            });
+            assert!(self.replace_table(db, slot, table).is_empty(), "a slot has its keys on one core");
         }
+    }
+
+    pub(super) fn replace_table(&mut self, db: usize, slot: Slot, new: SlotTable) -> SlotTable {
+        self.has_replaced_tables = true;
+        self.databases[db].replace_table(slot.index(), new)
+    }
+
+    /// Whether [`Keyspace::update_labels`] may have work.
+    #[inline]
+    pub fn has_replaced_tables(&self) -> bool {
+        self.has_replaced_tables
+    }
+
+    /// Does one short step to index the time series of tables that have come or gone. Returns false if none was needed.
+    pub fn update_labels(&mut self) -> bool {
+        self.has_replaced_tables =
+            self.has_replaced_tables && self.databases.iter_mut().any(|database| database.update_labels(&self.hasher));
+        self.has_replaced_tables
     }
 }
 

@@ -5,20 +5,28 @@
 //!
 //! The index has *terms*: hashes of a label with its value, hashes of keys, and numbers of slots. Different labels may share
 //! a term, so a reader checks the labels of each series that it is given.
+//!
+//! A table that comes or goes as a whole only makes its slot *outdated*. Such slots are indexed anew in steps: in the
+//! background, and before a query reads the index.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use slab::Slab;
 
-use super::Labels;
+use super::{Labels, TimeSeries};
 use crate::base::hash::SeededState;
-use crate::keyspace::entry::size_class;
+use crate::keyspace::Value;
+use crate::keyspace::entry::{EntryRef, size_class};
+use crate::keyspace::scan::scan_table;
+use crate::keyspace::table::{KeyHash, SlotTable};
 
 /// Set in each term that is a hash, and in no number of a slot.
 const HASHED: u32 = 1 << 31;
 /// The memory of one posting, in a tree whose nodes are a little over half full.
 const POSTING_BYTES: usize = 16;
+/// A step for an outdated slot handles about so many keys.
+const STEP_KEYS: usize = 16;
 
 /// What has happened to a series of a table.
 pub enum IndexChange {
@@ -33,6 +41,8 @@ pub struct LabelIndex {
     postings: BTreeSet<(u32, u32)>,
     members: Slab<Member>,
     hasher: SeededState,
+    /// The outdated slots, each with the hash at which the scan of its table goes on. `None` until its old members are removed.
+    outdated: BTreeMap<usize, Option<u64>>,
 }
 
 /// One series in one allocation: the number of its terms in two bytes, the terms, and its key.
@@ -64,10 +74,10 @@ pub fn member_bytes(key: &[u8], labels: &Labels) -> usize {
 
 impl LabelIndex {
     pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.members.is_empty() && self.outdated.is_empty()
     }
 
-    /// Adds a series of this slot, which must not be there.
+    /// Adds a series of this slot, which must not be there unless the slot is outdated.
     pub fn add(&mut self, slot: usize, key: &[u8], labels: &Labels) {
         let mut terms: Vec<u32> = labels.iter().map(|(name, value)| self.term_of(name, value)).collect();
         if terms.is_empty() {
@@ -84,10 +94,48 @@ impl LabelIndex {
         found.into_iter().for_each(|number| self.remove_member(number));
     }
 
-    /// Removes all series of a slot.
-    pub fn remove_slot(&mut self, slot: usize) {
-        let numbers: Vec<u32> = self.members_from(slot as u32, 0).map(|(number, _)| number).collect();
-        numbers.into_iter().for_each(|number| self.remove_member(number));
+    /// Removes up to `count_max` series of a slot. Returns whether that were all.
+    pub fn remove_slot(&mut self, slot: usize, count_max: usize) -> bool {
+        let numbers: Vec<u32> = self.members_from(slot as u32, 0).take(count_max).map(|(number, _)| number).collect();
+        numbers.iter().for_each(|number| self.remove_member(*number));
+        numbers.len() < count_max
+    }
+
+    /// Notes that the table of a slot is replaced.
+    pub fn outdate(&mut self, slot: usize) {
+        self.outdated.insert(slot, None);
+    }
+
+    /// The table of a slot has lost its last key, so none of the slot's members is left.
+    pub fn note_emptied(&mut self, slot: usize) {
+        match self.outdated.get_mut(&slot) {
+            Some(progress) => *progress = None,
+            None => _ = self.remove_slot(slot, usize::MAX),
+        }
+    }
+
+    /// The slot that [`LabelIndex::update_step`] works on.
+    pub fn first_outdated(&self) -> Option<usize> {
+        self.outdated.keys().next().copied()
+    }
+
+    /// Does one step for the first outdated slot, which has this table.
+    pub(in crate::keyspace) fn update_step(&mut self, table: Option<&SlotTable>, hasher: &impl KeyHash) {
+        let Some((slot, progress)) = self.outdated.pop_first() else { return };
+        let Some(from) = progress else {
+            let progress = self.remove_slot(slot, STEP_KEYS).then_some(0);
+            self.outdated.insert(slot, progress);
+            return;
+        };
+        let mut add = |entry: EntryRef<'_>| {
+            if let Some(Ok(series)) = entry.plain().map(Value::collection::<TimeSeries>) {
+                // It may have been created since the scan began.
+                self.remove(entry.key());
+                self.add(slot, entry.key(), series.labels());
+            }
+        };
+        let next = table.and_then(|table| scan_table(table, from, STEP_KEYS, hasher, &mut add));
+        self.outdated.extend(next.map(|hash| (slot, Some(hash))));
     }
 
     /// The term of the series whose label `name` has this value.

@@ -236,9 +236,51 @@ fn the_index_forgets_keys_and_slots() {
         index.add(slot, key.as_bytes(), &labels(room));
     }
     index.remove(b"c");
-    index.remove_slot(1);
+    assert!(index.remove_slot(1, 3));
     let keys: Vec<_> = index.members_from(index.term_of(b"room", b"hall"), 0).map(|(_, key)| key).collect();
     assert_eq!(keys, [b"d"]);
     index.remove(b"d");
     assert!(index.is_empty());
+}
+
+#[test]
+fn moved_slots_are_indexed_in_short_steps_beside_writes() {
+    use crate::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions};
+    let indexed = |keyspace: &Keyspace| -> Vec<Vec<u8>> {
+        let Some(index) = keyspace.databases[0].label_index() else { return Vec::new() };
+        index.members_from(index.term_of(b"room", b"hall"), 0).map(|(_, key)| key.to_vec()).collect()
+    };
+    for seed in 0..20 {
+        let options = || KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, seed], access: AccessPolicy::Lru };
+        let (mut cores, mut owners) = ([Keyspace::new(options()), Keyspace::new(options())], [0; 3]);
+        let mut random = Random::new(seed);
+        for _ in 0..3000 {
+            let tag = random.below(3) as usize;
+            let name = format!("{{{tag}}}{}", random.below([2, 30, 600][tag]));
+            let (key, owner) = (Key::new(name.as_bytes()), owners[tag]);
+            match random.below(100) {
+                0 => {
+                    let before = cores.each_ref().map(indexed);
+                    let moved = cores[owner].take_slots(&[key.slot].into_iter().collect());
+                    owners[tag] = 1 - owner;
+                    cores[1 - owner].put_slots(moved);
+                    assert!(cores.each_ref().map(indexed) == before, "seed {seed}: the move has worked on keys");
+                }
+                1..30 => _ = cores[random.below(2) as usize].update_labels(),
+                30..50 => _ = cores[owner].write(0, key).remove(),
+                _ => {
+                    let labels = Labels::new(&[b"room", b"hall"]).unwrap();
+                    cores[owner].write(0, key).set_collection(TimeSeries { labels, ..series(0) });
+                }
+            }
+        }
+        for core in &mut cores {
+            while core.update_labels() {}
+            let (mut found, mut keys) = (indexed(core), Vec::new());
+            core.for_each(0, &mut |_, key, _| keys.push(key.to_vec()));
+            found.sort();
+            keys.sort();
+            assert!(found == keys, "seed {seed}");
+        }
+    }
 }

@@ -168,3 +168,13 @@ pub fn trim_tracking(server: &mut CoreServer, slice: TimeSlice) {
     while tracking::tidy(&mut server.core) && slice.lasts(&server.core.nanos) {}
     server.carry_out_effects();
 }
+
+/// The labels of time series must follow the slots that have come or gone.
+#[inline]
+pub fn labels_urgency(server: &CoreServer) -> Option<Urgency> {
+    server.core.keyspace.has_replaced_tables().then_some(Urgency::Normal)
+}
+
+pub fn index_labels(server: &mut CoreServer, slice: TimeSlice) {
+    slice.repeat(&server.core.nanos, || server.core.keyspace.update_labels());
+}

@@ -14,6 +14,7 @@ from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import parts as search
 from benchmark.speed import (
+    background,
     comparison,
     defaults,
     floor,
@@ -156,6 +157,8 @@ TABLE = (
                 lambda run: resident.table(run.options, run.slotcore, run.peers)),
     Measurement("container", "peak resident size of a full cache under large reads (--container-seconds)", NOTHING,
                 lambda run: container.table(run.options, run.slotcore)),
+    Measurement("background", "9,000 clients beside a snapshot, expiry, defragmentation and a slot move", PEERS,
+                background.table),
     Measurement("policy-model", "LRU, LFU, S3-FIFO and TinyLFU on the same traces, in a model", NOTHING,
                 lambda _: policy_model.table()),
     Measurement("steps", "from idle to saturation and back, with append-only files and a replica", NOTHING,

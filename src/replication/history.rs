@@ -81,11 +81,6 @@ impl History {
         *self = History::new(random);
     }
 
-    /// Forgets the second id.
-    pub fn forget_second(&mut self) {
-        self.second = None;
-    }
-
     /// Whether somebody who has the history `id` up to `place` has nothing but what this node has, too.
     pub fn knows(&self, id: &HexId, place: u64) -> bool {
         self.id == *id || self.second.is_some_and(|(second, end)| second == *id && place <= end)

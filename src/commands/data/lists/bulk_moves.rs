@@ -116,12 +116,11 @@ impl Move {
 
     /// Pops `count` elements, and returns them in the order in which they must be pushed.
     fn take(&self, list: &mut Edit<'_, List>, count: usize) -> Vec<Vec<u8>> {
-        let pop = |_| {
-            let element = list.end(self.from).expect("the list has so many elements").to_vec();
-            list.remove_end(self.from, 1);
-            element
-        };
-        let mut elements: Vec<Vec<u8>> = (0..count).map(pop).collect();
+        let start = if self.from == End::Front { 0 } else { list.len() - count };
+        let mut elements = Vec::with_capacity(count);
+        // All are read first, because a full undo log leaves the removal out.
+        list.for_each(start, count, self.from, |item| elements.push(item.to_vec()));
+        list.remove_end(self.from, count);
         if self.keeps_order && self.from == self.to {
             elements.reverse();
         }

@@ -247,3 +247,20 @@ fn undoing_any_write_restores_the_exact_values() {
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
+
+#[test]
+fn a_bulk_move_does_not_multiply_an_element_that_the_undo_log_has_no_room_for() {
+    const ELEMENT_BYTES: usize = 5 << 20;
+    let mut stage = Stage::new();
+    let example = Example { uses_value_up: true, value: "list", requests: "LMOVEM $k $new LEFT RIGHT COUNT 40 BULK" };
+    let requests = stage.prepare(example, 100, 1);
+    let [key, _, new] = stage.keys();
+    stage.must(&format!("LPUSH {key} {}", "x".repeat(ELEMENT_BYTES)));
+    let script = stage.script(example, &requests);
+    stage.node.send_bytes(stage.client, &script);
+    let grown_bytes = (0..4).map(|_| growth_in(|| _ = stage.node.step(1))).max().unwrap();
+    assert!(!stage.node.reply(stage.client).is_error());
+    assert!((1..20).contains(&(grown_bytes / ELEMENT_BYTES as i64)), "{grown_bytes}");
+    assert_eq!(stage.counter("script_reruns"), 1);
+    assert_eq!(stage.must(&format!("LLEN {new}")).integer(), 40);
+}

@@ -23,7 +23,7 @@ use crate::runtime::process::{allocator, log};
 pub struct Publishing {
     open: Slab<Unconfirmed>,
     /// The [`urgent_settings`] that the resting cores have, and whether they lack others.
-    urgent_settings: (bool, AppendFsync, u64),
+    urgent_settings: (bool, AppendFsync, u64, bool),
     owes_settings: bool,
 }
 
@@ -47,9 +47,9 @@ impl Publishing {
     }
 }
 
-/// The settings that a core acts on even while it rests: it has a file, and memory.
-fn urgent_settings(config: &Config) -> (bool, AppendFsync, u64) {
-    (config.appendonly, config.appendfsync, config.maxmemory.bytes)
+/// The settings that a core acts on even while it rests: it has a file, memory, and histograms of latency.
+fn urgent_settings(config: &Config) -> (bool, AppendFsync, u64, bool) {
+    (config.appendonly, config.appendfsync, config.maxmemory.bytes, config.latency_tracking)
 }
 
 fn message_of(update: &StateUpdate, ticket: Option<u32>) -> Message {

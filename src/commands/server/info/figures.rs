@@ -303,9 +303,14 @@ impl Share {
             share.stalls = StallSet::default();
         }
         let commands = core.stats.commands.iter().cloned().enumerate();
-        share.calls = match last.filter(|last| last.resets_count() == share.resets_count()) {
-            Some(last) => last.calls.clone(),
-            None => Some(commands.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0).collect()),
+        let last = last.filter(|last| last.resets_count() == share.resets_count());
+        // `latency-tracking no` drops the histograms.
+        let is_current = |(index, shown): &(usize, CommandStats)| {
+            shown.latency.is_some() == core.stats.commands[*index].latency.is_some()
+        };
+        share.calls = match last.and_then(|last| last.calls.clone()) {
+            Some(calls) if calls.iter().all(is_current) => Some(calls),
+            _ => Some(commands.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0).collect()),
         };
         share
     }
@@ -371,9 +376,6 @@ fn resting_shares(core: &Core, working_count: usize) -> Vec<Immutable<Share>> {
 pub fn add_resting_calls(core: &Core, working_count: usize, stats: &mut CoreStats) {
     for calls in resting_shares(core, working_count).iter().filter_map(|share| share.calls.as_ref()) {
         calls.iter().for_each(|(index, theirs)| stats.commands[*index].merge(theirs));
-    }
-    if !core.config.latency_tracking {
-        stats.forget_latencies();
     }
 }
 

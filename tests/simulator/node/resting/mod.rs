@@ -85,6 +85,19 @@ fn what_a_core_has_counted_and_logged_is_shown_once_whether_it_rests_or_not() {
 }
 
 #[test]
+fn histograms_of_a_resting_core_do_not_come_back_with_latency_tracking() {
+    let mut node = TestNode::new(3, "");
+    let admin = node.client(0);
+    let key = node.key(2, "key");
+    node.expect(admin, &format!("INCR {key}"), &[":1"]);
+    set_active(&mut node, admin, 1);
+    node.expect(admin, "CONFIG SET latency-tracking no\nCONFIG SET latency-tracking yes", &["+OK"; 2]);
+    assert!(!node.call(admin, "INFO latencystats").text().contains("usec_incr:"));
+    set_active(&mut node, admin, 3);
+    assert!(!node.call(admin, "INFO latencystats").text().contains("usec_incr:"));
+}
+
+#[test]
 fn the_code_of_a_script_exists_once() {
     const CODE_BYTES: usize = 10_000;
     let mut node = TestNode::new(8, "");

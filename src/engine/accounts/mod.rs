@@ -26,6 +26,7 @@ use super::pubsub::Kind;
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
+use crate::base::immutable::Immutable;
 use crate::config::Config;
 
 /// Names a user on all cores. A user that is deleted and created again gets another one.
@@ -45,18 +46,21 @@ pub struct Account {
     pub rights: Rights,
 }
 
+/// One core's handle of an account that cores may share. Requests clone it, so its count must not be shared.
+pub type AccountRef = Rc<Immutable<Account>>;
+
 /// All users.
 pub struct Accounts {
     /// The default user while it may do everything, or else the node. Its requests need no look at the rights.
     trusted: UserId,
     is_open: bool,
-    by_id: HashMap<UserId, Rc<Account>>,
+    by_id: HashMap<UserId, AccountRef>,
     ids: BTreeMap<Vec<u8>, UserId>,
     last_id: u32,
     /// The number of the last change that was applied.
     changes_count: u64,
     /// Stands in for users that were deleted while their requests were under way. It may do nothing.
-    deleted: Rc<Account>,
+    deleted: AccountRef,
 }
 
 /// A state update of users: each is replaced or created, or deleted if it is `None`.
@@ -68,14 +72,14 @@ pub struct UserChanges {
 
 /// All users with their ids, for a core that has missed changes.
 pub struct AccountsCopy {
-    users: Vec<(Vec<u8>, UserId, User)>,
+    users: Vec<(UserId, Immutable<Account>)>,
     last_id: u32,
     changes_count: u64,
 }
 
 impl Account {
-    fn new(name: &[u8], user: User) -> Rc<Account> {
-        Rc::new(Account { name: name.to_vec(), rights: Rights::compile(&user), user })
+    fn new(name: &[u8], user: User) -> AccountRef {
+        Rc::new(Immutable::new(Account { name: name.to_vec(), rights: Rights::compile(&user), user }))
     }
 }
 
@@ -109,7 +113,7 @@ impl Accounts {
 
     /// The account of a user. If that has been deleted, one that may do nothing.
     #[inline]
-    pub fn get(&self, user: UserId) -> &Rc<Account> {
+    pub fn get(&self, user: UserId) -> &AccountRef {
         self.by_id.get(&user).unwrap_or(&self.deleted)
     }
 
@@ -127,7 +131,7 @@ impl Accounts {
 
     /// All accounts in the order of their names.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Account> {
-        self.ids.values().map(|id| &**self.get(*id))
+        self.ids.values().map(|id| &***self.get(*id))
     }
 
     /// Grows with each change of users.
@@ -141,17 +145,17 @@ impl Accounts {
     }
 
     pub fn copy(&self) -> AccountsCopy {
-        let users = self.ids.iter().map(|(name, id)| (name.clone(), *id, self.get(*id).user.clone())).collect();
+        let users = self.ids.values().map(|id| (*id, (**self.get(*id)).clone())).collect();
         AccountsCopy { users, last_id: self.last_id, changes_count: self.changes_count }
     }
 
-    /// Replaces all users. This core must have no clients.
+    /// Replaces all users. This core must have no clients. All cores stand still meanwhile, so nothing is compiled.
     pub fn adopt(&mut self, copy: &AccountsCopy) {
         if std::mem::replace(&mut self.changes_count, copy.changes_count) != copy.changes_count {
             self.last_id = copy.last_id;
             self.by_id.retain(|id, _| *id == UserId::NODE);
-            self.ids = copy.users.iter().map(|(name, id, _)| (name.clone(), *id)).collect();
-            copy.users.iter().for_each(|(name, _, user)| _ = self.set(name, user.clone()));
+            self.ids = copy.users.iter().map(|(id, account)| (account.name.clone(), *id)).collect();
+            copy.users.iter().for_each(|(id, account)| self.insert(*id, Rc::new(account.clone())));
         }
     }
 
@@ -170,12 +174,16 @@ impl Accounts {
             self.last_id += 1;
             UserId(self.last_id)
         });
-        if id == UserId::DEFAULT {
-            self.trusted = if user.is_unrestricted() { UserId::DEFAULT } else { UserId::NODE };
-            self.is_open = user.is_open();
-        }
-        self.by_id.insert(id, Account::new(name, user));
+        self.insert(id, Account::new(name, user));
         id
+    }
+
+    fn insert(&mut self, id: UserId, account: AccountRef) {
+        if id == UserId::DEFAULT {
+            self.trusted = if account.user.is_unrestricted() { UserId::DEFAULT } else { UserId::NODE };
+            self.is_open = account.user.is_open();
+        }
+        self.by_id.insert(id, account);
     }
 
     fn remove(&mut self, name: &[u8]) -> Option<UserId> {

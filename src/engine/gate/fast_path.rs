@@ -4,13 +4,11 @@
 //! [`FastPath`] checks that once for a run of requests. It only accepts. A request that it is not sure about goes to
 //! [`check`](super::check), which has all reasons and error texts. Test builds assert that `check` agrees.
 
-use std::rc::Rc;
-
 use super::span::{self, Span};
 use super::{Place, Verdict, common_slot, rules};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
-use crate::engine::accounts::Account;
+use crate::engine::accounts::AccountRef;
 use crate::engine::accounts::rights::Request;
 use crate::engine::client::ReplyMode;
 use crate::engine::core::Core;
@@ -33,7 +31,7 @@ pub struct FastPath<'a> {
     /// Commands with one of these flags are left to the gate.
     left_out: Flags,
     /// `None` if the user may do everything.
-    account: Option<Rc<Account>>,
+    account: Option<AccountRef>,
     commands: &'static CommandTable,
 }
 

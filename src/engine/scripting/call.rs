@@ -1,7 +1,5 @@
 //! A command that a script calls: judged as one of the script's client would be, and run on the core that the script runs on.
 
-use std::rc::Rc;
-
 use super::attempt;
 use super::detour::{self, Detour};
 use super::run::Order;
@@ -10,7 +8,7 @@ use crate::engine::flush;
 use crate::base::slot::Slot;
 use crate::engine::accounts::log::Place as LogPlace;
 use crate::engine::accounts::rights::Request;
-use crate::engine::accounts::{self, Account};
+use crate::engine::accounts::{self, AccountRef};
 use crate::engine::client::{Caller, Client, Endpoint};
 use crate::engine::context::Context;
 use crate::engine::core::Core;
@@ -74,7 +72,7 @@ impl From<&str> for Halt {
 pub(super) struct Run {
     caller: Caller,
     /// The user as it was when the script began, so that no change of rights ends it halfway. `None` may do everything.
-    account: Option<Rc<Account>>,
+    account: Option<AccountRef>,
     /// Its client while it stands still, and the client of a transaction that it is part of while it runs.
     other_guest: Option<Box<Client>>,
     used_slots: UsedSlots,

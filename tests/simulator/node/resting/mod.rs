@@ -98,6 +98,21 @@ fn histograms_of_a_resting_core_do_not_come_back_with_latency_tracking() {
 }
 
 #[test]
+fn cores_that_become_active_share_the_compiled_users() {
+    const PATTERN_BYTES: usize = 50_000;
+    let mut node = TestNode::new(4, "active-cores 1");
+    let admin = node.client(0);
+    for number in 0..100 {
+        node.expect(admin, &format!("ACL SETUSER user{number} ~{}", "x".repeat(PATTERN_BYTES)), &["+OK"]);
+    }
+    set_active(&mut node, admin, 2);
+    let before_bytes = node.allocated_bytes();
+    set_active(&mut node, admin, 4);
+    let each_bytes = (node.allocated_bytes() - before_bytes) / 100;
+    assert!(each_bytes < PATTERN_BYTES as i64, "{each_bytes}");
+}
+
+#[test]
 fn the_code_of_a_script_exists_once() {
     const CODE_BYTES: usize = 10_000;
     let mut node = TestNode::new(8, "");

@@ -79,6 +79,11 @@ impl Database {
         self.label_index.as_deref()
     }
 
+    /// Takes the index out, when all keys leave.
+    pub fn take_label_index(&mut self) -> Option<LabelIndex> {
+        self.label_index.take().map(|index| *index)
+    }
+
     #[inline]
     pub fn table(&self, slot: usize) -> Option<&SlotTable> {
         self.tables.get(slot)

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::entry::{EntryBox, EntryRef};
+use super::modules::time_series::{DiscardedIndex, LabelIndex};
 use super::object::Object;
 use super::stream::{Group, Stream};
 use super::table::SlotTable;
@@ -43,6 +44,8 @@ impl Default for LazyFree {
 /// First in, first out.
 #[derive(Default)]
 pub(super) struct Garbage {
+    /// These go first, because their memory is counted with the series in `tables`.
+    indexes: Vec<DiscardedIndex>,
     tables: VecDeque<Tables>,
     /// Big collections; the first may be half gone.
     objects: VecDeque<Collection>,
@@ -78,7 +81,13 @@ impl Garbage {
     /// Whether there is nothing to free.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.objects.is_empty()
+        self.tables.is_empty() && self.objects.is_empty() && self.indexes.is_empty()
+    }
+
+    pub fn dispose_index(&mut self, index: Option<LabelIndex>, disposal: Disposal) {
+        if disposal == Disposal::Background {
+            self.indexes.extend(index.map(DiscardedIndex::new));
+        }
     }
 
     pub fn dispose_tables(&mut self, tables: Vec<SlotTable>, disposal: Disposal) {
@@ -124,6 +133,7 @@ impl Garbage {
     /// Frees up to `budget` allocations, about; returns how many entries are gone with them.
     pub fn free(&mut self, mut budget: usize) -> u64 {
         let mut freed = 0;
+        while self.indexes.pop_if(|index| index.dismantle(&mut budget)).is_some() {}
         while budget > 0 {
             if let Some(first) = self.objects.front_mut() {
                 let before = budget;

@@ -194,6 +194,7 @@ impl Keyspace {
         let mut removed = 0;
         for database in &mut self.databases[range] {
             removed += database.len();
+            self.garbage.dispose_index(database.take_label_index(), disposal);
             for (first_slot, tables) in database.take_tables() {
                 if let Some(tables) = self.snapshot.keep_tables(database.cut_number, first_slot, tables, &self.hasher) {
                     self.garbage.dispose_tables(tables, disposal);

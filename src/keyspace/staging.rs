@@ -22,12 +22,16 @@ impl Keyspace {
         self.put_slots(staging.take_slots(&SlotSet::full()));
         self.used_databases().into_iter().for_each(|db| self.note_marked(db, None));
         self.stats.dirty = dirty;
+        self.discard_staging(staging);
     }
 
-    /// Frees the keys of `staging` in the background.
+    /// Frees the keys and the label indexes of `staging` in the background.
     pub fn discard_staging(&mut self, mut staging: Keyspace) {
-        for (_, tables) in staging.databases.iter_mut().flat_map(|database| database.take_tables()) {
-            self.garbage.dispose_tables(tables, Disposal::Background);
+        for database in &mut staging.databases {
+            self.garbage.dispose_index(database.take_label_index(), Disposal::Background);
+            for (_, tables) in database.take_tables() {
+                self.garbage.dispose_tables(tables, Disposal::Background);
+            }
         }
     }
 }

@@ -9,7 +9,7 @@
 //! A table that comes or goes as a whole only makes its slot *outdated*. Such slots are indexed anew in steps: in the
 //! background, and before a query reads the index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_set};
 use std::hash::BuildHasher;
 
 use slab::Slab;
@@ -43,6 +43,25 @@ pub struct LabelIndex {
     hasher: SeededState,
     /// The outdated slots, each with the hash at which the scan of its table goes on. `None` until its old members are removed.
     outdated: BTreeMap<usize, Option<u64>>,
+}
+
+/// An index that is being freed in steps.
+pub struct DiscardedIndex {
+    postings: btree_set::IntoIter<(u32, u32)>,
+    members: slab::IntoIter<Member>,
+}
+
+impl DiscardedIndex {
+    pub fn new(index: LabelIndex) -> DiscardedIndex {
+        DiscardedIndex { postings: index.postings.into_iter(), members: index.members.into_iter() }
+    }
+
+    /// Frees up to `budget` postings and members, and subtracts them from it. Returns true if none is left.
+    pub fn dismantle(&mut self, budget: &mut usize) -> bool {
+        *budget -= self.postings.by_ref().take(*budget).count();
+        *budget -= self.members.by_ref().take(*budget).count();
+        *budget > 0
+    }
 }
 
 /// One series in one allocation: the number of its terms in two bytes, the terms, and its key.

@@ -27,7 +27,7 @@ mod tests;
 use std::borrow::Cow;
 
 pub use aggregation::Grid;
-pub(in crate::keyspace) use index::{IndexChange, LabelIndex};
+pub(in crate::keyspace) use index::{DiscardedIndex, IndexChange, LabelIndex};
 pub use labels::{LABEL_BYTES_MAX, LABELS_MAX, Labels};
 pub use merge::write_merged;
 pub use query::{Query, QueryKind, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity};

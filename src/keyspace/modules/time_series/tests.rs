@@ -7,6 +7,7 @@ use super::replies::format_value;
 use super::*;
 use crate::base::random::Random;
 use crate::config::time_series::Aggregator;
+use crate::keyspace::{AccessPolicy, Disposal, Key, Keyspace, KeyspaceOptions};
 
 type Model = BTreeMap<i64, f64>;
 
@@ -245,7 +246,6 @@ fn the_index_forgets_keys_and_slots() {
 
 #[test]
 fn moved_slots_are_indexed_in_short_steps_beside_writes() {
-    use crate::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions};
     let indexed = |keyspace: &Keyspace| -> Vec<Vec<u8>> {
         let Some(index) = keyspace.databases[0].label_index() else { return Vec::new() };
         index.members_from(index.term_of(b"room", b"hall"), 0).map(|(_, key)| key.to_vec()).collect()
@@ -283,4 +283,23 @@ fn moved_slots_are_indexed_in_short_steps_beside_writes() {
             assert!(found == keys, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn a_flush_and_a_swap_free_the_index_in_steps() {
+    let empty = || Keyspace::new(KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, 4], access: AccessPolicy::Lru });
+    let steps_count = |keyspace: &mut Keyspace| (0..1000).take_while(|_| keyspace.free_slice(100)).count();
+    let mut staging = empty();
+    for name in (0..1000).map(|number| format!("series{number}")) {
+        let labels = Labels::new(&[b"room", b"hall"]).unwrap();
+        staging.write(0, Key::new(name.as_bytes())).set_collection(TimeSeries { labels, ..series(0) });
+    }
+    let mut served = empty();
+    served.swap_in(staging, Disposal::Background);
+    // Each series has a member and three postings.
+    assert_eq!(steps_count(&mut served), 40);
+    while served.update_labels() {}
+    served.flush(None, Disposal::Background);
+    assert!(served.databases[0].label_index().is_none());
+    assert_eq!(steps_count(&mut served), 50);
 }

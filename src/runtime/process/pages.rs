@@ -30,9 +30,13 @@ const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
 const SPARSE_PERCENT: usize = 90;
 /// Addresses belong to the windows of defragmentation in stripes of this size, which is eight times the largest shared page.
 const WINDOW_STRIPE_BYTES: u64 = 4 << 20;
+/// [`EagerRelease`] goes on for so long after its cause has ended.
+const LINGER_US: u64 = 2_000_000;
 
 /// Whether memory is tight ([`EagerRelease`]).
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
+/// Whether there is also much work. A small cache that is full is always tight, and needs each freed block again at once.
+static IS_DISCARDING: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static QUERY_HEAP: OnceCell<*mut mi_heap_t> = const { OnceCell::new() };
@@ -77,7 +81,7 @@ pub fn in_query_heap<R>(step: impl FnOnce() -> R) -> R {
     }
 }
 
-/// While memory is tight, returns the memory of a large block to the system. mimalloc would keep it until its owner thread
+/// While much work meets tight memory, returns a large block to the system. mimalloc would keep it until its owner thread
 /// runs again, and until all other blocks of its page are free.
 ///
 /// # Safety
@@ -85,7 +89,7 @@ pub fn in_query_heap<R>(step: impl FnOnce() -> R) -> R {
 #[inline]
 pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
     const BYTES_MIN: usize = 16 << 10;
-    if bytes >= BYTES_MIN && IS_TIGHT.load(Relaxed) {
+    if bytes >= BYTES_MIN && IS_DISCARDING.load(Relaxed) {
         // SAFETY: as above.
         unsafe { discard(block, bytes) }
     }
@@ -125,14 +129,16 @@ pub struct EagerRelease {
     /// Monotonic microseconds. The end is 0 while the usual delay applies.
     end_us: u64,
     collect_at_us: u64,
+    /// Until then, large blocks go back when they are freed.
+    discard_end_us: u64,
 }
 
 impl EagerRelease {
-    /// Comes at the end of each turn.
+    /// Comes at the end of each turn. `has_much_work` is true if work takes more than half of its limit.
     #[inline]
-    pub fn follow(&mut self, is_tight: bool, now_us: u64) {
-        const LINGER_US: u64 = 2_000_000;
+    pub fn follow(&mut self, is_tight: bool, has_much_work: bool, now_us: u64) {
         const COLLECT_INTERVAL_US: u64 = 10_000;
+        self.follow_work(is_tight && has_much_work, now_us);
         if is_tight {
             self.end_us = now_us + LINGER_US;
         } else if self.end_us == 0 {
@@ -147,6 +153,18 @@ impl EagerRelease {
             self.collect_at_us = now_us + COLLECT_INTERVAL_US;
             IS_TIGHT.store(true, Relaxed);
             collect_heaps(&[Account::Work], false);
+        }
+    }
+
+    #[inline]
+    fn follow_work(&mut self, must_discard: bool, now_us: u64) {
+        if must_discard {
+            self.discard_end_us = now_us + LINGER_US;
+        }
+        if self.discard_end_us != 0 {
+            let goes_on = now_us <= self.discard_end_us;
+            IS_DISCARDING.store(goes_on, Relaxed);
+            self.discard_end_us = if goes_on { self.discard_end_us } else { 0 };
         }
     }
 }
@@ -229,6 +247,16 @@ unsafe fn is_sparse(block: *const u8, heap: *mut mi_heap_t, used_percent: usize)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocks_are_discarded_only_during_much_work_and_a_moment_longer() {
+        let mut release = EagerRelease::default();
+        let states = [(false, 1), (true, 2), (false, LINGER_US), (false, 2 * LINGER_US)].map(|(is_much, now_us)| {
+            release.follow_work(is_much, now_us);
+            IS_DISCARDING.load(Relaxed)
+        });
+        assert_eq!(states, [false, true, true, false]);
+    }
 
     #[test]
     fn discarding_touches_nothing_outside_of_its_block() {

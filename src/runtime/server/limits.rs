@@ -166,7 +166,7 @@ impl CoreServer {
             }
         }
         let is_tight = self.core.memory.work.is_tight(self.core.active_cores);
-        self.limits.release.follow(is_tight, self.core.clock.monotonic_us());
+        self.limits.release.follow(is_tight, self.core.memory.work.is_short(), self.core.clock.monotonic_us());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
         // What is being loaded is all loaded.

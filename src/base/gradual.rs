@@ -22,83 +22,93 @@ pub trait Hashed {
 /// Items by their hashes. As with `hashbrown::HashTable`, the caller compares them.
 pub struct GradualTable<T> {
     new: HashTable<T>,
-    old: HashTable<T>,
-    /// The buckets of `old` before this one are empty.
+    /// In a box, because there may be a small table for each slot.
+    old: Option<Box<Old<T>>>,
+}
+
+/// A table that is being emptied. It has at least one item.
+struct Old<T> {
+    table: HashTable<T>,
+    /// The buckets before this one are empty.
     next_bucket: usize,
 }
 
 impl<T> Default for GradualTable<T> {
     fn default() -> Self {
-        GradualTable { new: HashTable::new(), old: HashTable::new(), next_bucket: 0 }
+        GradualTable { new: HashTable::new(), old: None }
     }
 }
 
 impl<T: Hashed> GradualTable<T> {
     #[inline]
     pub fn len(&self) -> usize {
-        self.new.len() + self.old.len()
+        self.new.len() + self.old.as_ref().map_or(0, |old| old.table.len())
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.new.is_empty() && self.old.is_none()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.new.iter().chain(&self.old)
+        self.new.iter().chain(self.old.iter().flat_map(|old| &old.table))
     }
 
     #[inline]
     pub fn find(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<&T> {
-        self.new.find(hash, &is_wanted).or_else(|| self.old.find(hash, &is_wanted))
+        self.new.find(hash, &is_wanted).or_else(|| self.old.as_ref()?.table.find(hash, &is_wanted))
     }
 
     pub fn find_mut(&mut self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<&mut T> {
-        self.new.find_mut(hash, &is_wanted).or_else(|| self.old.find_mut(hash, &is_wanted))
+        self.new.find_mut(hash, &is_wanted).or_else(|| self.old.as_mut()?.table.find_mut(hash, &is_wanted))
     }
 
     /// Adds an item that is not in the table.
     pub fn insert_unique(&mut self, item: T) -> &mut T {
-        self.resize_step(self.new.len() == self.new.capacity());
+        self.resize_step(self.new.len() == self.new.capacity() && self.new.num_buckets() > STEP_BUCKETS);
         self.new.insert_unique(item.table_hash(), item, T::table_hash).into_mut()
     }
 
     pub fn remove(&mut self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
-        let (item, _) =
-            self.new.find_entry(hash, &is_wanted).or_else(|_| self.old.find_entry(hash, &is_wanted)).ok()?.remove();
+        let (item, _) = match self.new.find_entry(hash, &is_wanted) {
+            Ok(found) => found.remove(),
+            Err(_) => self.old.as_mut()?.table.find_entry(hash, &is_wanted).ok()?.remove(),
+        };
         self.resize_step(sparse::is_sparse(self.new.len(), size_of::<T>(), self.new.allocation_size()));
         Some(item)
     }
 
-    /// Removes some item. `cursor` is where the last search has ended, or any number.
-    pub fn remove_any(&mut self, cursor: &mut usize) -> Option<T> {
-        let table = if self.old.is_empty() { &self.new } else { &self.old };
-        let (first, count) = (if self.old.is_empty() { *cursor } else { self.next_bucket }, table.num_buckets());
-        let (bucket, item) = (first..first + count).find_map(|at| Some((at % count, table.get_bucket(at % count)?)))?;
+    /// Removes some item. `cursor` may be any number, and is advanced for the next call.
+    pub fn remove_any(&mut self, cursor: &mut u32) -> Option<T> {
         // A long stride spreads the gaps, so that no search has far to go.
-        *cursor = bucket + ((count / 8 * 5) | 1);
-        self.remove(item.table_hash(), |_| true)
+        *cursor = cursor.wrapping_add(0x9e37_79b9);
+        let (table, first) = match &self.old {
+            Some(old) => (&old.table, old.next_bucket),
+            None => (&self.new, (*cursor as usize * self.new.num_buckets()) >> u32::BITS),
+        };
+        let count = table.num_buckets();
+        let hash = (first..first + count).find_map(|at| table.get_bucket(at % count))?.table_hash();
+        self.remove(hash, |_| true)
     }
 
     /// Goes on with a resize, or begins one if that `is_due`.
     fn resize_step(&mut self, is_due: bool) {
-        if is_due && self.old.is_empty() {
+        if is_due && self.old.is_none() {
             // There is room for each insertion until the old table is empty.
             let count =
                 sparse::room_for(self.new.len()).max(self.new.len() + self.new.num_buckets().div_ceil(STEP_BUCKETS));
-            self.old = std::mem::replace(&mut self.new, HashTable::with_capacity(count));
-            self.next_bucket = 0;
-        } else if self.old.allocation_size() == 0 {
-            return;
+            let table = std::mem::replace(&mut self.new, HashTable::with_capacity(count));
+            self.old = Some(Box::new(Old { table, next_bucket: 0 }));
         }
-        let end = (self.next_bucket + STEP_BUCKETS).min(self.old.num_buckets());
-        for bucket in std::mem::replace(&mut self.next_bucket, end)..end {
-            if let Ok((item, _)) = self.old.get_bucket_entry(bucket).map(|entry| entry.remove()) {
+        let Some(old) = &mut self.old else { return };
+        let end = (old.next_bucket + STEP_BUCKETS).min(old.table.num_buckets());
+        for bucket in std::mem::replace(&mut old.next_bucket, end)..end {
+            if let Ok((item, _)) = old.table.get_bucket_entry(bucket).map(|entry| entry.remove()) {
                 self.new.insert_unique(item.table_hash(), item, T::table_hash);
             }
         }
-        if self.old.is_empty() {
-            self.old = HashTable::new();
+        if old.table.is_empty() {
+            self.old = None;
         }
     }
 }
@@ -108,7 +118,7 @@ impl<T> IntoIterator for GradualTable<T> {
     type IntoIter = Chain<IntoIter<T>, IntoIter<T>>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.new.into_iter().chain(self.old)
+        self.new.into_iter().chain(self.old.map(|old| old.table).unwrap_or_default())
     }
 }
 
@@ -202,6 +212,6 @@ mod tests {
             }
             assert_eq!((table.len(), &table.iter().copied().collect()), (model.len(), &model));
         }
-        assert!(table.new.allocation_size() + table.old.allocation_size() <= 4096);
+        assert!(table.old.is_none() && table.new.allocation_size() <= 4096);
     }
 }

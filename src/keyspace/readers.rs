@@ -89,8 +89,6 @@ pub(super) struct SlotReaders {
     /// Each reader, counted once for each of its keys.
     clients: Tally,
     pairs_count: usize,
-    /// Where the search for a key to forget goes on.
-    next_bucket: usize,
 }
 
 /// The keys of one core that somebody has read.
@@ -100,6 +98,8 @@ pub struct Readers {
     /// The slots of `by_slot`. They take turns in giving up a key, from `next_slot` on.
     slots: SlotSet,
     next_slot: usize,
+    /// Where the search for a key to forget goes on within a slot.
+    cursor: u32,
     keys_count: usize,
     pairs_count: usize,
     /// Each reader, counted once for each of its slots.
@@ -177,7 +177,7 @@ impl Readers {
         let chosen = self.slots.first_from(self.next_slot).or_else(|| self.slots.first_from(0))?;
         self.next_slot = chosen.index() + 1;
         let slot = self.by_slot.get_mut(&chosen)?;
-        let read = slot.keys.remove_any(&mut slot.next_bucket)?;
+        let read = slot.keys.remove_any(&mut self.cursor)?;
         self.count_removed(chosen, &read);
         Some(*read)
     }

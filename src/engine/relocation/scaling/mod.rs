@@ -50,6 +50,8 @@ const LOSS: f64 = 0.93;
 /// Below this, the load itself has changed during the trial.
 const COLLAPSE: f64 = 0.33;
 
+/// Cores that have a CPU for less than this part of their busy time gain only by getting more CPU time.
+const STARVED: f64 = 0.5;
 /// With fewer idle CPUs than this, another core would only take time from somebody else. That is tried only after a
 /// long saturation, because the node may be entitled to that time.
 const IDLE_CPUS_MIN: f64 = 0.3;
@@ -367,6 +369,10 @@ impl Scaler {
         let (load, periods_count) = (Load::mean(&self.periods), self.periods.len());
         let gain = load.commands_per_s / load_before.commands_per_s.max(1.0);
         let is_saturated = load.busiest >= SATURATED;
+        let factor = cx.layout.active_cores as f64 / before.active_cores as f64;
+        // Under a quota, more threads get no more CPU time, and long waits make the throughput of a few periods random.
+        let is_at_quota =
+            factor > 1.0 && load_before.cpu < STARVED * load_before.busy && load.cpu < factor.cbrt() * load_before.cpu;
         let pays = match () {
             () if is_spread && gain < COLLAPSE => {
                 // Nothing can be learnt. The new load keeps the cores if it fills them.
@@ -375,6 +381,7 @@ impl Scaler {
             }
             () if periods_count < WINDOW_PERIODS => return None,
             () if !is_spread => !is_saturated || gain >= LOSS,
+            () if is_at_quota => false,
             () if periods_count >= LONG_TRIAL_PERIODS && load.cpu >= MUCH_MORE_CPU * load_before.cpu => {
                 gain >= COSTLY_GAIN
             }
@@ -382,7 +389,6 @@ impl Scaler {
             () if (LOSS..CLEAR_GAIN).contains(&gain) => return None,
             () => gain >= CLEAR_GAIN,
         };
-        let factor = cx.layout.active_cores as f64 / before.active_cores as f64;
         let is_leap = factor > 2.0;
         if is_leap && !pays {
             let active_cores = 2 * before.active_cores;

@@ -142,7 +142,7 @@ type ErrorCounts = HashMap<Box<[u8]>, u64>;
 pub struct StatsBackup {
     commands_processed: u64,
     access_denied: [u64; Reason::COUNT],
-    /// For each call, in order: its command, and that command's `calls`, `rejected` and `failed` before it.
+    /// Each command that was called, with its `calls`, `rejected` and `failed` before its first call.
     commands: Vec<(CommandId, [u64; 3])>,
     /// `error_replies` and `errors` before the first error.
     errors: Option<(u64, ErrorCounts)>,
@@ -151,18 +151,18 @@ pub struct StatsBackup {
 impl StatsBackup {
     /// Forgets the last script.
     pub fn begin(&mut self, stats: &CoreStats) {
-        const KEPT_CALLS_COUNT: usize = 256;
         self.commands_processed = stats.commands_processed;
         self.access_denied = stats.access_denied;
         self.commands.clear();
-        self.commands.shrink_to(KEPT_CALLS_COUNT);
         self.errors = None;
     }
 
     /// Must precede each call of a command.
     pub fn save_command(&mut self, stats: &CoreStats, command: CommandId) {
         let CommandStats { calls, rejected, failed, .. } = stats.commands[command.index()];
-        self.commands.push((command, [calls, rejected, failed]));
+        if self.commands.iter().all(|(saved, _)| saved.index() != command.index()) {
+            self.commands.push((command, [calls, rejected, failed]));
+        }
     }
 
     /// Must precede each [`CoreStats::error`].
@@ -174,7 +174,7 @@ impl StatsBackup {
     pub fn restore(&mut self, stats: &mut CoreStats) {
         stats.commands_processed = self.commands_processed;
         stats.access_denied = self.access_denied;
-        for (command, counts) in self.commands.drain(..).rev() {
+        for (command, counts) in self.commands.drain(..) {
             let counted = &mut stats.commands[command.index()];
             [counted.calls, counted.rejected, counted.failed] = counts;
         }

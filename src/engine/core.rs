@@ -298,9 +298,13 @@ impl Core {
     #[inline]
     pub fn prefetch_keys<'k>(&self, db: usize, keys: impl Iterator<Item = Key<'k>>) {
         let owns_all = self.owners.cores_count() == 1 && self.id == CoreId::FIRST;
-        let own = keys.filter(|key| owns_all || self.owners.owner(key.slot) == self.id);
         let mut taken = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
-        let count = taken.iter_mut().zip(own).map(|(place, key)| *place = key).count();
+        let mut count = 0;
+        for key in keys {
+            let Some(place) = taken.get_mut(count) else { break };
+            *place = key;
+            count += usize::from(owns_all || self.owners.owner(key.slot) == self.id);
+        }
         self.keyspace.prefetch(db, &taken[..count]);
     }
 

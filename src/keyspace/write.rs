@@ -59,6 +59,7 @@ impl<'a> Entry<'a> {
     }
 
     /// When the key expires; `None` when it never does or is not there.
+    #[inline]
     pub fn expiry(&self) -> Option<UnixMillis> {
         self.entry()?.expiry().map(UnixMillis)
     }

@@ -85,6 +85,7 @@ impl<'a> Args<'a> {
     }
 
     /// The argument as a shared buffer, when it was large enough to be received into one: no copy.
+    #[inline]
     pub fn shared(&self, index: usize) -> Option<Bytes> {
         let span = self.spans.get(index)?;
         (span.start == Span::LARGE).then(|| self.large[span.length as usize].clone())

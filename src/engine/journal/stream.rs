@@ -90,6 +90,7 @@ impl Stream {
             0..10 => self.write(&[mark, digit(1), b'\r', b'\n']),
             10..100 => self.write(&[mark, digit(10), digit(1), b'\r', b'\n']),
             100..1000 => self.write(&[mark, digit(100), digit(10), digit(1), b'\r', b'\n']),
+            1000..10_000 => self.write(&[mark, digit(1000), digit(100), digit(10), digit(1), b'\r', b'\n']),
             _ => self.write_long_length(mark, length),
         }
     }

@@ -4,6 +4,7 @@ use super::group::GroupContact;
 use super::machine::{LinkId, Now};
 use super::message::Header;
 use super::node::{ClusterNode, Epoch, NodeFlags};
+use super::round_trips::RoundTrips;
 use super::standing::{Lifecycle, MENDING_REVISION, OVERTIME_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing};
 use super::sync::map::Version;
 use crate::base::hex::HexId;
@@ -47,8 +48,8 @@ pub struct Contact {
     pub pinged_ms: u64,
     /// Of the last ping that it has answered: when that was sent.
     pub answered_ms: u64,
-    /// How many milliseconds its last two answers have taken.
-    pub round_trips_ms: [u64; 2],
+    /// How long its answers take.
+    pub(super) round_trips: RoundTrips,
     /// When it last answered, as far as this node knows.
     pub pong_ms: u64,
     /// When anything last came from it.
@@ -115,9 +116,9 @@ impl Contact {
         (self.created_ms, self.pong_ms, self.data_ms) = (now_ms, now_ms, now_ms);
     }
 
-    /// How many milliseconds its answers take. A single late one says nothing about the link.
-    pub(super) fn round_trip_ms(&self) -> u64 {
-        self.round_trips_ms[0].min(self.round_trips_ms[1])
+    /// Whether all pings have their answers, or count as lost.
+    pub(super) fn has_no_ping_in_flight(&self, now_ms: u64) -> bool {
+        self.ping_sent_ms.is_none() && self.round_trips.is_drained(now_ms)
     }
 
     /// Whether its pings use Valkey's numbers for extensions. Redis 8 gives the same numbers another meaning.

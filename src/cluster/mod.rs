@@ -25,6 +25,7 @@ pub mod node;
 pub mod nodes_conf;
 mod queries;
 pub mod replies;
+mod round_trips;
 mod routes;
 pub mod sentinel;
 pub mod settings;

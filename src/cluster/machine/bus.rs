@@ -71,6 +71,7 @@ impl<Part> Scope<'_, Part> {
         }
         let node = self.state.node_mut(index);
         node.note_ping(now);
+        node.contact.round_trips.note_ping(now.ms);
         self.outbox.packets.extend(node.contact.link.map(|link| Packet::Gossip {
             link,
             to: node.id,

@@ -90,7 +90,7 @@ impl DiskWaits {
 /// The longest round trip to a voter that answers, in milliseconds.
 pub(super) fn round_trip_ms(state: &ClusterState) -> u64 {
     let voters = state.nodes().iter().filter(|node| state.is_voter(node) && !node.is_unreachable());
-    voters.map(|node| node.contact.round_trip_ms()).max().unwrap_or(0).min(state.timeout_ms())
+    voters.map(|node| node.contact.round_trips.usual_ms()).max().unwrap_or(0).min(state.timeout_ms())
 }
 
 #[cfg(test)]

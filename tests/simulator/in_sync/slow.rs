@@ -88,10 +88,18 @@ impl SlowLife {
     }
 }
 
+fn run_episodes(seed: u64) {
+    let mut life = SlowLife::found(seed);
+    (0..EPISODES_COUNT).for_each(|_| life.play_episode());
+}
+
 #[test]
 fn failovers_end_on_slow_disks_and_links() {
-    crate::for_all_seeds(16, "in_sync::slow", |seed| {
-        let mut life = SlowLife::found(seed);
-        (0..EPISODES_COUNT).for_each(|_| life.play_episode());
-    });
+    crate::for_all_seeds(16, "in_sync::slow", run_episodes);
+}
+
+/// With this seed, the members of a group ping each other more often than their links answer.
+#[test]
+fn overlapping_pings_do_not_shorten_the_rounds() {
+    run_episodes(96);
 }

@@ -135,11 +135,12 @@ pub fn handle_fail(scope: &mut Scope<'_, Peers>, now: Now, sender: NodeIndex, fa
 /// A node has answered.
 pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     duplicates::note_acceptance(scope, index);
+    let pause_max_ms = scope.state.timeout_ms() / 2;
     let node = scope.state.node_mut(index);
+    node.contact.round_trips.note_pong(now.ms, node.contact.pinged_ms, pause_max_ms);
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {
         node.contact.answered_ms = sent_ms;
-        node.contact.round_trips_ms = [now.ms.saturating_sub(sent_ms), node.contact.round_trips_ms[0]];
     }
     node.ping_sent.0 = 0;
     if node.flags().has(NodeFlags::PFAIL) {

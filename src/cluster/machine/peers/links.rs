@@ -155,6 +155,7 @@ pub fn link_up(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, ends: Ends) {
     let Some(index) = link.node else { return duplicates::ask(scope, id, id) };
     let node = scope.state.node_mut(index);
     node.is_connected = true;
+    node.contact.round_trips.note_new_link(now.ms);
     scope.outbox.is_unjudged |= node.contact.sees_me_failed;
     let introduces = node.flags().has(NodeFlags::MEET);
     node.end_greeting();
@@ -273,7 +274,7 @@ fn ping_a_quiet_one(scope: &mut Scope<'_, Peers>, now: Now) {
     let quietest = drawn
         .filter(|index| {
             let node = scope.state.node(*index);
-            node.is_connected && node.contact.ping_sent_ms.is_none() && !node.is_in_handshake()
+            node.is_connected && node.contact.has_no_ping_in_flight(now.ms) && !node.is_in_handshake()
         })
         .min_by_key(|index| scope.state.node(*index).contact.pong_ms);
     if let Some(index) = quietest {
@@ -309,7 +310,7 @@ fn watch(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     // A ping that came to nothing although the node is heard is repeated: the answer may have been lost with a connection.
     let is_heard = silent_ms <= timeout_ms / 2;
     let is_overdue = is_heard && waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
-    let is_due = waited_ms.is_none() && is_quiet || is_overdue;
+    let is_due = node.contact.has_no_ping_in_flight(now.ms) && is_quiet || is_overdue;
     if node.is_connected && (is_due || scope.others.heir == Some(node.id)) {
         scope.ping(now, index);
     }

@@ -164,6 +164,31 @@ fn a_member_on_an_older_volume_waits_for_one_that_returns_late() {
     });
 }
 
+/// The voters crash too, and forget the primary's floor. So it serves on the older volume until the replica is back.
+#[test]
+fn a_late_replica_keeps_its_newer_copy_until_an_operator_chooses() {
+    simulate(6, |seed| {
+        let mut shard = Shard::new(seed, false, true, FILES[seed as usize % 3]);
+        let [primary, replica] = shard.pair();
+        let volume = Volume::of(&primary);
+        let older_count = shard.count;
+        shard.count_up(&primary, 50);
+        shard.cluster.nodes().iter().for_each(Node::kill);
+        volume.restore(&primary);
+        shard.cluster.nodes().iter().filter(|node| **node != replica).for_each(Node::restart);
+        wait_until("the primary serves", || primary.ask("GET b") == format!("'{older_count}'").as_str());
+        replica.restart();
+        sleep_ms(4 * TIMEOUT_MS);
+        assert_eq!(replica.info("master_link_status"), "down");
+        primary.wait_for_log("That replica has writes");
+        let chosen = if seed % 2 == 0 { replica } else { primary.clone() };
+        chosen.must("CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS");
+        wait_until("the chosen node leads", || chosen.info("takes_writes") == "1");
+        shard.count = if chosen == primary { older_count } else { shard.count };
+        assert!(shard.check() == chosen);
+    });
+}
+
 #[test]
 fn an_operator_can_let_an_older_volume_lead() {
     simulate(2, |seed| {

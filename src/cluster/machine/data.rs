@@ -6,7 +6,7 @@
 
 use super::outbox::Outbox;
 use crate::base::leadership::{
-    self, Candidate, Condition, DataCopy, Files, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
+    self, Candidate, Condition, DataCopy, Extent, Files, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
 };
 use crate::base::slot::SlotSet;
 use crate::base::verdict::Reason;
@@ -81,6 +81,8 @@ pub(super) struct OwnData {
     files: Option<Files>,
     /// They look whole, but another copy may still show that they are old (`failover::comparison`).
     is_uncompared: bool,
+    /// Their range, if this node has written them as the primary, and has led with them ever since.
+    written: Option<Extent>,
 }
 
 impl OwnData {
@@ -138,8 +140,15 @@ impl OwnData {
         self.has_missed_writes = true;
     }
 
-    pub fn note_files(&mut self, files: Files) {
+    pub fn note_files(&mut self, state: &ClusterState, files: Files) {
         self.files = Some(files);
+        // Only what this node has sent as the primary can show that its files are old. A replica may just have been behind.
+        self.written = files.extent().filter(|extent| Some(extent.history) == state.data.last_history);
+    }
+
+    /// An operator keeps this node's data, whatever other copies have.
+    pub fn accept_files(&mut self) {
+        self.written = None;
     }
 
     /// The comparison of the files with the other copies begins or ends.
@@ -164,6 +173,7 @@ impl OwnData {
     pub fn note_new_primary(&mut self, is_of_another_shard: bool) {
         self.is_new_here |= is_of_another_shard;
         self.primary_history = None;
+        self.written = None;
         if let Some(upstream) = &mut self.facts.upstream {
             (upstream.is_linked, upstream.has_synced) = (false, false);
         }
@@ -204,6 +214,11 @@ impl OwnData {
     /// The same files, while another copy may still show that they are old.
     pub fn uncompared_files(&self) -> Option<Files> {
         self.files.filter(|_| self.is_uncompared)
+    }
+
+    /// Whether a node has followed this primary beyond the files that it has started from. These are an older volume then.
+    pub fn is_outrun_by(&self, node: &ClusterNode) -> bool {
+        self.written.zip(node.contact.standing.place).is_some_and(|(extent, place)| extent.ends_before(&place))
     }
 
     /// Whether this node has started without a key of its shard, and has not synchronised since.

@@ -269,15 +269,17 @@ impl Machine {
         {
             return self.fail_over(now, kind);
         }
+        let has_late_copy = failover::late_copy(self.read()).is_some();
         if self.state.own_set().is_some() && self.failover.is_recovering() {
             // It yields to a member, and now leaves that set for one of its own.
             self.apply(in_sync::renew_copy::<in_sync::SyncState>);
         } else if self.state.own_set().is_some()
-            && self.data.uncompared_files().is_some()
+            && (self.data.uncompared_files().is_some() || has_late_copy)
             && self.state.is_in_sync() == Some(true)
         {
             tracing::warn!("Keeping this node's data, even if another member has more (user request).");
             self.data.note_comparison(false);
+            self.data.accept_files();
             self.apply(in_sync::end_series);
             return Ok(());
         }
@@ -289,6 +291,7 @@ impl Machine {
         }
         let shard = in_sync::shard_of_own(&self.state, 0).ok_or(FailoverRefusal::PrimaryUnknown)?;
         tracing::warn!("Taking over with this node's data, whatever acknowledged writes they lack (user request).");
+        self.data.accept_files();
         match kind {
             FailoverKind::Force => self.consensus.begin_override(now.ms + self.state.settings.manual_failover_ms),
             _ => maps::force_map(self, now, |map| map.put(Shard { version: map.version, ..shard })),
@@ -355,6 +358,7 @@ fn take_over_group(machine: &mut Machine, now: Now) -> Result<(), FailoverRefusa
     machine.apply(failover::end_manual_failover);
     machine.apply(ownership::lead_group);
     machine.apply(failover::end_recovery);
+    machine.data.accept_files();
     maps::force_map(machine, now, |map| {
         map.group = voters;
         if map.is_on() {

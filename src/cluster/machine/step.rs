@@ -86,7 +86,7 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
 /// This node has started from `files`, and its keys are known. If it is a primary and the files may lack writes, it first
 /// finds out whether a replica has them.
 pub(super) fn start(machine: &mut Machine, now: Now, files: Files) {
-    machine.data.note_files(files);
+    machine.data.note_files(&machine.state, files);
     let judgement = in_sync::judge_copy(machine.read(), files);
     if judgement.must_save {
         drafts::keep_copy(machine);
@@ -129,6 +129,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     let may_run = replicas_that_may_run(machine, now);
     machine.apply(|scope| failover::tick_recovery(scope, now, &may_run));
     machine.apply(|scope| in_sync::tick_floors(scope, now));
+    machine.apply(failover::report_late_copy);
     machine.apply(|scope| failover::tick_handover(scope, now));
     machine.apply(|scope| failover::tick_failing_disk(scope, now));
     machine.apply(|scope| failover::tick_step_down(scope, now));

@@ -10,12 +10,16 @@
 //!
 //! Any electable copy may lead, and their offsets never fall, also from one history to the next. So the highest one has
 //! every acknowledged write, unless all volumes are old. A primary that yields stays a member.
+//!
+//! A member that does not answer in time leaves the set, and the primary serves without it. If it returns as a *late copy*,
+//! with writes beyond the range of the files, both have writes that the other lacks. It keeps its data until an operator chooses.
 
 use super::recovery::Recovery;
 use super::{Failover, steps};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryPlace};
 use crate::cluster::machine::Now;
+use crate::cluster::machine::data::OwnData;
 use crate::cluster::machine::scope::{Reader, Scope};
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::queries::may_take_over;
@@ -30,6 +34,8 @@ pub(super) struct Comparison {
     pub is_yielding: bool,
     /// When this primary has first yielded, in monotonic milliseconds.
     yielded_ms: Option<u64>,
+    /// The late copy that the log has named.
+    reported: Option<HexId>,
 }
 
 /// Draws the conclusions of a step. `is_serving` tells whether this node answers under its set. Returns true when the
@@ -42,7 +48,7 @@ pub fn compare_copies(scope: &mut Scope<'_, Failover>, now: Now, files: Files, i
         let comparison = &mut scope.own.comparison;
         let waited_ms =
             comparison.yielded_ms.filter(|_| !is_in_overtime).map_or(0, |since_ms| now.ms.saturating_sub(since_ms));
-        let rival = rival(state, files, scope.others.data.own_place(state), waited_ms);
+        let rival = rival(state, files, scope.others.data, waited_ms);
         if let Some(rival) = rival.filter(|_| !comparison.is_yielding) {
             comparison.yielded_ms.get_or_insert(now.ms);
             tracing::warn!(
@@ -67,12 +73,11 @@ pub fn compare_copies(scope: &mut Scope<'_, Failover>, now: Now, files: Files, i
     state.replicas_of(NodeIndex::MYSELF).all(|index| has_answered(state.node(index)))
 }
 
-/// The copy to which the primary of a set must yield, after it has done so for `waited_ms`. Its stream is at `present`.
-fn rival(state: &ClusterState, files: Files, present: Option<HistoryPlace>, waited_ms: u64) -> Option<HexId> {
+/// The copy to which the primary of a set must yield, after it has done so for `waited_ms`.
+fn rival(state: &ClusterState, files: Files, data: &OwnData, waited_ms: u64) -> Option<HexId> {
     let shard = state.own_set().filter(|shard| shard.primary() == state.own_member())?;
     let own_offset = files.place().map_or(0, |place| place.offset);
-    // Only what this node has sent as the primary shows that its files are old. A replica may just have been behind.
-    let written = files.extent().filter(|extent| Some(extent.history) == state.data.last_history);
+    let present = data.own_place(state);
     let is_patient = waited_ms < (YIELD_TIMEOUTS * state.timeout_ms()).max(YIELD_MIN_MS);
     let is_rival = |node: &&ClusterNode| {
         let standing = node.contact.standing;
@@ -82,8 +87,7 @@ fn rival(state: &ClusterState, files: Files, present: Option<HistoryPlace>, wait
         };
         let knows_more = node.contact.sync.is_some_and(|sync| sync.version > state.map().version);
         let is_electable = knows_more || shard.electable().any(|member| member.node == node.id);
-        let is_beyond = written.is_some_and(|extent| extent.ends_before(&place));
-        is_electable && (is_beyond || place.offset > own_offset && is_patient && may_take_over(node))
+        is_electable && (data.is_outrun_by(node) || place.offset > own_offset && is_patient && may_take_over(node))
     };
     state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index)).find(is_rival).map(|node| node.id)
 }
@@ -94,7 +98,29 @@ pub fn may_have_more(reader: Reader<'_, Failover>, id: &HexId) -> bool {
     match reader.others.data.uncompared_files() {
         Some(_) => !has_answered(node) || node.primary() != Some(NodeIndex::MYSELF),
         // The first answer of a late replica may still show that the files were old (`in_sync::floors`).
-        None => !has_answered(node) && reader.state.own_set().is_some(),
+        None => reader.state.own_set().is_some() && (!has_answered(node) || reader.others.data.is_outrun_by(node)),
+    }
+}
+
+/// A replica that has returned with writes which this primary's files lacked, after the comparison was over.
+pub fn late_copy(reader: Reader<'_, Failover>) -> Option<HexId> {
+    let (state, data) = (reader.state, reader.others.data);
+    state.own_set().filter(|_| data.uncompared_files().is_none())?;
+    let mut replicas = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index));
+    replicas.find(|node| data.is_outrun_by(node)).map(|node| node.id)
+}
+
+/// Periodic work: tells the operator once of each late copy.
+pub fn report_late_copy(scope: &mut Scope<'_, Failover>) {
+    let late = late_copy(scope.reader());
+    if std::mem::replace(&mut scope.own.comparison.reported, late) != late
+        && let Some(id) = late
+    {
+        tracing::warn!(
+            "This master has started on an older volume, and has served without replica {id}. That replica has writes \
+             which this master lacks, so it is not synchronised. Send FAILOVER FORCE ACCEPT-DATA-LOSS to the node whose \
+             data you want to keep."
+        );
     }
 }
 

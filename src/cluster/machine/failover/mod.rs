@@ -18,7 +18,7 @@ mod votes;
 pub use handover::Heir;
 pub use manual_failover::FailoverKind;
 
-pub(super) use comparison::{compare_copies, may_have_more};
+pub(super) use comparison::{compare_copies, late_copy, may_have_more, report_late_copy};
 pub(super) use failing_disk::{handle_takeover_order, tick_failing_disk};
 pub(super) use handover::{
     ask_to_take_over, handle_takeover_request, heir, note_new_primary, set_leaving, tick_handover,

@@ -10,7 +10,7 @@ use crate::persistence::rdb::{Encoder, Parts, file};
 use crate::persistence::snapshots::cut::{CutPlan, KeptAccess};
 use crate::runtime::process::allocator::Uncounted;
 
-/// Encoded bytes that are sent off together.
+/// The most encoded bytes that are sent off together, but for the rest of an entry or a part.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Bytes of the file that belong together.
@@ -66,7 +66,7 @@ impl Pieces {
     /// Appends to the last piece, or to a new one if that is full. Returns how many bytes that made.
     fn write(&mut self, write: impl FnOnce(&mut Piece)) -> usize {
         if self.last.bytes.len() >= CHUNK_BYTES {
-            self.cut(new_buffer());
+            self.cut(new_buffer(CHUNK_BYTES));
         }
         let before = self.last.bytes.len();
         write(&mut self.last);
@@ -109,10 +109,10 @@ impl Output {
         !self.ready.full.is_empty() || !self.ready.last.bytes.is_empty()
     }
 
-    /// Whether there is enough for a chunk.
+    /// Whether there is enough for a chunk of this size.
     #[inline]
-    pub fn has_enough(&self) -> bool {
-        !self.ready.full.is_empty() || self.ready.last.bytes.len() >= CHUNK_BYTES
+    pub fn has_enough(&self, chunk_bytes: usize) -> bool {
+        !self.ready.full.is_empty() || self.ready.last.bytes.len() >= chunk_bytes
     }
 
     /// Takes what can be sent off, in order. What follows is written to `buffer`.
@@ -208,8 +208,8 @@ impl SnapshotSink for Recorder {
 }
 
 /// A buffer with room for a chunk: one that grows would end with twice as much.
-pub fn new_buffer() -> Uncounted {
-    Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4).into()
+pub fn new_buffer(chunk_bytes: usize) -> Uncounted {
+    Vec::with_capacity(chunk_bytes + chunk_bytes / 4).into()
 }
 
 #[cfg(test)]

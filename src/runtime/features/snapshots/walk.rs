@@ -11,12 +11,13 @@ use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
 use crate::runtime::process::allocator::Uncounted;
 
-/// Larger buffers are not kept for the next chunk.
-const SPARE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// Encoded bytes of one core that wait to be written. The walk stops there; what writes hand out cannot.
 pub const WINDOW_BYTES: usize = 2 << 20;
-/// The windows of all cores take at most this fraction of `maxmemory`, unless that leaves a core less than two chunks.
+/// The windows of all cores take at most this fraction of `maxmemory`, unless that leaves a core less than the minimum.
 const MAXMEMORY_DIVISOR: usize = 64;
+const WINDOW_BYTES_MIN: usize = 256 << 10;
+/// A window has room for at least so many chunks.
+const CHUNKS_MIN: usize = 4;
 /// Encoded bytes between two looks at the clock.
 const STEP_BYTES: usize = 8 << 10;
 
@@ -30,6 +31,7 @@ pub struct CoreWalk {
     /// Sent off and not yet written.
     unwritten_bytes: usize,
     window_bytes: usize,
+    chunk_bytes: usize,
     /// Buffers that have come back.
     spare: Vec<Uncounted>,
     /// With `rdb-key-save-delay`: when the walk began.
@@ -48,12 +50,13 @@ impl CoreWalk {
         let is_hurried = cut.plan.is_hurried;
         let window_bytes = match core.config.maxmemory.bytes as usize {
             0 => WINDOW_BYTES,
-            bytes => (bytes / MAXMEMORY_DIVISOR / core.owners.cores_count()).clamp(2 * CHUNK_BYTES, WINDOW_BYTES),
+            bytes => (bytes / MAXMEMORY_DIVISOR / core.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES),
         };
         *self = CoreWalk {
             number: cut.number,
             is_under_way: true,
             window_bytes,
+            chunk_bytes: CHUNK_BYTES.min(window_bytes / CHUNKS_MIN),
             is_hurried,
             begun_us,
             ..CoreWalk::default()
@@ -96,8 +99,8 @@ impl CoreWalk {
     pub fn written(&mut self, number: u64, mut buffer: Uncounted) {
         if self.number == number {
             self.unwritten_bytes = self.unwritten_bytes.saturating_sub(buffer.len());
-            let is_usual = (CHUNK_BYTES..=SPARE_BYTES_MAX).contains(&buffer.capacity());
-            if self.is_under_way && is_usual && self.spare.len() < self.window_bytes / CHUNK_BYTES {
+            let is_usual = (self.chunk_bytes..=2 * self.chunk_bytes).contains(&buffer.capacity());
+            if self.is_under_way && is_usual && self.spare.len() < self.window_bytes / self.chunk_bytes {
                 buffer.change(Vec::clear);
                 self.spare.push(buffer);
             }
@@ -127,7 +130,7 @@ impl CoreWalk {
     /// What writes and evictions hand out does not wait for the walk, which may stand still until its reader has got on:
     /// whoever bounds what waits for that reader has to see it.
     pub fn take_full_chunks(&mut self, core: &mut Core) -> Vec<Chunk<Uncounted>> {
-        let full = output(core).filter(|output| output.has_enough());
+        let full = output(core).filter(|output| output.has_enough(self.chunk_bytes));
         full.map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
@@ -145,7 +148,7 @@ impl CoreWalk {
                     sink.map_or_else(Output::default, |mut sink| take(&mut sink.downcast::<Recorder>().output)),
                 );
             }
-            let has_enough = output(core).is_some_and(|output| output.has_enough());
+            let has_enough = output(core).is_some_and(|output| output.has_enough(self.chunk_bytes));
             if has_enough || !slice.lasts(&core.nanos) {
                 return None;
             }
@@ -162,7 +165,11 @@ impl CoreWalk {
     }
 
     fn take_chunks(&mut self, output: &mut Output, is_end: bool) -> Vec<Chunk<Uncounted>> {
-        let buffer = if is_end { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
+        let buffer = if is_end {
+            Uncounted::default()
+        } else {
+            self.spare.pop().unwrap_or_else(|| new_buffer(self.chunk_bytes))
+        };
         let mut pieces = output.take(buffer);
         if is_end {
             assert!(pieces.last().is_none_or(|piece| !piece.is_open), "the last entry is complete");

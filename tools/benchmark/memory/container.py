@@ -1,8 +1,9 @@
 """Whether a full cache stays within its container: `tools/bench --only container`.
 
 `maxmemory` is the advised 70 % of 256 MiB. The node has append-only files with rewrites, and a replica. All loads run
-at once. The container is only assumed. The table shows the peak of the resident size, and how much of that is the
-program's own file, which the kernel can drop.
+at once. Each node has a cgroup with that limit if this user may make one, and the run fails if the kernel kills a node.
+The table shows the peak of the resident size, and how much of that is the program's own file, which the kernel can
+drop.
 """
 
 import argparse
@@ -12,6 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from benchmark import programs
+from benchmark.memory import cgroup
 from benchmark.resp import request
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, replica_of
@@ -96,10 +98,16 @@ def run_loads(server: Server, seconds: float) -> int:
 
 
 def table(options: argparse.Namespace, slotcore: str) -> Report:
-    report: Report = ([("Active cores", "Peak, MiB", "Of the replica", "Program file", "Requests", "Rewrites")], [])
+    titles = ("Active cores", "In a cgroup", "Peak, MiB", "Of the replica", "Program file", "Requests", "Rewrites")
+    report: Report = ([titles], [])
     for cores_count in options.cores:
         template = f"{programs.with_all_cores_active(slotcore)} --cores {cores_count} {SETTINGS}"
-        with Server("slotcore", template, cluster=True) as server, replica_of(server, template) as replica:
+        with (
+            cgroup.limited(CONTAINER_BYTES) as in_first,
+            cgroup.limited(CONTAINER_BYTES) as in_second,
+            Server("slotcore", f"{in_first or ''} {template}", cluster=True) as server,
+            replica_of(server, f"{in_second or ''} {template}") as replica,
+        ):
             fill(server)
             requests_count = run_loads(server, options.container_seconds)
             if errors := server.info_section("errorstats"):
@@ -107,6 +115,7 @@ def table(options: argparse.Namespace, slotcore: str) -> Report:
             peaks = [node.resident_bytes("VmHWM") // MIB for node in (server, replica)]
             file_mib = server.resident_bytes("RssFile") // MIB
             rewrites = server.info_section("persistence")["aof_rewrites"]
-        report[0].append(tuple(map(str, (cores_count, *peaks, file_mib, requests_count, rewrites))))
+        figures = (cores_count, "yes" if in_first else "no", *peaks, file_mib, requests_count, rewrites)
+        report[0].append(tuple(map(str, figures)))
         report[1].append({"test": "container", "parameter": cores_count, "peaks_mib": peaks})
     return report

@@ -23,12 +23,23 @@ pub fn page_bytes() -> usize {
     sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(4096)
 }
 
-/// The resident memory of this process, in bytes. This file takes a fifth of the time of `/proc/self/status`.
+/// The resident memory of this process, in bytes.
 pub fn resident_bytes() -> Option<u64> {
+    resident_and_mapped_bytes().map(|(resident_bytes, _)| resident_bytes)
+}
+
+/// The same without mapped files, which the kernel can drop.
+pub fn anonymous_bytes() -> Option<u64> {
+    resident_and_mapped_bytes().map(|(resident_bytes, mapped_bytes)| resident_bytes.saturating_sub(mapped_bytes))
+}
+
+/// This file takes a fifth of the time of `/proc/self/status`.
+fn resident_and_mapped_bytes() -> Option<(u64, u64)> {
     let mut line = [0; 160];
     let length = fs::File::open("/proc/self/statm").ok()?.read(&mut line).ok()?;
-    let pages_count: u64 = str::from_utf8(&line[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
-    pages_count.checked_mul(page_bytes() as u64)
+    let fields = str::from_utf8(&line[..length]).ok()?.split(' ').skip(1);
+    let mut sizes = fields.map(|pages_count| pages_count.parse::<u64>().ok()?.checked_mul(page_bytes() as u64));
+    sizes.next()?.zip(sizes.next()?)
 }
 
 /// The physical memory of the machine, in bytes. The table comes first, because some containers show their limit there.

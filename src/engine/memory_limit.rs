@@ -41,8 +41,9 @@ pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 pub use state::{CoreMemory, MemoryFigures};
 pub use work::{
-    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_waiting_request, budget_bytes,
-    hard_limit_bytes, lua_limit_bytes, note_growth, pipeline_limit_bytes, update_budget,
+    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_large_request,
+    admit_waiting_request, budget_bytes, hard_limit_bytes, lua_limit_bytes, measure_waste, note_growth,
+    pipeline_limit_bytes, update_budget,
 };
 
 use super::core::{Core, Effect};

@@ -52,7 +52,7 @@ impl<'a> FastPath<'a> {
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
             && !stalls::has_pause_or_migration(core)
-            && !core.memory.work.is_congested()
+            && !core.memory.work.screens_requests()
             && core.monitors.is_empty()
             && !core.key_moves.is_active();
         if !is_client_ordinary || !is_node_ordinary {

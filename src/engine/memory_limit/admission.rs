@@ -1,4 +1,4 @@
-//! Which requests are large, and wait while the node is congested (`work`).
+//! Which requests are large, and may have to wait for memory (`work`).
 //!
 //! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys.
 //! A wrong guess costs only time.
@@ -24,7 +24,9 @@ pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> boo
     match spec.run {
         _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
         Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.is_borrowing()) => {
-            has_large_reply(core, call, handler)
+            // Scarcity can last, so small values are not read twice then.
+            (core.memory.work.is_congested() || may_exceed(core, call.caller.db, [(spec, call.args)], 0))
+                && has_large_reply(core, call, handler)
         }
         _ => may_exceed(core, call.caller.db, [(spec, call.args)], free_bytes),
     }

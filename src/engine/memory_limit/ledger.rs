@@ -35,6 +35,11 @@ pub trait Ledger {
     /// As `settle`, for the large requests and replies in transit (`work`).
     fn settle_transit(&self, own_bytes: i64) -> i64;
 
+    /// Enters how many bytes of the process are resident although they are not allocated (core 0).
+    fn enter_resident_waste(&self, bytes: usize);
+
+    fn resident_waste_bytes(&self) -> usize;
+
     /// Enters what the large transactions of this core's clients have queued (`queues`).
     fn enter_queued(&self, own_bytes: i64);
 

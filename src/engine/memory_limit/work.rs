@@ -12,6 +12,9 @@
 //! Requests that have waited would take all memory as soon as it is free. So while *jobs*, which are queries and long reads,
 //! wait too, the two kinds have the memory in turn.
 //!
+//! A container must hold the waste too, so the levels are for a lower limit if the resident size leaves less. If it has no
+//! room for one large request on each core, memory is *scarce*: the level is at least Short, and large requests begin one by one.
+//!
 //! Work that stays, such as subscriptions or the replication backlog, can make memory short for ever. Congestion always
 //! ends: it takes requests and replies *in transit*, and the runtime closes a client that keeps others waiting.
 
@@ -33,6 +36,12 @@ pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
 pub const NOTED_REPLY_BYTES_MIN: usize = 4 << 10;
 /// About how much freed memory a core with large work keeps for a moment.
 const KEPT_BYTES_PER_CORE: usize = 8 << 20;
+/// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
+const KERNEL_BYTES: usize = 16 << 20;
+/// About what a large request takes before the other cores know of it.
+const UNSEEN_BYTES_PER_CORE: usize = 4 << 20;
+/// The levels are never for less, or one slow reader would stop all large work.
+const PACED_BYTES_MIN: usize = 8 << 20;
 /// Requests and jobs have the memory for so long in turn.
 const TURN_MS: u64 = 50;
 /// Stands for several clients, or for a query. No client has this id.
@@ -60,7 +69,12 @@ pub struct WorkBudget {
     /// The node's figures at the last [`update_budget`].
     limit_bytes: usize,
     used_bytes: usize,
+    /// The limit that the level is for.
+    paced_bytes: usize,
     level: Level,
+    is_scarce: bool,
+    /// The node is congested, or memory is scarce.
+    screens_requests: bool,
     /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
     /// copy of a buffer that grows.
     is_system_short: bool,
@@ -95,6 +109,19 @@ impl WorkBudget {
         self.budget_bytes = budget_bytes(config).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
+    /// `room_bytes` is what the machine or container has for all work.
+    fn set_level(&mut self, transit_bytes: usize, room_bytes: usize, cores_count: usize) {
+        self.paced_bytes = self.limit_bytes().min(room_bytes.max(PACED_BYTES_MIN));
+        self.is_scarce = self.is_on() && self.used_bytes + cores_count * UNSEEN_BYTES_PER_CORE > room_bytes;
+        let is_nearly_full = self.is_scarce || self.used_bytes > self.paced_bytes - self.paced_bytes / 4;
+        self.level = match self.paced_bytes {
+            bytes if !self.is_on() || self.used_bytes <= bytes / 2 && !self.is_scarce => Level::Roomy,
+            bytes if transit_bytes > bytes / if is_nearly_full { 8 } else { 4 } => Level::Congested,
+            _ => Level::Short,
+        };
+        self.screens_requests = self.is_scarce || self.is_congested();
+    }
+
     /// Whether the node has a budget.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -124,10 +151,16 @@ impl WorkBudget {
         self.level == Level::Congested
     }
 
+    /// Whether a request must be checked for its size before it runs, because a large one may have to wait.
+    #[inline]
+    pub fn screens_requests(&self) -> bool {
+        self.screens_requests
+    }
+
     /// Whether the limit has no room for the empty pages that so many cores would keep after large work.
     #[inline]
     pub fn is_tight(&self, cores_count: usize) -> bool {
-        self.is_congested() || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
+        self.screens_requests || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 
     /// Notes that a job waits for its turn, or for the end of the congestion.
@@ -243,17 +276,35 @@ pub fn lua_limit_bytes(core: &Core) -> usize {
     }
 }
 
-/// Whether a request that has waited for memory may run now. If memory is tight, the other cores must then assume a large reply
-/// until this core's next update, or each would begin one.
+/// Whether a request that has waited for memory may run now.
 pub fn admit_waiting_request(core: &Core) -> bool {
-    let work = &core.memory.work;
     let now_ms = core.clock.monotonic_us() / 1000;
     let is_turn_of_jobs = (now_ms / TURN_MS).is_multiple_of(2) && now_ms < core.ledger.last_job_wait_ms() + 2 * TURN_MS;
-    let may_run = !(work.is_congested() || is_turn_of_jobs);
-    if may_run && work.is_tight(core.active_cores) {
-        core.ledger.settle_transit(work.own_transit_bytes + work.limit_bytes as i64 / 8);
+    !is_turn_of_jobs && admit_large_request(core)
+}
+
+/// Whether a large request may run now. If memory is tight, the other cores must then assume a large reply until this core's
+/// next update, or each would begin one.
+pub fn admit_large_request(core: &Core) -> bool {
+    let work = &core.memory.work;
+    if work.is_congested() || !work.is_tight(core.active_cores) {
+        return !work.is_congested();
     }
-    may_run
+    let claimed_bytes = work.paced_bytes as i64 / 8 + 1;
+    let earlier_bytes = core.ledger.settle_transit(work.own_transit_bytes + claimed_bytes) - claimed_bytes;
+    let is_too_late = work.is_scarce && earlier_bytes >= claimed_bytes;
+    if is_too_late {
+        core.ledger.settle_transit(work.own_transit_bytes);
+    }
+    !is_too_late
+}
+
+/// Periodic work of core 0: measures the resident memory that is not allocated, unless the machine or container has ample room.
+pub fn measure_waste(core: &Core, anonymous_bytes: impl FnOnce() -> Option<u64>) {
+    let matters = core.memory.work.is_on() && core.config.maxmemory.bytes > core.memory.system_bytes / 4;
+    let allocated_bytes = core.ledger.settle(core.allocated_bytes());
+    let resident_bytes = matters.then(anonymous_bytes).flatten().unwrap_or(0);
+    core.ledger.enter_resident_waste(resident_bytes.saturating_sub(allocated_bytes.max(0).unsigned_abs()) as usize);
 }
 
 /// Takes note of a step of a query, which has allocated so many bytes.
@@ -277,12 +328,9 @@ pub fn update_budget(core: &mut Core) {
         work.used_bytes > (core.memory.system_bytes as usize).saturating_sub(size(counted_bytes)) / 2;
     let unused_bytes = (core.config.maxmemory.bytes as usize).saturating_sub(size(counted_bytes));
     work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
-    work.level = match work.limit_bytes() {
-        limit_bytes if work.used_bytes <= limit_bytes / 2 => Level::Roomy,
-        limit_bytes if work.free_bytes() < limit_bytes / 4 && transit_bytes > limit_bytes / 8 => Level::Congested,
-        limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
-        _ => Level::Congested,
-    };
+    let taken_bytes = KERNEL_BYTES + size(counted_bytes) + core.ledger.resident_waste_bytes();
+    let room_bytes = (core.memory.system_bytes as usize).saturating_sub(taken_bytes);
+    work.set_level(transit_bytes, room_bytes, core.active_cores);
     core.ledger.set_oldest_read(core.long_reads.oldest_large_number());
     if work.has_job_waited.take() {
         jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);
@@ -315,6 +363,27 @@ mod tests {
             let mut config = Config { maxmemory_work, ..Config::default() };
             config.maxmemory.bytes = maxmemory_bytes;
             assert_eq!(budget_bytes(&config), expected);
+        }
+    }
+
+    #[test]
+    fn the_level_follows_the_limit_and_what_the_container_has_left() {
+        // MiB of work, of which in transit, and of room. The limit is 400, on four cores.
+        for (used, transit, room, level, is_screened) in [
+            (200, 200, 1000, Level::Roomy, false),
+            (201, 100, 1000, Level::Short, false),
+            (201, 101, 1000, Level::Congested, true),
+            (301, 51, 1000, Level::Congested, true),
+            (101, 50, 200, Level::Short, false),
+            (101, 51, 200, Level::Congested, true),
+            (5, 0, 20, Level::Short, true),
+            (5, 3, 20, Level::Congested, true),
+            (5, 1, 0, Level::Short, true),
+        ] {
+            let limit_bytes = 400 << 20;
+            let mut work = WorkBudget { budget_bytes: 1, limit_bytes, used_bytes: used << 20, ..WorkBudget::default() };
+            work.set_level(transit << 20, room << 20, 4);
+            assert_eq!((work.level, work.screens_requests()), (level, is_screened), "{used}, {transit}, {room}");
         }
     }
 

@@ -23,6 +23,7 @@ pub struct NodeLedger {
     counted_bytes: AtomicI64,
     transit_bytes: AtomicI64,
     queued_bytes: AtomicI64,
+    resident_waste_bytes: AtomicU64,
     jobs: JobNumbers,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
@@ -122,6 +123,7 @@ impl NodeLedger {
             counted_bytes: AtomicI64::new(0),
             transit_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
+            resident_waste_bytes: AtomicU64::new(0),
             jobs: JobNumbers::default(),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
@@ -203,6 +205,14 @@ impl Ledger for CoreLedger {
 
     fn settle_transit(&self, own_bytes: i64) -> i64 {
         self.transit.settle(&self.node.transit_bytes, own_bytes, STEP_BYTES)
+    }
+
+    fn enter_resident_waste(&self, bytes: usize) {
+        self.node.resident_waste_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    fn resident_waste_bytes(&self) -> usize {
+        self.node.resident_waste_bytes.load(Ordering::Relaxed) as usize
     }
 
     fn enter_queued(&self, own_bytes: i64) {

@@ -22,7 +22,7 @@ const SILENCE_MS: i64 = 5000;
 const WAIT_MS_MAX: u64 = 15_000;
 const MANY_KEYS_COUNT: i64 = 1000;
 
-/// Whether work that could run now must wait for memory. Call it only while the node is congested.
+/// Whether work that could run now must wait for memory. Call it only while requests are screened.
 #[cold]
 pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
     // Free memory is for those that have waited.
@@ -38,10 +38,11 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
         }
         Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,
     };
-    if is_large {
+    let must_wait = is_large && !memory_limit::admit_large_request(core);
+    if must_wait {
         core.memory.work.note_waiter(work.client().id);
     }
-    is_large
+    must_wait
 }
 
 /// Whether the next client of the line may go on. Otherwise notes who is left waiting.

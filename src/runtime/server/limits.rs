@@ -5,6 +5,7 @@ use super::message::Message;
 use super::tick::report;
 use super::{CoreServer, congestion};
 use crate::base::client_ref::ClientRef;
+use crate::base::{simulated, system_memory};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
 use crate::engine::memory_limit::{self, Charge};
@@ -273,6 +274,15 @@ pub fn measure_work(server: &mut CoreServer) {
             .set_transit(limits.charged.transit_bytes + mesh.transit_bytes() + merging.messages.len_bytes() as i64);
         memory_limit::update_budget(core);
     }
+}
+
+/// Tells the budget for work of the process's resident size (core 0).
+pub fn measure_waste(core: &Core) {
+    // Simulated nodes share one process, whose size tells nothing about them.
+    memory_limit::measure_waste(
+        core,
+        || if simulated::must_repeat() { None } else { system_memory::anonymous_bytes() },
+    );
 }
 
 /// The clients that may be closed, each with the bytes that it takes.

@@ -368,7 +368,7 @@ impl CoreServer {
         let core = &self.core;
         let may_wait = core.key_moves.is_active()
             || core.keyspace.is_in_snapshot()
-            || core.memory.work.is_congested()
+            || core.memory.work.screens_requests()
             || self.waits.has_any_foreign()
             || self.lending.has_work()
             || self.lending.reruns.is_any_awaited()

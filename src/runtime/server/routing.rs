@@ -210,7 +210,8 @@ impl Request<'_> {
     fn may_lack_memory(&self, core: &Core) -> bool {
         const PART_BYTES: usize = 512;
         let work = &core.memory.work;
-        work.is_congested() || self.place == Place::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
+        work.screens_requests()
+            || self.place == Place::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
     }
 
     fn may_be_undone(&self, core: &Core) -> bool {

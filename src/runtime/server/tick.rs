@@ -63,6 +63,7 @@ impl CoreServer {
         if self.core.id == CoreId::FIRST {
             self.census.set_links_count(features::sockets_count(self));
             readiness::observe(&mut self.core);
+            limits::measure_waste(&self.core);
             follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }

@@ -348,7 +348,7 @@ impl CoreServer {
         awaits_keys(&self.core, call)
             || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
             || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
-            || self.core.memory.work.is_congested() && spec.run.is_for_owner()
+            || self.core.memory.work.screens_requests() && spec.run.is_for_owner()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
     }
@@ -393,7 +393,7 @@ impl CoreServer {
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
         }
-        if self.core.memory.work.is_congested()
+        if self.core.memory.work.screens_requests()
             && verdict.is_ok()
             && congestion::holds(&mut self.core, &self.waits, &work)
         {

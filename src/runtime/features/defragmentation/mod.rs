@@ -202,7 +202,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     if own.peak_bytes <= core.config.active_defrag_ignore_bytes {
         return None;
     }
-    let resident_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?;
+    let resident_bytes = system_memory::anonymous_bytes()?;
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
     let spare_bytes = core.memory.system_bytes.checked_sub(resident_bytes);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::super::script::encode;
-use super::{BUDGET_BYTES, Cache};
+use super::{BUDGET_BYTES, Cache, MIB};
 
 const REFUSAL: &str = "OOM command needs more memory than 'maxmemory-work' allows (5242880 bytes)";
 
@@ -104,6 +104,27 @@ fn work_may_use_what_data_leave_free_and_has_no_limit_without_maxmemory() {
         let mut cache = full_caches(&["set"]).next().unwrap();
         cache.must(&format!("CONFIG SET {setting}"));
         assert!(cache.last_reply("SRANDMEMBER set -30000").contains("xxxx"), "{setting}");
+    }
+}
+
+#[test]
+fn large_reads_take_turns_if_the_container_has_less_room_than_the_budget() {
+    for cores_count in [1, 8] {
+        let mut cache = Cache::new(cores_count, "");
+        for number in 0..8 {
+            cache.run_code(&format!("list{number}"), "for i = 1, 10000 do r('RPUSH', string.rep('x', 100)) end");
+        }
+        let readers = cache.connect(40);
+        cache.fill_up();
+        cache.must("CONFIG SET maxmemory-work 200mb");
+        // 16 MiB of these are left to the kernel.
+        cache.node.set_system_bytes((cache.limit_bytes + 24 * MIB).unsigned_abs());
+        cache.rest();
+        for (number, reader) in readers.iter().enumerate() {
+            cache.node.send(*reader, &format!("LRANGE list{} 0 -1", number % 8));
+        }
+        assert!(cache.read(&readers, 1).iter().all(|reply| reply.items().len() == 10_000));
+        assert!(cache.peak_bytes - cache.limit_bytes < 8 * MIB, "{cores_count}: {}", cache.peak_bytes);
     }
 }
 

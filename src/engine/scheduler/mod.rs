@@ -22,6 +22,8 @@ const REQUEST_SLICE_NS: u64 = 250_000;
 const CRITICAL_SLICE_NS: u64 = 25_000_000;
 /// A job of low urgency goes before requests once in this time.
 const LOW_PERIOD_NS: u64 = 100_000_000;
+/// A slow slice puts its job off for at most this long, unless the settings give its share. The thread may have lost its CPU.
+const PAUSE_MAX_NS: u64 = 50_000_000;
 
 /// Shares of the time are in thousandths.
 const WHOLE: u64 = 1000;
@@ -40,7 +42,7 @@ const CALM_PER_REQUEST_NS: u64 = 200_000;
 const CALM_PER_REQUEST_MAX_NS: u64 = 2_000_000;
 const CALM_MAX_NS: u64 = 50_000_000;
 
-/// How much time a job needs. The first three are paced. The last two exceed the budget, because memory would run out otherwise.
+/// How much time a job needs. The first four are paced. The last two exceed the budget, because memory would run out otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
     /// As `Normal`, but it hardly runs while requests wait.
@@ -49,6 +51,8 @@ pub enum Urgency {
     Configured { busy_percent: u32, idle_percent: u32 },
     /// It has a share of the time while requests come, and otherwise all of it.
     Normal,
+    /// As `Normal`, but other jobs do not reduce its share. Writes cost more memory and time while it lasts.
+    High,
     /// Somebody waits for it. Such jobs together get as much time as the turns take, and the core does not sleep.
     Urgent,
     /// Requests add work faster than it is done. It gets as much time as the turns take, and its longest slice is doubled so often.
@@ -161,7 +165,7 @@ struct Account {
 
 impl Account {
     fn is_paced(&self) -> bool {
-        matches!(self.urgency, Some(Urgency::Low | Urgency::Configured { .. } | Urgency::Normal))
+        matches!(self.urgency, Some(Urgency::Low | Urgency::Configured { .. } | Urgency::Normal | Urgency::High))
     }
 
     /// Whether the job may run. `is_asked` is true if requests wait.
@@ -220,31 +224,37 @@ impl<const N: usize> Scheduler<N> {
         let credit_max_ns = BEHIND_NS + self.paced_ns.cast_signed();
         for ((account, urgency), share) in self.accounts.iter_mut().zip(urgencies).zip(shares) {
             account.urgency = urgency;
-            let earned_ns = match urgency {
+            let credit_min_ns = match urgency {
                 None => continue,
-                Some(Urgency::Low | Urgency::Normal) if self.calm_ns == 0 => u64::MAX,
-                _ => turn.now_ns.saturating_sub(account.credited_at_ns).saturating_mul(share) / WHOLE,
+                Some(Urgency::Configured { .. }) => i64::MIN,
+                Some(Urgency::Low | Urgency::Normal | Urgency::High) if self.calm_ns == 0 => credit_max_ns,
+                Some(_) => -(PAUSE_MAX_NS * share / WHOLE).cast_signed(),
             };
-            account.credit_ns = account.credit_ns.saturating_add_unsigned(earned_ns).min(credit_max_ns);
+            let earned_ns = turn.now_ns.saturating_sub(account.credited_at_ns).saturating_mul(share) / WHOLE;
+            account.credit_ns =
+                account.credit_ns.saturating_add_unsigned(earned_ns).clamp(credit_min_ns, credit_max_ns);
             account.credited_at_ns = turn.now_ns;
         }
         self.stays_awake = self.accounts.iter().any(|account| account.is_due(false));
         self.stays_awake
     }
 
-    /// The share of each paced job. Normal ones divide what the configured ones leave, and at least the share of one.
+    /// The share of each paced job. Normal ones divide what the others leave, and at least the share of one, or half of
+    /// that beside a job of high urgency.
     fn shares(&self, urgencies: [Option<Urgency>; N]) -> [u64; N] {
-        let configured = urgencies.map(|urgency| match urgency {
+        let full_share = if self.last.cores_count > 1 { NORMAL_SHARE / 2 } else { NORMAL_SHARE };
+        let fixed = urgencies.map(|urgency| match urgency {
             Some(Urgency::Configured { busy_percent, idle_percent }) => {
                 u64::from(if self.is_asked { busy_percent } else { idle_percent }) * WHOLE / 100
             }
+            Some(Urgency::High) => full_share,
             _ => 0,
         });
         let is_normal = |job: &usize| matches!(urgencies[*job], Some(Urgency::Low | Urgency::Normal));
-        let full_share = if self.last.cores_count > 1 { NORMAL_SHARE / 2 } else { NORMAL_SHARE };
-        let left = BUDGET.saturating_sub(configured.iter().sum()).max(full_share);
+        let least = if urgencies.contains(&Some(Urgency::High)) { full_share / 2 } else { full_share };
+        let left = BUDGET.saturating_sub(fixed.iter().sum()).max(least);
         let share = full_share.min(left / (0..N).filter(is_normal).count().max(1) as u64);
-        std::array::from_fn(|job| if is_normal(&job) { share } else { configured[job] })
+        std::array::from_fn(|job| if is_normal(&job) { share } else { fixed[job] })
     }
 
     /// Grants the slices of a pass. `is_asked` is true if requests wait.

@@ -1,6 +1,6 @@
 //! Jobs that never end, beside turns of a given length.
 
-use super::Urgency::{Critical, Low, Normal, Urgent};
+use super::Urgency::{Critical, High, Low, Normal, Urgent};
 use super::*;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -53,6 +53,41 @@ fn paced_jobs_share_one_slice_and_half_of_the_time() {
         assert_eq!(shares.map(f64::round), [8.0, 8.0, 25.0, 8.0]);
         assert!(longest_ns <= turn_ns.max(SLICE_NS), "{longest_ns}");
     }
+}
+
+#[test]
+fn a_job_of_high_urgency_keeps_its_quarter_beside_three_others() {
+    for turn_ns in [20_000, 2_000_000] {
+        assert_eq!(
+            run([High, Normal, Normal, Normal], turn_ns, 100_000, true).0.map(f64::round),
+            [25.0, 8.0, 8.0, 8.0]
+        );
+        let (shares, _) = run([High, Normal, QUARTER, Normal], turn_ns, 100_000, true);
+        assert_eq!(shares.map(f64::round), [25.0, 6.0, 25.0, 6.0]);
+    }
+}
+
+#[test]
+fn one_slow_slice_puts_a_job_off_only_for_a_moment() {
+    let mut scheduler = Scheduler::<4>::default();
+    let mut begins_ns = Vec::new();
+    let mut now_ns = 0;
+    while begins_ns.len() < 2 {
+        now_ns += 100_000;
+        scheduler
+            .end_turn([Some(Normal); 4], TurnEnd { now_ns, turn_ns: 100_000, requests_count: now_ns, cores_count: 1 });
+        scheduler.begin_pass(true);
+        for job in 0..4 {
+            if scheduler.take_slice(job, || now_ns).is_some() {
+                let spent_ns = if job == 0 { SPENT_MAX_NS } else { SLICE_NS };
+                begins_ns.extend((job == 0).then_some(now_ns));
+                scheduler.charge(job, spent_ns);
+                now_ns += spent_ns;
+            }
+        }
+    }
+    let pause_ns = begins_ns[1] - begins_ns[0] - SPENT_MAX_NS;
+    assert!(pause_ns < PAUSE_MAX_NS * 11 / 10, "{pause_ns}");
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl CoreWalk {
             () if !self.is_under_way => None,
             () if core.keyspace.is_snapshot_awaited() => Some(Urgency::Urgent),
             () if self.is_delayed || self.unwritten_bytes >= self.window_bytes => None,
-            () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::Normal }),
+            () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::High }),
         }
     }
 

@@ -3,6 +3,10 @@
 //! A clone takes constant time. A change copies the shared nodes on its path, so it never shows in another copy. The shape of
 //! a trie depends only on the hashes in it. So copies that have got the same changes can share their nodes again ([`Adopt`]).
 
+use std::borrow::Borrow;
+use std::hash::{BuildHasher, Hash};
+
+use super::hash::SeededState;
 use super::immutable::Immutable;
 
 /// Each level uses so many bits of the hash, beginning with the highest.
@@ -66,7 +70,17 @@ impl<T: Clone> Trie<T> {
             depth += 1;
         }
         let Node::Leaf(items) = &trie.0 else { return None };
-        items.iter().find(|(own, item)| *own == hash && is_wanted(item)).map(|(_, item)| item)
+        Some(&items[position_in(items, hash, is_wanted).ok()?].1)
+    }
+
+    fn find_mut(&mut self, hash: u64, depth: u32, is_wanted: impl Fn(&T) -> bool) -> Option<&mut T> {
+        match &mut self.0 {
+            Node::Empty => None,
+            Node::Leaf(items) => position_in(items, hash, is_wanted).ok().map(|at| &mut items.make_mut()[at].1),
+            Node::Branch(branch) => {
+                branch.make_mut().children[child_index(hash, depth)].find_mut(hash, depth + 1, is_wanted)
+            }
+        }
     }
 
     /// Visits all items, in the order of their hashes.
@@ -83,9 +97,9 @@ impl<T: Clone> Trie<T> {
     /// Adds, changes or removes an item: `change` gets the old one, if any, and returns what takes its place.
     pub fn update(&mut self, hash: u64, is_wanted: impl Fn(&T) -> bool, change: impl FnOnce(Option<T>) -> Option<T>) {
         self.edit_leaf(hash, 0, |items| {
-            let found = items.iter().position(|(own, item)| *own == hash && is_wanted(item));
-            let at = found.unwrap_or_else(|| items.partition_point(|(own, _)| *own < hash));
-            match change(found.map(|at| items.remove(at).1)) {
+            let found = position_in(items, hash, is_wanted);
+            let (Ok(at) | Err(at)) = found;
+            match change(found.ok().map(|at| items.remove(at).1)) {
                 Some(item) => {
                     items.reserve_exact(1);
                     items.insert(at, (hash, item));
@@ -199,6 +213,62 @@ impl<T: Adopt, const N: usize> Adopt for [T; N] {
     }
 }
 
+/// A map in a [`Trie`]. It never rehashes.
+#[derive(Clone)]
+pub struct TrieMap<K, V> {
+    pairs: Trie<(K, V)>,
+    hasher: SeededState,
+}
+
+impl<K, V> Default for TrieMap<K, V> {
+    fn default() -> Self {
+        TrieMap { pairs: Trie::default(), hasher: SeededState::default() }
+    }
+}
+
+impl<K: Clone + Eq + Hash, V: Clone> TrieMap<K, V> {
+    pub fn count(&self) -> usize {
+        self.pairs.len()
+    }
+
+    #[inline]
+    pub fn get<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.pairs.find(self.hasher.hash_one(key), |(own, _)| own.borrow() == key).map(|(_, value)| value)
+    }
+
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.pairs.find_mut(self.hasher.hash_one(key), 0, |(own, _)| own == key).map(|(_, value)| value)
+    }
+
+    /// In no particular order.
+    pub fn values(&self) -> Vec<&V> {
+        let mut values = Vec::with_capacity(self.count());
+        self.pairs.for_each(|(_, value)| values.push(value));
+        values
+    }
+
+    /// Adds a pair. It replaces the key and the value of one with an equal key.
+    pub fn insert(&mut self, key: K, value: V) {
+        self.pairs.update(self.hasher.hash_one(&key), |(own, _)| *own == key, |_| Some((key.clone(), value)));
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let value = self.get(key)?.clone();
+        self.pairs.update(self.hasher.hash_one(key), |(own, _)| own == key, |_| None);
+        Some(value)
+    }
+}
+
+/// The index of an item in a leaf, or else where it belongs.
+#[inline]
+fn position_in<T>(items: &[(u64, T)], hash: u64, is_wanted: impl Fn(&T) -> bool) -> Result<usize, usize> {
+    let first = items.partition_point(|(own, _)| *own < hash);
+    (first..items.len()).take_while(|at| items[*at].0 == hash).find(|at| is_wanted(&items[*at].1)).ok_or(first)
+}
+
 fn child_index(hash: u64, depth: u32) -> usize {
     (hash << (depth * LEVEL_BITS) >> (u64::BITS - LEVEL_BITS)) as usize
 }
@@ -214,6 +284,19 @@ mod tests {
         fn adopt(&mut self, other: &u64) -> bool {
             self == other
         }
+    }
+
+    #[test]
+    fn a_change_of_a_map_does_not_show_in_its_copy() {
+        let mut map = TrieMap::default();
+        (0..1000).for_each(|key| map.insert(key, key));
+        let copy = map.clone();
+        *map.get_mut(&1).unwrap() = 0;
+        map.insert(2, 0);
+        assert_eq!([3, 3, 1000].map(|key| map.remove(&key)), [Some(3), None, None]);
+        assert_eq!([1, 2, 3].map(|key| map.get(&key).copied()), [Some(0), Some(0), None]);
+        assert_eq!((map.count(), copy.values().len()), (999, 1000));
+        assert!((0..1000).all(|key| copy.get(&key) == Some(&key)));
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub struct Observations {
 }
 
 /// What one core knows about the clients of all cores that cache keys (`tracking`).
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Caching {
     /// Which clients cache which keys (client-side caching).
     pub prefixes: Prefixes,

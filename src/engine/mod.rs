@@ -15,7 +15,7 @@ pub mod commits;
 pub mod compression;
 pub mod context;
 pub mod core;
-mod core_parts;
+pub mod core_parts;
 pub mod defragmentation;
 pub mod disk_waits;
 pub mod durations;

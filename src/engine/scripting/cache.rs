@@ -15,7 +15,8 @@ use bytes::Bytes;
 
 use super::reach::{Profile, Reach};
 use super::run::prepare;
-use crate::base::hash::HashMap;
+use crate::base::immutable::Immutable;
+use crate::base::trie::TrieMap;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::script::{Digest, FunctionFlags, Job, Outcome, Shebang};
@@ -37,16 +38,16 @@ pub struct ScriptUse {
     flushes_count: u64,
 }
 
-/// One core's copy of the cache.
+/// One core's copy of the cache. A clone takes constant time, and shares all memory until either is changed.
 #[derive(Clone, Default)]
 pub struct ScriptCache {
-    scripts: HashMap<Digest, CachedScript>,
+    scripts: TrieMap<Digest, CachedScript>,
     /// The digests by code, so that EVAL need not compute them.
-    digests: HashMap<Bytes, Digest>,
+    digests: TrieMap<Bytes, Digest>,
     /// The length of all code.
     code_bytes: usize,
     /// The scripts that may be evicted, by the generation of their last use. No generation is empty.
-    generations: BTreeMap<u64, BTreeSet<Digest>>,
+    generations: Immutable<BTreeMap<u64, BTreeSet<Digest>>>,
     /// The number of scripts in `generations`.
     evictable_count: usize,
     /// The latest generation that this core has heard of.
@@ -68,7 +69,7 @@ pub(super) struct CachedScript {
 impl ScriptCache {
     /// Whether there is a script with this digest.
     pub fn contains(&self, digest: Digest) -> bool {
-        self.scripts.contains_key(&digest)
+        self.get(digest).is_some()
     }
 
     /// The code of the script with this digest, if there is one.
@@ -105,13 +106,13 @@ impl ScriptCache {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.scripts.len()
+        self.scripts.count()
     }
 
     /// The code of all scripts and what it takes to find them, about.
     pub(super) fn memory_bytes(&self) -> usize {
         const ENTRY_BYTES: usize = size_of::<(Digest, CachedScript)>() + size_of::<(Bytes, Digest)>();
-        self.code_bytes + self.scripts.len() * ENTRY_BYTES + self.evictable_count * size_of::<Digest>()
+        self.code_bytes + self.len() * ENTRY_BYTES + self.evictable_count * size_of::<Digest>()
     }
 
     /// Whether a use of this script is its first in the latest generation.
@@ -152,7 +153,7 @@ impl ScriptCache {
             Some(_) => return Vec::new(),
             None => self.insert(digest, code, Some(generation)),
         }
-        self.generations.entry(generation).or_default().insert(digest);
+        self.generations.make_mut().entry(generation).or_default().insert(digest);
         self.evictable_count += 1;
         self.evict()
     }
@@ -160,7 +161,7 @@ impl ScriptCache {
     /// Removes the generations that have none of the [`EVICTABLE_MAX`] most recently used scripts. Returns their scripts.
     fn evict(&mut self) -> Vec<Digest> {
         let mut evicted = Vec::new();
-        while let Some(oldest) = self.generations.first_entry()
+        while let Some(oldest) = self.generations.make_mut().first_entry()
             && self.evictable_count - oldest.get().len() >= EVICTABLE_MAX
         {
             self.evictable_count -= oldest.get().len();
@@ -175,10 +176,11 @@ impl ScriptCache {
     }
 
     fn leave_generation(&mut self, generation: u64, digest: Digest) {
-        let members = self.generations.get_mut(&generation).expect("an evictable script is in its generation");
+        let generations = self.generations.make_mut();
+        let members = generations.get_mut(&generation).expect("an evictable script is in its generation");
         members.remove(&digest);
         if members.is_empty() {
-            self.generations.remove(&generation);
+            generations.remove(&generation);
         }
         self.evictable_count -= 1;
     }
@@ -186,7 +188,6 @@ impl ScriptCache {
     /// Keeps a script until the cache is flushed. `code` replaces this core's own copy.
     fn pin(&mut self, digest: Digest, code: Bytes) {
         let Some(script) = self.scripts.get_mut(&digest) else { return self.insert(digest, code, None) };
-        self.digests.remove(&code);
         self.digests.insert(code.clone(), digest);
         script.code = code;
         if let Some(generation) = script.generation.take() {
@@ -353,10 +354,10 @@ mod tests {
                 uses.reverse();
                 uses.iter().filter(|(from, _)| *from != core).for_each(|(_, used)| _ = cache.record(used.clone()));
             }
-            assert!(caches.iter().all(|cache| cache.generations == caches[0].generations));
+            assert!(caches.iter().all(|cache| *cache.generations == *caches[0].generations));
         }
         for cache in &caches {
-            assert_eq!([cache.len(), cache.digests.len()], [cache.evictable_count; 2]);
+            assert_eq!([cache.len(), cache.digests.count()], [cache.evictable_count; 2]);
             assert!((EVICTABLE_MAX..2 * EVICTABLE_MAX).contains(&cache.len()));
         }
     }

@@ -3,19 +3,18 @@
 //! Core 0 decides which libraries there are. It compiles new ones, applies the [`LibraryChange`] to its own copy, and
 //! publishes it to the other cores. A change costs what its own libraries do, however many others there are.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use super::Scripting;
 use super::reach::{Profile, Reach};
 use super::run::prepare;
+use crate::base::immutable::Immutable;
+use crate::base::trie::TrieMap;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::script::{FunctionFacts, Job, Outcome, Shebang};
 
-/// A library of functions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A library of functions. It exists once, for all cores.
+#[derive(Debug)]
 pub struct Library {
     pub name: Vec<u8>,
     /// With its first line.
@@ -27,13 +26,12 @@ pub struct Library {
     profiles: Vec<Profile>,
 }
 
-/// A set of libraries, in which no two have the same name or a function of the same name.
+/// A set of libraries, in which no two have the same name or a function of the same name. A clone takes constant time.
 #[derive(Clone, Default)]
 pub struct Libraries {
-    by_name: BTreeMap<Vec<u8>, Library>,
-    /// For the name of a function in lower case: the name of its library, and its index there.
-    by_function: HashMap<Vec<u8>, (Vec<u8>, usize)>,
-    functions_count: usize,
+    by_name: TrieMap<Vec<u8>, Immutable<Library>>,
+    /// For the name of a function in lower case: its library, and its index there.
+    by_function: TrieMap<Vec<u8>, (Immutable<Library>, usize)>,
     code_bytes: usize,
 }
 
@@ -41,9 +39,9 @@ pub struct Libraries {
 #[derive(Clone, Debug)]
 pub enum LibraryChange {
     /// These take the place of libraries with the same names.
-    Add(Vec<Library>),
+    Add(Vec<Immutable<Library>>),
     /// These take the place of all libraries.
-    ReplaceAll(Vec<Library>),
+    ReplaceAll(Vec<Immutable<Library>>),
     Delete(Vec<u8>),
 }
 
@@ -57,17 +55,23 @@ pub enum RestorePolicy {
 
 impl Libraries {
     /// In the order of their names.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Library> {
-        self.by_name.values()
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Immutable<Library>> {
+        let mut all = self.by_name.values();
+        all.sort_unstable_by_key(|library| &library.name);
+        all.into_iter()
+    }
+
+    pub fn count(&self) -> usize {
+        self.by_name.count()
     }
 
     pub fn contains(&self, name: &[u8]) -> bool {
-        self.by_name.contains_key(name)
+        self.by_name.get(name).is_some()
     }
 
     /// How many functions all libraries have.
     pub fn functions_count(&self) -> usize {
-        self.functions_count
+        self.by_function.count()
     }
 
     /// The length of the code of all libraries.
@@ -90,8 +94,7 @@ impl Libraries {
     #[inline]
     fn locate(&self, function: &[u8]) -> Option<(&Library, usize)> {
         let found = self.by_function.get(function).or_else(|| self.by_function.get(&function.to_ascii_lowercase()));
-        let (name, index) = found?;
-        Some((&self.by_name[name], *index))
+        found.map(|(library, index)| (&**library, *index))
     }
 
     /// Fails with Redis's text if a function of `new` exists in a library that is not about to be replaced.
@@ -104,25 +107,23 @@ impl Libraries {
     }
 
     /// Neither the name of the library nor that of one of its functions may be taken.
-    fn insert(&mut self, library: Library) {
+    fn insert(&mut self, library: Immutable<Library>) {
         for (index, facts) in library.functions.iter().enumerate() {
-            self.by_function.insert(facts.name.to_ascii_lowercase(), (library.name.clone(), index));
+            self.by_function.insert(facts.name.to_ascii_lowercase(), (library.clone(), index));
         }
-        self.functions_count += library.functions.len();
         self.code_bytes += library.code.len();
         self.by_name.insert(library.name.clone(), library);
     }
 
-    fn remove(&mut self, name: &[u8]) -> Option<Library> {
-        let library = self.by_name.remove(name)?;
+    fn remove(&mut self, name: &[u8]) -> Option<Immutable<Library>> {
+        let library = self.by_name.remove(&name.to_vec())?;
         library.functions.iter().for_each(|facts| _ = self.by_function.remove(&facts.name.to_ascii_lowercase()));
-        self.functions_count -= library.functions.len();
         self.code_bytes -= library.code.len();
         Some(library)
     }
 
-    fn into_vec(self) -> Vec<Library> {
-        self.by_name.into_values().collect()
+    fn into_vec(self) -> Vec<Immutable<Library>> {
+        self.iter().cloned().collect()
     }
 }
 
@@ -224,7 +225,7 @@ fn compile_into(core: &mut Core, libraries: &mut Libraries, code: &[u8]) -> Resu
     let profiles = reaches.zip(&functions).map(|(reach, facts)| Profile::new(reach, Some(facts.flags))).collect();
     let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions, profiles };
     libraries.check_functions(&library, |_| false).inspect_err(|_| core.scripting.unload(generation))?;
-    libraries.insert(library);
+    libraries.insert(Immutable::new(library));
     Ok(())
 }
 

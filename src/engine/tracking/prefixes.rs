@@ -6,7 +6,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 
 /// The prefixes on one core.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Prefixes {
     prefixes: HashMap<Bytes, Prefix>,
     /// Some prefix has gathered keys.
@@ -14,7 +14,7 @@ pub struct Prefixes {
 }
 
 /// Who listens to a prefix, and the keys that have changed since they were told, each with the client that changed it last.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Prefix {
     clients: HashMap<u64, ClientRef>,
     changed: HashMap<Bytes, u64>,
@@ -49,11 +49,6 @@ impl Prefixes {
     /// The clients that listen, once for each of their prefixes.
     pub fn listeners(&self) -> impl Iterator<Item = ClientRef> {
         self.prefixes.values().flat_map(|prefix| prefix.clients.values().copied())
-    }
-
-    /// Each prefix with each of its listeners.
-    pub fn all(&self) -> impl Iterator<Item = (Bytes, ClientRef)> {
-        self.prefixes.iter().flat_map(|(name, prefix)| prefix.clients.values().map(|client| (name.clone(), *client)))
     }
 
     /// The client listens to a prefix from now on.

@@ -49,7 +49,7 @@ impl Redirect {
 }
 
 /// One core's copy of all redirects.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Redirects {
     /// By the id of the tracking client.
     by_client: BTreeMap<u64, Redirect>,

@@ -9,26 +9,25 @@
 //! The standby core begins to work while core 0 is stuck, when nobody can brief it. So it gets all announcements, but is not
 //! woken for them. Resting cores still take part in what concerns the node's files, role and slots.
 
-use bytes::Bytes;
-
 use super::CoreServer;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::hash::{HashMap, HashSet};
+use crate::base::hash::HashSet;
 use crate::base::immutable::Immutable;
 use crate::base::slot::Slot;
 use crate::commands::server::info::Share;
 use crate::engine::accounts::AccountsCopy;
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::Core;
+use crate::engine::core_parts::Caching;
 use crate::engine::latency::LatencyEvents;
 use crate::engine::pubsub::Subscriptions;
 use crate::engine::scripting::cache::ScriptCache;
 use crate::engine::scripting::libraries::Libraries;
 use crate::engine::slot_usage::SlotCost;
 use crate::engine::stalls::Stalls;
-use crate::engine::tracking::{self, Redirect};
+use crate::engine::tracking;
 use crate::replication::machine::Receipt;
 
 /// What only the working cores and the standby core know. The default is what a resting core keeps.
@@ -36,13 +35,11 @@ use crate::replication::machine::Receipt;
 pub struct Briefing {
     state_version: u64,
     accounts: Option<AccountsCopy>,
-    scripts: ScriptCache,
-    libraries: Libraries,
+    /// A core that begins to rest frees its own at a tick, because the barrier must not wait for that.
+    scripts: Option<(ScriptCache, Libraries)>,
     listeners: HashSet<u64>,
     subscriptions: Subscriptions,
-    prefixes: Vec<(Bytes, ClientRef)>,
-    redirects: Vec<Redirect>,
-    moved_clients: HashMap<u64, ClientRef>,
+    caching: Caching,
     monitors: Vec<ClientRef>,
     stalls: Stalls,
     receipts: Vec<Receipt>,
@@ -53,13 +50,10 @@ impl Briefing {
         Briefing {
             state_version: mesh.state_version(),
             accounts: Some(core.accounts.copy()),
-            scripts: core.scripting.cache.clone(),
-            libraries: core.scripting.libraries().clone(),
+            scripts: Some((core.scripting.cache.clone(), core.scripting.libraries().clone())),
             listeners: listeners.ids().clone(),
             subscriptions: core.subscriptions.clone(),
-            prefixes: core.caching.prefixes.all().collect(),
-            redirects: core.caching.redirects.iter().copied().collect(),
-            moved_clients: core.caching.moved_clients.clone(),
+            caching: core.caching.clone(),
             monitors: core.monitors.clone(),
             stalls: core.stalls,
             receipts: core.stamps.receipts.clone(),
@@ -70,14 +64,13 @@ impl Briefing {
     pub(super) fn apply(&self, CoreServer { core, mesh, listeners, offers, .. }: &mut CoreServer) {
         mesh.set_state_version(self.state_version);
         self.accounts.iter().for_each(|copy| core.accounts.adopt(copy));
-        core.scripting.adopt(self.scripts.clone(), self.libraries.clone());
+        self.scripts.clone().into_iter().for_each(|(cache, libraries)| core.scripting.adopt(cache, libraries));
         listeners.reset(self.listeners.clone());
         core.subscriptions.clone_from(&self.subscriptions);
         *offers = Default::default();
-        core.caching = Default::default();
-        self.prefixes.iter().for_each(|(prefix, client)| core.caching.prefixes.add_prefix(prefix, *client));
-        self.redirects.iter().for_each(|redirect| core.caching.redirects.set(redirect.from.id, Some(*redirect)));
-        core.caching.moved_clients.clone_from(&self.moved_clients);
+        core.caching.clone_from(&self.caching);
+        // Core 0 tells of its own keys.
+        core.caching.prefixes.take_news();
         tracking::prefixes_changed(core);
         core.monitors.clone_from(&self.monitors);
         core.stalls.adopt_client_pause(&self.stalls);
@@ -147,10 +140,24 @@ pub(super) fn begin(server: &mut CoreServer) {
     server.census.show_figures(server.core.id, |_| Share::at_rest(&server.core, None));
 }
 
+/// Whether this core rests.
+#[inline]
+fn rests(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
+    core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count()
+}
+
+/// Frees the scripts that a resting core has had.
+pub(super) fn tick(server: &mut CoreServer) {
+    if rests(server) && server.core.id != CoreId::STANDBY {
+        server.core.scripting.adopt(ScriptCache::default(), Libraries::default());
+    }
+}
+
 /// Shows this core's figures if it rests. That must precede its envelopes, so that INFO agrees with what it has confirmed.
 #[inline]
-pub(super) fn show_figures(CoreServer { core, mesh, census, .. }: &mut CoreServer) {
-    if core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count() {
+pub(super) fn show_figures(server: &mut CoreServer) {
+    if rests(server) {
+        let CoreServer { core, mesh, census, .. } = server;
         core.memory.transfers.set_messages(mesh.gained_bytes());
         census.show_figures(core.id, |last| Share::at_rest(core, last));
     }

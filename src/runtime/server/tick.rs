@@ -2,7 +2,7 @@
 
 use super::client_walk::{self, Clients, Visited};
 use super::waits::Until;
-use super::{CoreServer, congestion, limits, maintenance, unread_pipelines};
+use super::{CoreServer, congestion, limits, maintenance, resting, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::ClientFigures;
@@ -51,6 +51,7 @@ impl CoreServer {
         if let Some(client) = congestion::victim(&self.core, &self.connections, indexes.into_iter()) {
             limits::evict_client(self, client);
         }
+        resting::tick(self);
         self.mesh.release_spares();
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
         self.mesh.limit_queues(transit_bytes_max(&self.core.config, self.core.active_cores));

@@ -36,7 +36,7 @@ impl CommonFigures {
             .filter_map(|(name, which)| Some((name, credentials?.facts(which)?)));
         CommonFigures {
             functions_count: core.scripting.libraries().functions_count(),
-            libraries_count: core.scripting.libraries().iter().len(),
+            libraries_count: core.scripting.libraries().count(),
             libraries_bytes: core.scripting.libraries().code_bytes() as u64,
             channels_count: core.subscriptions.names_count(Kind::Channel),
             patterns_count: core.subscriptions.names_count(Kind::Pattern),

@@ -596,7 +596,7 @@ fn finish_start(host: &mut impl FirstHost, reading: &Reading, slots: &SlotSet, v
     }
     let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
     host.publish(updates.collect(), None);
-    let has_libraries = host.core().scripting.libraries().iter().len() > 0;
+    let has_libraries = host.core().scripting.libraries().count() > 0;
     bus::step_with(host, |machine, _| {
         machine.note(Fact::LoadedKeys(slots));
         if has_libraries {

@@ -4,6 +4,7 @@ mod sweep;
 
 use std::time::Duration;
 
+use super::memory::peak::allocations_in;
 use super::scaling::set_active;
 use super::script::TestNode;
 
@@ -110,6 +111,31 @@ fn cores_that_become_active_share_the_compiled_users() {
     set_active(&mut node, admin, 4);
     let each_bytes = (node.allocated_bytes() - before_bytes) / 100;
     assert!(each_bytes < PATTERN_BYTES as i64, "{each_bytes}");
+}
+
+/// The blocks that a node allocates while it goes from one active core to four, after it has got `line` for each number.
+fn blocks_for_more_cores(first_line: &str, count: usize, line: impl Fn(usize) -> String) -> u64 {
+    let mut node =
+        TestNode::new(4, "active-cores 1\ncluster-enabled no\nreplica-read-only no\nenable-debug-command yes");
+    let admin = node.client(0);
+    assert!(!node.call(admin, first_line).is_error());
+    (0..count).for_each(|number| assert!(!node.call(admin, &line(number)).is_error(), "{}", line(number)));
+    // The standby core catches up.
+    node.advance(Duration::from_millis(300));
+    // With the first tick after the move, a replica would begin to look for expired keys.
+    node.expect(admin, "DEBUG SET-ACTIVE-EXPIRE 0", &["+OK"]);
+    allocations_in(|| set_active(&mut node, admin, 4))
+}
+
+fn assert_more_cores_cost_nothing_for_each(first_line: &str, line: impl Fn(usize) -> String) {
+    let [few, many] = [20, 1020].map(|count| blocks_for_more_cores(first_line, count, &line));
+    assert!(many < few + 100, "{many} blocks for {few}");
+}
+
+#[test]
+fn cores_that_become_active_copy_no_script_and_no_library() {
+    assert_more_cores_cost_nothing_for_each("PING", |number| format!("EVAL return({number}) 0"));
+    assert_more_cores_cost_nothing_for_each("PING", |number| load(&format!("f{number}"), 1));
 }
 
 #[test]

@@ -2,13 +2,12 @@
 //!
 //! A table that is full or sparse becomes the *old* one. Each later change moves a few of its items to the new one.
 
-use std::hash::{BuildHasher, Hash};
 use std::iter::Chain;
+use std::ops::Range;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::IntoIter;
 
-use super::hash::SeededState;
 use super::sparse;
 
 /// A change empties so many buckets of the old table.
@@ -52,6 +51,13 @@ impl<T: Hashed> GradualTable<T> {
 
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.new.iter().chain(self.old.iter().flat_map(|old| &old.table))
+    }
+
+    /// The items in these buckets, or `None` if the table ends before them. Changes move items between buckets.
+    pub fn items_in(&self, buckets: Range<usize>) -> Option<impl Iterator<Item = &T>> {
+        let tables = [&self.new].into_iter().chain(self.old.as_ref().map(|old| &old.table));
+        let has_any = tables.clone().any(|table| buckets.start < table.num_buckets());
+        has_any.then(|| tables.flat_map(move |table| buckets.clone().filter_map(|at| table.get_bucket(at))))
     }
 
     #[inline]
@@ -119,57 +125,6 @@ impl<T> IntoIterator for GradualTable<T> {
 
     fn into_iter(self) -> Self::IntoIter {
         self.new.into_iter().chain(self.old.map(|old| old.table).unwrap_or_default())
-    }
-}
-
-/// A map in a [`GradualTable`].
-#[derive(Default)]
-pub struct GradualMap<K, V> {
-    table: GradualTable<Pair<K, V>>,
-    hasher: SeededState,
-}
-
-struct Pair<K, V> {
-    hash: u64,
-    key: K,
-    value: V,
-}
-
-impl<K, V> Hashed for Pair<K, V> {
-    fn table_hash(&self) -> u64 {
-        self.hash
-    }
-}
-
-impl<K: Eq + Hash, V: Default> GradualMap<K, V> {
-    pub fn len(&self) -> usize {
-        self.table.len()
-    }
-
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
-    }
-
-    pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.table.iter().map(|pair| &pair.key)
-    }
-
-    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.table.find_mut(self.hasher.hash_one(key), |pair| pair.key == *key).map(|pair| &mut pair.value)
-    }
-
-    /// The value of a key, which gets the default one if it is new.
-    pub fn get_or_default(&mut self, key: K) -> &mut V {
-        let hash = self.hasher.hash_one(&key);
-        if self.table.find(hash, |pair| pair.key == key).is_none() {
-            return &mut self.table.insert_unique(Pair { hash, key, value: V::default() }).value;
-        }
-        &mut self.table.find_mut(hash, |pair| pair.key == key).expect("the key was just found").value
-    }
-
-    pub fn remove(&mut self, key: &K) -> Option<V> {
-        self.table.remove(self.hasher.hash_one(key), |pair| pair.key == *key).map(|pair| pair.value)
     }
 }
 

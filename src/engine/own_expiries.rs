@@ -3,32 +3,24 @@
 //! What the primary has written expires when the primary says so. Of these it knows nothing: without a look of this node's own
 //! they would be hidden when their time is over, and stay.
 
-use std::collections::VecDeque;
-
 use super::attention;
 use super::core::Core;
 use super::execute::Call;
 use super::keys;
 use super::loans;
 use super::scheduler::TimeSlice;
-use crate::base::hash::HashSet;
-use crate::base::slot::{SlotSet, key_slot};
-use crate::keyspace::{Key, Lookup};
+use crate::base::slot::SlotSet;
+use crate::keyspace::{Key, KeyCursor, KeyMap, Lookup};
 
-/// Keys that are looked at between two looks at the clock.
-const LOOKS_AT_ONCE: usize = 100;
 /// It goes on before the next tick while one in so many has expired.
 const ONE_DEAD_IN: usize = 10;
-
-/// A database and a key.
-type Name = (u16, Box<[u8]>);
 
 /// The keys of one core that clients of a replica have given a time to live.
 #[derive(Default)]
 pub struct OwnExpiries {
-    keys: HashSet<Name>,
-    /// The same, in the order in which they are looked at.
-    queue: VecDeque<Name>,
+    keys: KeyMap<()>,
+    /// Where the search for expired keys goes on.
+    cursor: KeyCursor,
 }
 
 impl OwnExpiries {
@@ -43,38 +35,34 @@ impl OwnExpiries {
 
     /// Takes out the keys of these slots, which move to another core.
     pub fn take_slots(&mut self, slots: &SlotSet) -> OwnExpiries {
-        let (mut moved, all) = (OwnExpiries::default(), std::mem::take(self));
-        for name in all.queue {
-            if slots.contains(key_slot(&name.1)) { moved.add(name) } else { self.add(name) }
-        }
-        moved
+        OwnExpiries { keys: self.keys.take_slots(slots), ..OwnExpiries::default() }
     }
 
     /// Adds the keys of slots that have come from another core.
     pub fn put_slots(&mut self, moved: OwnExpiries) {
-        moved.queue.into_iter().for_each(|name| self.add(name));
+        self.keys.put_slots(moved.keys);
     }
 
-    fn add(&mut self, name: Name) {
-        if self.keys.insert(name.clone()) {
-            self.queue.push_back(name);
+    /// Forgets some keys, on a primary: they expire like all others there. Returns true if any are left.
+    pub fn forget_some(&mut self) -> bool {
+        for (db, key) in self.keys.scan(&mut self.cursor).unwrap_or_default() {
+            self.keys.remove(db, Key::new(&key));
         }
+        !self.is_empty()
     }
 }
 
 /// A client of a replica has written.
 #[cold]
 pub fn written(core: &mut Core, call: &Call<'_>) {
-    let db = call.caller.db;
+    let db = usize::from(call.caller.db);
 
     // What could not be found is in no key either.
     let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
-        if core
-            .keyspace
-            .inspect(usize::from(db), Key::new(key), Lookup::Quiet)
-            .is_some_and(|info| info.expiry.is_some())
-        {
-            loans::as_owner(core, loans::holder(core, key), |core| core.own_expiries.add((db, key.into())));
+        if core.keyspace.inspect(db, Key::new(key), Lookup::Quiet).is_some_and(|info| info.expiry.is_some()) {
+            loans::as_owner(core, loans::holder(core, key), |core| {
+                *core.own_expiries.keys.get_or_default(db, Key::new(key))
+            });
         }
         Ok(())
     });
@@ -86,21 +74,21 @@ pub fn expire(core: &mut Core, slice: TimeSlice) -> bool {
         return false;
     }
     core.keyspace.set_clock(core.clock.unix(), false);
-    let count = core.own_expiries.queue.len();
-    let (mut looked, mut gone, mut has_time) = (0, 0, true);
-    while looked < count && has_time {
-        let Some(name) = core.own_expiries.queue.pop_front() else { break };
-        let found = core.keyspace.inspect(usize::from(name.0), Key::new(&name.1), Lookup::Quiet);
-        if found.is_some_and(|info| info.expiry.is_some()) {
-            core.own_expiries.queue.push_back(name);
-        } else {
-            core.own_expiries.keys.remove(&name);
-            gone += 1;
+    let Core { own_expiries: OwnExpiries { keys, cursor }, keyspace, nanos, .. } = core;
+    let mut looked = 0;
+    let count_before = keys.len();
+    let has_more = slice.repeat(nanos, || {
+        let Some(some) = keys.scan(cursor) else { return false };
+        looked += some.len();
+        for (db, key) in some.iter().map(|(db, key)| (*db, Key::new(key))) {
+            if keyspace.inspect(db, key, Lookup::Quiet).is_none_or(|info| info.expiry.is_none()) {
+                keys.remove(db, key);
+            }
         }
-        looked += 1;
-        has_time = looked % LOOKS_AT_ONCE != 0 || slice.lasts(&core.nanos);
-    }
+        true
+    });
+    let gone = count_before - keys.len();
     core.keyspace.set_clock(core.clock.unix(), true);
     attention::settle_apart(core);
-    !has_time && looked < count && gone * ONE_DEAD_IN >= looked
+    has_more && gone * ONE_DEAD_IN >= looked
 }

@@ -3,16 +3,16 @@
 //! The connection's core remembers on which cores a client watches something (`Client::watch_cores`); what is watched, and whether it
 //! was touched, is known where the keys are, so that EXEC is decided without a race.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
-use crate::base::gradual::GradualMap;
 use crate::base::hash::{HashMap, HashSet};
-use crate::base::slot::{SlotSet, key_slot};
+use crate::base::slot::{Slot, SlotSet};
 use crate::base::sparse::Sparse;
-use crate::keyspace::{Key, Keyspace};
+use crate::keyspace::{Key, KeyMap, Keyspace};
 
-/// About what a watch takes in all tables, beside the copies of its key.
-const WATCH_BYTES: usize = 256;
+/// About what a watch takes in all tables, beside the copies of its key. The first of a slot takes more, and later ones less.
+const WATCH_BYTES: usize = 384;
 /// A watched key is in both tables of [`Watches`], and among the marks of the keyspace.
 const KEY_COPIES_COUNT: usize = 3;
 
@@ -49,35 +49,26 @@ impl WatchedKeys {
     }
 }
 
-/// Everything watched on one core.
+/// Everything watched on one core, or in some slots on their way to another.
 #[derive(Default)]
 pub struct Watches {
-    by_key: GradualMap<(usize, Box<[u8]>), Vec<u64>>,
+    by_key: KeyMap<Vec<u64>>,
     by_client: HashMap<u64, Watching>,
 }
 
 /// What one client watches.
 #[derive(Default)]
 struct Watching {
-    keys: Vec<Watched>,
+    by_slot: BTreeMap<Slot, Vec<Watched>>,
     touched: bool,
 }
 
 /// A key that a client watches.
 struct Watched {
-    place: (usize, Box<[u8]>),
+    db: usize,
+    key: Box<[u8]>,
     /// It was there when the watch began: its expiry is a change. One that was not and has come since has been noted then.
     was_there: bool,
-}
-
-/// What clients watch of some slots, on its way to another core.
-pub struct MovedWatches(Vec<MovedWatch>);
-
-struct MovedWatch {
-    client_id: u64,
-    watched: Watched,
-    /// Something that the client watches was touched.
-    touched: bool,
 }
 
 impl Watches {
@@ -91,47 +82,44 @@ impl Watches {
         self.by_key.len()
     }
 
-    /// Takes out what clients watch of these slots.
-    pub fn take_slots(&mut self, keyspace: &mut Keyspace, slots: &SlotSet) -> MovedWatches {
-        let mut moved = Vec::new();
-        if self.by_client.is_empty() {
-            return MovedWatches(moved);
-        }
-        let is_among = |place: &(usize, Box<[u8]>)| slots.contains(key_slot(&place.1));
-        for (client_id, watching) in &mut self.by_client {
-            let touched = watching.touched;
-            for watched in watching.keys.extract_if(.., |watched| is_among(&watched.place)) {
-                self.by_key.remove(&watched.place);
-                keyspace.unmark(watched.place.0, &watched.place.1);
-                moved.push(MovedWatch { client_id: *client_id, watched, touched });
+    /// Takes out what clients watch of these slots. That takes a step for each slot of each client, however many keys it watches there.
+    pub fn take_slots(&mut self, slots: &SlotSet) -> Watches {
+        let mut moved = Watches { by_key: self.by_key.take_slots(slots), ..Watches::default() };
+        self.by_client.retain(|client_id, watching| {
+            let by_slot: BTreeMap<_, _> = watching.by_slot.extract_if(.., |slot, _| slots.contains(*slot)).collect();
+            if !by_slot.is_empty() {
+                moved.by_client.insert(*client_id, Watching { by_slot, touched: watching.touched });
             }
-        }
-        self.by_client.retain(|_, watching| !watching.keys.is_empty());
-        MovedWatches(moved)
+            !watching.by_slot.is_empty()
+        });
+        moved
     }
 
     /// Puts in what clients have watched on another core.
-    pub fn put_slots(&mut self, keyspace: &mut Keyspace, moved: MovedWatches) {
-        for MovedWatch { client_id, watched, touched } in moved.0 {
+    pub fn put_slots(&mut self, moved: Watches) {
+        self.by_key.put_slots(moved.by_key);
+        for (client_id, Watching { by_slot, touched }) in moved.by_client {
             let watching = self.by_client.entry(client_id).or_default();
             watching.touched |= touched;
-            keyspace.mark(watched.place.0, &watched.place.1);
-            self.by_key.get_or_default(watched.place.clone()).push(client_id);
-            watching.keys.push(watched);
+            watching.by_slot.extend(by_slot);
         }
     }
 
     /// Watches a key for a client. One that is there but expired counts as not there.
     pub fn add(&mut self, keyspace: &mut Keyspace, db: usize, key: Key<'_>, client_id: u64) {
-        let place = (db, Box::from(key.bytes));
-        let clients = self.by_key.get_or_default(place.clone());
+        let clients = self.by_key.get_or_default(db, key);
         if clients.contains(&client_id) {
             return;
         }
         clients.push(client_id);
         let was_there = keyspace.kind_of(db, key).is_some();
         keyspace.mark(db, key.bytes);
-        self.by_client.entry(client_id).or_default().keys.push(Watched { place, was_there });
+        let by_slot = &mut self.by_client.entry(client_id).or_default().by_slot;
+        by_slot.entry(key.slot).or_insert_with(|| Vec::with_capacity(1)).push(Watched {
+            db,
+            key: key.bytes.into(),
+            was_there,
+        });
     }
 
     /// A marked key has changed.
@@ -139,7 +127,7 @@ impl Watches {
         if self.by_client.is_empty() {
             return;
         }
-        for client_id in self.by_key.get_mut(&(db, Box::from(key))).into_iter().flatten() {
+        for client_id in self.by_key.get_mut(db, Key::new(key)).into_iter().flatten() {
             if let Some(watching) = self.by_client.get_mut(client_id) {
                 watching.touched = true;
             }
@@ -151,25 +139,26 @@ impl Watches {
     /// A key that has expired counts as changed. It is not removed here, because a suspended script may still see it.
     pub fn are_intact(&self, keyspace: &Keyspace, client_id: u64) -> Option<bool> {
         let watching = self.by_client.get(&client_id)?;
-        let has_gone = |watched: &Watched| keyspace.kind_of(watched.place.0, Key::new(&watched.place.1)).is_none();
-        Some(!watching.touched && !watching.keys.iter().any(|watched| watched.was_there && has_gone(watched)))
+        let has_gone = |watched: &Watched| keyspace.kind_of(watched.db, Key::new(&watched.key)).is_none();
+        let mut keys = watching.by_slot.values().flatten();
+        Some(!watching.touched && !keys.any(|watched| watched.was_there && has_gone(watched)))
     }
 
     /// Whether a client watches a key of these slots.
     pub fn has_keys_in(&self, client_id: u64, slots: &SlotSet) -> bool {
-        let mut keys = self.by_client.get(&client_id).into_iter().flat_map(|watching| &watching.keys);
-        keys.any(|watched| slots.contains(key_slot(&watched.place.1)))
+        self.by_client.get(&client_id).is_some_and(|watching| watching.by_slot.keys().any(|slot| slots.contains(*slot)))
     }
 
     /// Ends all watches of a client.
     pub fn end(&mut self, keyspace: &mut Keyspace, client_id: u64) {
         let Some(watching) = self.by_client.remove(&client_id) else { return };
-        for Watched { place, .. } in watching.keys {
-            keyspace.unmark(place.0, &place.1);
-            if let Some(clients) = self.by_key.get_mut(&place) {
+        for Watched { db, key, .. } in watching.by_slot.into_values().flatten() {
+            keyspace.unmark(db, &key);
+            let key = Key::new(&key);
+            if let Some(clients) = self.by_key.get_mut(db, key) {
                 clients.retain(|other| *other != client_id);
                 if clients.is_empty() {
-                    self.by_key.remove(&place);
+                    self.by_key.remove(db, key);
                 }
             }
         }

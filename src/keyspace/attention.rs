@@ -5,11 +5,10 @@
 //! ([`super::Keyspace::set_notes`]), and takes the notes after each command. While nobody cares a change costs one test of a
 //! flag here, one with marks somewhere a look-up in the table of marks.
 
-use super::Key;
 use super::readers::Readers;
+use super::{Key, KeyMap};
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
-use crate::base::gradual::{GradualTable, Hashed};
 use crate::base::slot::Slot;
 use crate::search::index::Indexes;
 
@@ -61,7 +60,8 @@ pub struct NotesWanted {
 /// The notes of one core.
 #[derive(Default)]
 pub(super) struct Attention {
-    marks: GradualTable<Mark>,
+    /// How often each key was marked.
+    marks: KeyMap<u32>,
     readers: Readers,
     wanted: NotesWanted,
     /// Something is marked or has readers, or every change is wanted, or there are search indexes.
@@ -71,46 +71,24 @@ pub(super) struct Attention {
     pub indexes: Option<Box<Indexes>>,
 }
 
-/// A key that was marked so and so often.
-struct Mark {
-    db: usize,
-    key: Box<[u8]>,
-    hash: u64,
-    count: u32,
-}
-
-impl Mark {
-    fn is(&self, db: usize, key: &[u8]) -> bool {
-        self.db == db && *self.key == *key
-    }
-}
-
-impl Hashed for Mark {
-    fn table_hash(&self) -> u64 {
-        self.hash
-    }
-}
-
 impl Attention {
-    /// `hash`: of database and key together, the same one each time.
-    pub fn mark(&mut self, db: usize, key: &[u8], hash: u64) {
-        match self.marks.find_mut(hash, |mark| mark.is(db, key)) {
-            Some(mark) => mark.count += 1,
-            None => {
-                let mark = Mark { db, key: key.into(), hash, count: 1 };
-                self.marks.insert_unique(mark);
-            }
-        }
-        self.notes_changes = true;
+    /// Changes the marks of keys.
+    pub fn change_marks<R>(&mut self, change: impl FnOnce(&mut KeyMap<u32>) -> R) -> R {
+        let result = change(&mut self.marks);
+        self.renew_flag();
+        result
+    }
+
+    pub fn mark(&mut self, db: usize, key: Key<'_>) {
+        self.change_marks(|marks| *marks.get_or_default(db, key) += 1);
     }
 
     /// Takes one mark back.
-    pub fn unmark(&mut self, db: usize, key: &[u8], hash: u64) {
-        match self.marks.find_mut(hash, |mark| mark.is(db, key)) {
-            Some(mark) if mark.count > 1 => mark.count -= 1,
-            _ => _ = self.marks.remove(hash, |mark| mark.is(db, key)),
-        }
-        self.renew_flag();
+    pub fn unmark(&mut self, db: usize, key: Key<'_>) {
+        self.change_marks(|marks| match marks.get_mut(db, key) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => marks.remove(db, key),
+        });
     }
 
     fn renew_flag(&mut self) {
@@ -141,7 +119,7 @@ impl Attention {
 
     /// The keys of a database that are marked or have readers: at least those of `slot`. A key with both comes twice.
     pub fn marked(&self, db: usize, slot: Option<Slot>) -> Vec<Box<[u8]>> {
-        let marked = self.marks.iter().filter(|mark| mark.db == db).map(|mark| &*mark.key);
+        let marked = self.marks.keys().filter(|(own, _)| *own == db).map(|(_, key)| key);
         marked.chain(self.readers.keys(db, slot)).map(Box::from).collect()
     }
 
@@ -166,8 +144,8 @@ impl Attention {
         if let Some(indexes) = self.indexes.as_mut().filter(|_| db == 0) {
             indexes.note_change(key.bytes, key.slot, now);
         }
-        let is_marked = || self.marks.find(hash, |mark| mark.is(db, key.bytes)).is_some();
-        if self.wanted.changed || self.wanted.packs_changed || is_marked() || self.readers.contains(db, key, hash) {
+        let wants_all = self.wanted.changed || self.wanted.packs_changed;
+        if wants_all || self.marks.get_mut(db, key).is_some() || self.readers.contains(db, key, hash) {
             self.note(db, key.bytes, Happening::Changed);
         }
     }

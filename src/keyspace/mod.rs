@@ -50,6 +50,7 @@ mod garbage;
 pub mod hash;
 mod inline;
 pub mod intset;
+mod key_map;
 pub mod list;
 pub mod listpack;
 mod load;
@@ -109,6 +110,7 @@ pub use export::SlotPlace;
 pub use facts::KeyFacts;
 pub use garbage::{Disposal, LazyFree, retained_bytes, stored_bytes};
 pub use inline::Editable;
+pub use key_map::{KeyCursor, KeyInDb, KeyMap};
 pub use load::LoadedValue;
 pub use maintenance::ExpireRound;
 pub use object::{Collection, Object, WrongKind};
@@ -570,14 +572,15 @@ impl Keyspace {
         if is_found { holder.stats.hits += 1 } else { holder.missed(db, key) }
     }
 
-    /// Notes every change of this key from now on, until [`Keyspace::unmark`] has been called as often as this.
+    /// Notes every change of this key from now on, until [`Keyspace::unmark`] has been called as often as this. Marks move
+    /// to another core with their slot.
     pub fn mark(&mut self, db: usize, key: &[u8]) {
-        self.attention.mark(db, key, self.mark_of(db, key));
+        self.attention.mark(db, Key::new(key));
     }
 
     /// Undoes one call of [`Keyspace::mark`].
     pub fn unmark(&mut self, db: usize, key: &[u8]) {
-        self.attention.unmark(db, key, self.mark_of(db, key));
+        self.attention.unmark(db, Key::new(key));
     }
 
     /// Chooses what is noted for all keys, marked or not.

@@ -4,17 +4,18 @@
 //! snapshot is under way a slot stays until the walk has been through it ([`Keyspace::walk_first`]): from then on all its entries are
 //! behind that snapshot, on whichever core, and no core's walk sees one of them twice or never.
 //!
-//! The readers of keys and the search indexes go along. What others keep about keys (marks) is theirs to take along. Called by `engine::relocation`.
+//! The marks and readers of keys go along, and the search indexes. Called by `engine::relocation`.
 
 use super::readers::SlotReaders;
 use super::table::SlotTable;
-use super::{Keyspace, Readers};
+use super::{KeyMap, Keyspace, Readers};
 use crate::base::slot::{Slot, SlotSet};
 use crate::search::index::MovedIndexes;
 
 /// The tables of some slots, on their way between two keyspaces.
 pub struct MovedTables {
     tables: Vec<MovedTable>,
+    marks: KeyMap<u32>,
     readers: Vec<(Slot, SlotReaders)>,
     slots: Box<SlotSet>,
     indexes: MovedIndexes,
@@ -70,6 +71,7 @@ impl Keyspace {
         let indexes = self.attention.indexes.as_mut().map(|indexes| indexes.take_slots(slots)).unwrap_or_default();
         MovedTables {
             tables: moved,
+            marks: self.attention.change_marks(|marks| marks.take_slots(slots)),
             readers: self.attention.change_readers(take),
             slots: Box::new(slots.clone()),
             indexes,
@@ -84,6 +86,7 @@ impl Keyspace {
         if let Some(indexes) = &mut self.attention.indexes {
             indexes.put_slots(&moved.slots, moved.indexes);
         }
+        self.attention.change_marks(|marks| marks.put_slots(moved.marks));
         for (slot, of_slot) in moved.readers {
             self.attention.change_readers(|readers| readers.put_slot(slot, of_slot));
         }

@@ -33,7 +33,7 @@ const CORE_WRITERS: &[(&str, &str)] = &[
     ("keys_at_hand watches", "engine/loans"),
     ("blocked", "engine/blocking/ engine/loans"),
     ("key_moves", "engine/key_moves/ engine/loans runtime/features/key_moves/"),
-    ("own_expiries", "engine/loans runtime/server/maintenance"),
+    ("own_expiries", "engine/loans engine/own_expiries"),
     // Records of writes.
     ("journal", "engine/ runtime/features/aof/ runtime/features/replication/"),
     ("stamps", "engine/ runtime/server/ runtime/features/replication/"),

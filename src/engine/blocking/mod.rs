@@ -9,8 +9,8 @@ mod table;
 mod ties;
 mod wait;
 
+use table::Waiter;
 pub use table::{Blocked, MovedWaiters, WaitFigures};
-use table::{KeyInDb, Waiter};
 pub use ties::{Span, partners};
 pub use wait::{CopiesWait, Nothing, Timeout, Wait, Wanted, no_files, waits};
 
@@ -28,7 +28,7 @@ use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashSet;
 use crate::base::slot::key_slot;
-use crate::keyspace::Key;
+use crate::keyspace::{Key, KeyInDb};
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
 
 /// How much later a request is run again if the core may not write when its `Wait::retry_ms` is over.

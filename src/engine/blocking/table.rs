@@ -6,14 +6,13 @@ use slab::Slab;
 
 use super::ties::{Span, Ties};
 use super::wait::{Nothing, Wait};
-use crate::base::gradual::GradualMap;
 use crate::base::hash::HashMap;
 use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::base::sparse::Sparse;
 use crate::cluster::view::SlotOwners;
 use crate::engine::client::Caller;
 use crate::engine::table::CommandId;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Key, KeyInDb, KeyMap, Keyspace};
 use crate::resp::ArgsBuf;
 
 /// A request that waits on this core, whose client may be on another.
@@ -65,7 +64,7 @@ pub struct Blocked {
     pub(super) waiters: Slab<Waiter>,
     /// The highest `Waiter::arrival` so far.
     pub(super) last_arrival: u64,
-    by_key: GradualMap<KeyInDb, Line>,
+    by_key: KeyMap<Line>,
     /// How many of these keys have a waiter whose wait ends when the key is removed.
     keys_or_removed: usize,
     pub(super) by_client: HashMap<u64, usize>,
@@ -81,9 +80,6 @@ pub struct Blocked {
     /// Keys that were ready while MIGRATE or RESTORE held one of their waiters.
     pub(super) put_off: BTreeSet<KeyInDb>,
 }
-
-/// The number of a database, and a key.
-pub type KeyInDb = (usize, Box<[u8]>);
 
 /// Who waits for one key.
 #[derive(Default)]
@@ -170,20 +166,24 @@ impl Blocked {
     }
 
     pub(super) fn make_ready(&mut self, place: KeyInDb) {
-        if self.by_key.get_mut(&place).is_some_and(|line| !std::mem::replace(&mut line.is_ready, true)) {
+        if self
+            .by_key
+            .get_mut(place.0, Key::new(&place.1))
+            .is_some_and(|line| !std::mem::replace(&mut line.is_ready, true))
+        {
             self.ready.push_back(place);
         }
     }
 
     /// Lets all keys that are waited for count as changed.
     pub(super) fn make_all_ready(&mut self) {
-        let places: Vec<KeyInDb> = self.by_key.keys().cloned().collect();
+        let places: Vec<KeyInDb> = self.by_key.keys().map(|(db, key)| (db, key.into())).collect();
         places.into_iter().for_each(|place| self.make_ready(place));
     }
 
     /// Returns the waiters of a key that has been taken from [`Blocked::ready`], the earliest first.
     pub(super) fn take_line(&mut self, place: &KeyInDb) -> Vec<usize> {
-        self.by_key.get_mut(place).map_or_else(Vec::new, |line| {
+        self.by_key.get_mut(place.0, Key::new(&place.1)).map_or_else(Vec::new, |line| {
             line.is_ready = false;
             line.waiters.clone()
         })
@@ -253,7 +253,7 @@ impl Blocked {
         let index = self.waiters.insert(waiter);
         let (waiters, waiter) = (&self.waiters, &self.waiters[index]);
         for key in waiter.own_keys() {
-            let line = self.by_key.get_or_default((db, key.as_slice().into()));
+            let line = self.by_key.get_or_default(db, Key::new(key));
             let place = line.waiters.partition_point(|other| waiters[*other].arrival < waiter.arrival);
             if line.waiters.get(place) != Some(&index) {
                 line.waiters.insert(place, index);
@@ -279,8 +279,10 @@ impl Blocked {
         let waiter = self.waiters.remove(index);
         let db = usize::from(waiter.caller.db);
         for key in waiter.own_keys() {
-            let place = (db, Box::from(key.as_slice()));
-            let Some(Line { waiters: waiting, or_removed_count, .. }) = self.by_key.get_mut(&place) else { continue };
+            let place = Key::new(key);
+            let Some(Line { waiters: waiting, or_removed_count, .. }) = self.by_key.get_mut(db, place) else {
+                continue;
+            };
             let before = waiting.len();
             waiting.retain(|other| *other != index);
             if waiting.len() < before {
@@ -291,7 +293,7 @@ impl Blocked {
                 }
             }
             if waiting.is_empty() {
-                self.by_key.remove(&place);
+                self.by_key.remove(db, place);
             }
         }
         if let Some((span, here)) = waiter.copy.as_deref() {
@@ -318,7 +320,7 @@ mod tests {
     fn the_end_of_a_move_looks_only_at_keys_that_were_put_off_and_at_each_once() {
         let place = |number: u32| (0, Box::from(number.to_be_bytes()));
         let mut blocked = Blocked::default();
-        (0..1000).for_each(|number| _ = blocked.by_key.get_or_default(place(number)));
+        (0..1000_u32).for_each(|number| _ = blocked.by_key.get_or_default(0, Key::new(&number.to_be_bytes())));
         blocked.resume_put_off();
         assert!(!blocked.has_ready());
         // Nobody waits for the last one any more.

@@ -33,7 +33,7 @@ use super::blocking::MovedWaiters;
 use super::core::Core;
 use super::own_expiries::OwnExpiries;
 use super::slot_usage::SlotCost;
-use super::watch::MovedWatches;
+use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet};
@@ -117,7 +117,7 @@ pub struct Moved {
     tables: MovedTables,
     memory_bytes: i64,
     waiters: MovedWaiters,
-    watches: MovedWatches,
+    watches: Watches,
     own_expiries: OwnExpiries,
     /// What each of the slots has cost, where that is measured.
     costs: Vec<(Slot, SlotCost)>,
@@ -204,6 +204,8 @@ impl Transfers {
 
 impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
+        // The waiters take their marks back before the others leave with the tables.
+        let waiters = core.blocked.take_slots(&mut core.keyspace, slots, &core.owners);
         let tables = core.keyspace.take_slots(slots);
         let memory_bytes = leaving_bytes(core, &tables);
         core.memory.transfers.add_slots(-memory_bytes);
@@ -214,8 +216,8 @@ impl Moved {
             tables,
             memory_bytes,
             own_expiries: core.own_expiries.take_slots(slots),
-            waiters: core.blocked.take_slots(&mut core.keyspace, slots, &core.owners),
-            watches: core.watches.take_slots(&mut core.keyspace, slots),
+            waiters,
+            watches: core.watches.take_slots(slots),
         }
     }
 
@@ -225,7 +227,7 @@ impl Moved {
         core.keyspace.put_slots(self.tables);
         core.memory.transfers.add_slots(self.memory_bytes);
         core.own_expiries.put_slots(self.own_expiries);
-        core.watches.put_slots(&mut core.keyspace, self.watches);
+        core.watches.put_slots(self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
         core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.owners);
     }

@@ -2,7 +2,7 @@
 
 use super::CoreServer;
 use crate::engine::core::Core;
-use crate::engine::own_expiries::{self, OwnExpiries};
+use crate::engine::own_expiries;
 use crate::engine::scheduler::{TimeSlice, Trend, Urgency};
 use crate::engine::{flush, tracking};
 use crate::keyspace::ExpireRound;
@@ -85,9 +85,8 @@ fn remove_expired(core: &mut Core, round: &mut ExpireRound, slice: TimeSlice) ->
     if core.config.import_mode {
         return false;
     }
-    if !core.own_expiries.is_empty() {
-        // They expire like all others now.
-        core.own_expiries = OwnExpiries::default();
+    if !core.own_expiries.is_empty() && slice.repeat(&core.nanos, || core.own_expiries.forget_some()) {
+        return true;
     }
     let before = *round;
     let expired_before = core.keyspace.stats.expired_keys;

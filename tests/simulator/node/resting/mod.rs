@@ -139,6 +139,31 @@ fn cores_that_become_active_copy_no_script_and_no_library() {
 }
 
 #[test]
+fn watches_and_the_own_expiries_of_a_replica_move_with_their_slots_as_a_whole() {
+    assert_more_cores_cost_nothing_for_each("PING", |number| format!("WATCH {{{}}}{number}", number % 10));
+    let set = |number| format!("SET {{{}}}{number} 1 EX 1000", number % 10);
+    assert_more_cores_cost_nothing_for_each("REPLICAOF 127.0.0.1 1", set);
+}
+
+#[test]
+fn a_replica_removes_its_own_expired_keys_after_they_have_moved_and_a_primary_forgets_them() {
+    let mut node = TestNode::new(4, "active-cores 1\ncluster-enabled no\nreplica-read-only no");
+    let admin = node.client(0);
+    let is_tracking = |node: &mut TestNode, count: usize| {
+        node.advance(Duration::from_secs(3));
+        node.call(admin, "INFO stats").text().contains(&format!("slave_expires_tracked_keys:{count}\r"))
+    };
+    node.expect(admin, "REPLICAOF 127.0.0.1 1", &["+OK"]);
+    for number in 0..600 {
+        node.expect(admin, &format!("SET {{{}}}{number} 1 EX {}", number % 5, [2, 1000][number % 2]), &["+OK"]);
+    }
+    set_active(&mut node, admin, 4);
+    assert!(is_tracking(&mut node, 300));
+    node.expect(admin, "DBSIZE\nREPLICAOF NO ONE", &[":300", "+OK"]);
+    assert!(is_tracking(&mut node, 0));
+}
+
+#[test]
 fn the_code_of_a_script_exists_once() {
     const CODE_BYTES: usize = 10_000;
     let mut node = TestNode::new(8, "");

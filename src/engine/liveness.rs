@@ -2,7 +2,8 @@
 //!
 //! A core shows life with each tick, while it runs a script, and while it waits for other cores. Any other long command
 //! makes it *stuck*. A primary with replicas then says nothing on the bus, as if core 0 ran that command. So a failover does
-//! not depend on which core has the key. A core that waits for its disk still ticks.
+//! not depend on which core has the key. A core that waits for its disk still ticks, and one that
+//! has stopped ticking shows life as soon as it wakes.
 
 use super::core::Core;
 use crate::base::clock::Clock;
@@ -14,6 +15,11 @@ impl Core {
     /// Shows that this core is alive at `now_ms`, in monotonic milliseconds. The next sign is due a tick later.
     pub fn promise_life(&self, now_ms: u64) {
         self.ledger.promise_life(now_ms + 1000 / u64::from(self.config.hz.clamp(1, 500)));
+    }
+
+    /// This core owes no sign of life until its next promise.
+    pub fn withdraw_promise(&self) {
+        self.ledger.promise_life(0);
     }
 
     /// Shows life while this core has no turn: in a script, at the barrier, and while its keys are lent. `turn` is the

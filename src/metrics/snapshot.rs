@@ -99,21 +99,25 @@ pub struct NodeView<'a> {
     /// By the core's number.
     pub(super) cores: Vec<&'a Snapshot>,
     pub(super) node: &'a NodeSnapshot,
+    woken_us: Vec<u64>,
     now_us: u64,
 }
 
 impl<'a> NodeView<'a> {
-    /// `cores` has one snapshot of each core, in their order. `now_us` is the monotonic time.
+    /// `cores` has one snapshot of each core, in their order. `now_us` is the monotonic time. A snapshot does not age before
+    /// the core's time in `woken_us`: a resting core without ticks publishes nothing, and its figures do not change.
     ///
     /// # Panics
     /// The first snapshot is not of core 0.
-    pub fn new(cores: Vec<&'a Snapshot>, now_us: u64) -> NodeView<'a> {
+    pub fn new(cores: Vec<&'a Snapshot>, woken_us: Vec<u64>, now_us: u64) -> NodeView<'a> {
         let node = cores[0].node.as_deref().expect("core 0 publishes the figures of the node");
-        NodeView { cores, node, now_us }
+        NodeView { cores, node, woken_us, now_us }
     }
 
     /// The age of each core's snapshot, in milliseconds.
     pub(super) fn ages_ms(&self) -> impl Iterator<Item = u64> {
-        self.cores.iter().map(|core| self.now_us.saturating_sub(core.clock.monotonic_us()) / 1000)
+        let times_us =
+            self.cores.iter().zip(&self.woken_us).map(|(core, woken_us)| core.clock.monotonic_us().max(*woken_us));
+        times_us.map(|time_us| self.now_us.saturating_sub(time_us) / 1000)
     }
 }

@@ -77,6 +77,14 @@ pub trait Feature: Default {
     /// Does the periodic work, `hz` times a second.
     fn tick(_: &mut impl Host) {}
 
+    /// Whether a resting core must go on ticking. It does so anyway for some seconds after each message.
+    fn needs_ticks(_: &impl Host) -> bool {
+        false
+    }
+
+    /// Runs when a resting core stops ticking, and first when it wakes again.
+    fn set_ticking(_: &mut impl Host, _is_ticking: bool) {}
+
     /// Handles the timer of `deadline_ms`. It may fire for another deadline.
     fn time_out(_: &mut impl Host) {}
 
@@ -276,6 +284,14 @@ macro_rules! features {
 
         pub fn tick(host: &mut impl Host) {
             $(<$feature>::tick(host);)*
+        }
+
+        pub fn needs_ticks(host: &impl Host) -> bool {
+            $(<$feature>::needs_ticks(host))||*
+        }
+
+        pub fn set_ticking(host: &mut impl Host, is_ticking: bool) {
+            $(<$feature>::set_ticking(host, is_ticking);)*
         }
 
         pub fn time_out(host: &mut impl Host) {

@@ -39,6 +39,10 @@ impl Feature for RetiredDriver {
             }
         }
     }
+
+    fn needs_ticks(host: &impl Host) -> bool {
+        !have_all_ended(host)
+    }
 }
 
 /// Keeps threads until they have ended.

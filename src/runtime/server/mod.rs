@@ -143,6 +143,7 @@ pub struct CoreServer {
     background: Background,
     maintenance: Maintenance,
     client_walk: client_walk::ClientWalk,
+    solitude: resting::Solitude,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
     stopped: Option<Option<ShutdownOptions>>,
     /// Only in a simulation: the id of the client of each request that has begun, in that order.
@@ -186,6 +187,7 @@ impl CoreServer {
             background: Background::default(),
             maintenance: Maintenance::default(),
             client_walk: Default::default(),
+            solitude: Default::default(),
             stopped: None,
             begun_requests: None,
         }

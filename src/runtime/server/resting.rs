@@ -5,9 +5,10 @@
 //! - A core that begins to work gets a [`Briefing`]: a copy of all that the working cores have announced to each other.
 //! - A core that begins to rest forgets that, and hands its [`Records`] in to core 0.
 //! - A resting core shows its figures after each pass, and INFO reads them there.
+//! - It stops ticking when it has been left alone for some seconds, and ticks again when anything wakes it.
 //!
 //! The standby core begins to work while core 0 is stuck, when nobody can brief it. So it gets all announcements, but is not
-//! woken for them. Resting cores still take part in what concerns the node's files, role and slots.
+//! woken for them: it reads them at its ticks, which never stop. Resting cores still take part in what concerns the node's files, role and slots.
 
 use super::CoreServer;
 use super::message::Message;
@@ -29,6 +30,20 @@ use crate::engine::slot_usage::SlotCost;
 use crate::engine::stalls::Stalls;
 use crate::engine::tracking;
 use crate::replication::machine::Receipt;
+use crate::runtime::features;
+
+/// A core that is left alone ticks for so many seconds, and so many times more. By then its buffers have shrunk, the rates in INFO
+/// have fallen to zero, and its metrics are published.
+const LAST_TICKS_S: u32 = 2;
+const LAST_TICKS_COUNT: u32 = 20;
+
+/// For how long a resting core has been left alone.
+#[derive(Default)]
+pub struct Solitude {
+    ticks_count: u32,
+    /// All envelopes that the core had got at its last tick.
+    envelopes_count: u64,
+}
 
 /// What only the working cores and the standby core know. The default is what a resting core keeps.
 #[derive(Default)]
@@ -144,6 +159,21 @@ pub(super) fn begin(server: &mut CoreServer) {
 #[inline]
 fn rests(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
     core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count()
+}
+
+/// Whether this core rests, has got no message since its last tick, and has no work that needs another one.
+pub(super) fn is_left_alone(server: &CoreServer) -> bool {
+    rests(server)
+        && server.core.id != CoreId::STANDBY
+        && server.solitude.envelopes_count == server.mesh.traffic.envelopes_count
+        && !(server.has_waits() || server.background.has_work() || features::needs_ticks(server))
+}
+
+/// Counts a tick that is about to run. Returns true if another one must follow.
+pub(super) fn count_tick(server: &mut CoreServer) -> bool {
+    let ticks_count = if is_left_alone(server) { server.solitude.ticks_count + 1 } else { 0 };
+    server.solitude = Solitude { ticks_count, envelopes_count: server.mesh.traffic.envelopes_count };
+    ticks_count < LAST_TICKS_S * server.core.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
 }
 
 /// Frees the scripts that a resting core has had.

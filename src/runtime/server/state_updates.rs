@@ -105,12 +105,13 @@ impl CoreServer {
         self.published(ticket as u32);
     }
 
-    /// Sends the resting cores the settings if they lack some. That wakes none of them.
+    /// Sends the resting cores the settings if they lack some. They are woken, because they may have no tick to read them at.
     pub(super) fn share_settings(&mut self) {
         if std::mem::take(&mut self.publishing.owes_settings) {
             let update = StateUpdate::Config(self.core.config.clone());
             let resting = CoreSet::first(self.core.facts.cores_count).without(self.mesh.informed_cores());
             self.mesh.multicast(resting.iter().map(|core| (core, message_of(&update, None))));
+            self.mesh.to_wake.extend(resting);
         }
     }
 

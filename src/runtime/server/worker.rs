@@ -9,8 +9,8 @@
 //!
 //! While a core is at the barrier or waits for a loan, a pass takes one step there instead.
 //!
-//! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second), the deadline of a blocked
-//! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
+//! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second, but see `resting`), the deadline of a
+//! blocked client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
 //! wait costs about 3 % of the core's time in small turns.
 //!
 //! Only this module is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
@@ -31,7 +31,7 @@ use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
 use super::background::{self, Place};
-use super::congestion;
+use super::{congestion, resting};
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
@@ -84,10 +84,11 @@ struct TurnSends {
     has_more: bool,
 }
 
-/// The timers that run in the backend, beside the tick.
+/// The timers that run in the backend.
 #[derive(Default)]
 struct RunningTimers {
-    /// Whether the nap timer is running.
+    /// Whether the timer of the tick is running, and the nap timer.
+    is_ticking: bool,
     is_napping: bool,
     /// The last turn with sends, in monotonic microseconds.
     sent_at_us: u64,
@@ -191,6 +192,9 @@ impl<B: Backend> Worker<B> {
             self.server.mesh.end_wait();
             self.take_keys();
         }
+        if !self.timers.is_ticking {
+            self.set_ticking(true);
+        }
         let phase = self.phase.0;
         self.backend.reap(if phase == Phase::Loan { &mut self.later } else { &mut self.completions });
         if let Some(options) = self.stopping {
@@ -235,6 +239,10 @@ impl<B: Backend> Worker<B> {
             || self.server.has_more_to_do();
         if let Some(options) = self.server.stopped.take() {
             return self.begin_stop(options);
+        }
+        if !self.timers.is_ticking {
+            // The turn may have brought work after its tick.
+            self.set_ticking(is_busy || !resting::is_left_alone(&self.server));
         }
         self.submit(is_busy)?;
         Ok(Step::Running)
@@ -411,7 +419,10 @@ impl<B: Backend> Worker<B> {
             Operation::Timer(Timer::Records) => self.server.mesh.records.on_timer(),
             Operation::Timer(Timer::Nap) => self.timers.is_napping = false,
             Operation::Timer(Timer::Tick) => {
-                self.start_tick_timer();
+                match resting::count_tick(&mut self.server) {
+                    true => self.start_tick_timer(),
+                    false => self.timers.is_ticking = false,
+                }
                 if std::mem::take(&mut self.accept_is_stuck) {
                     self.accept();
                 }
@@ -437,7 +448,19 @@ impl<B: Backend> Worker<B> {
         }
     }
 
+    /// Lets a resting core whose timer has ended sleep without ticks, or tick again.
+    #[cold]
+    fn set_ticking(&mut self, is_ticking: bool) {
+        self.server.core.read_clock();
+        self.server.solitude = Default::default();
+        features::set_ticking(&mut self.server, is_ticking);
+        if is_ticking {
+            self.start_tick_timer();
+        }
+    }
+
     fn start_tick_timer(&mut self) {
+        self.timers.is_ticking = true;
         let hz = self.server.core.config.hz.clamp(1, 500);
         self.backend.start_timer(Timer::Tick, Duration::from_millis(1000 / u64::from(hz)));
     }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use super::{Watched, eventually};
+use super::{Scrape, Watched, eventually};
 use crate::admin::{ended, program};
 use crate::cluster::nodes::{CLUSTER, join, lines, replicate};
 use crate::support::check;
@@ -34,6 +34,17 @@ fn a_node_that_loads_is_alive_and_not_ready() {
     expect_readiness(&node, "not ready: the node is loading");
     node.assert_alive();
     assert!(node.expect(&[("loading", 1.0), ("ready", 0.0)]).sum("loading_size_bytes") > 0.0);
+}
+
+#[test]
+fn the_figures_of_a_core_that_has_stopped_ticking_do_not_age() {
+    let node = Watched::start(&["--cores", "3", "--active-cores", "1", "--hz", "100"]);
+    let age = |scrape: &Scrape, core: usize| scrape.value(&format!("core_snapshot_age_seconds{{core=\"{core}\"}}"));
+    // Cores that tick publish at the same time.
+    node.scrape_until(|scrape| age(scrape, 0) > Some(0.5) && age(scrape, 1) > Some(0.5) && age(scrape, 2) == Some(0.0));
+    node.expect_probe("/readyz", "ready");
+    check(&mut node.server.connect(), &[("CONFIG SET active-cores 3", "+OK")]);
+    node.scrape_until(|scrape| age(scrape, 2).is_some_and(|age| age > 0.5));
 }
 
 #[test]

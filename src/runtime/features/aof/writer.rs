@@ -110,6 +110,13 @@ impl Feature for WriterDriver {
         }
     }
 
+    fn needs_ticks(host: &impl Host) -> bool {
+        let WriterDriver { recorder, receipts, .. } = state(host);
+        let owes_fsync = !recorder.is_all_durable() && host.core().config.appendfsync != AppendFsync::No;
+        let waits = recorder.blocked_since_ms().or(receipts.waiting_since_ms()).is_some();
+        recorder.is_recording() && (owes_fsync || waits || recorder.failure().is_some())
+    }
+
     #[inline]
     fn begin_turn(host: &mut impl Host) {
         host.core_mut().follow_safe_batches();

@@ -99,6 +99,14 @@ impl Feature for BusDriver {
         host.core().promise_life(host.now_ms());
     }
 
+    /// A core that does not tick is neither stuck nor standing still.
+    fn set_ticking(host: &mut impl Host, is_ticking: bool) {
+        match is_ticking {
+            true => Self::begin_tick(host),
+            false => host.core().withdraw_promise(),
+        }
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         state(host).on_bus.is_some() && host.first().as_mut().is_some_and(|host| saving::poll(host) | poll(host))

@@ -119,6 +119,10 @@ impl Feature for DefragDriver {
         }
     }
 
+    fn needs_ticks(host: &impl Host) -> bool {
+        host.state::<Self>().collect_at_ns.is_some()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         let own = host.split::<Self>().1;

@@ -34,6 +34,10 @@ impl Feature for KeyMovesDriver {
         core.key_moves.sockets_count = own.links.len();
     }
 
+    fn needs_ticks(host: &impl Host) -> bool {
+        host.state::<Self>().links.len() > 0
+    }
+
     fn time_out(host: &mut impl Host) {
         let (core, own) = host.split::<Self>();
         own.mover.time_out(core, &mut own.links);

@@ -3,6 +3,7 @@
 
 mod port;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub use port::serve;
@@ -12,17 +13,29 @@ use crate::engine::client_figures::ClientFigures;
 use crate::metrics::{Collector, Snapshot};
 use crate::runtime::process::allocator;
 
-/// The latest snapshot of each core. A lock is held only to copy or replace a pointer.
-pub struct Snapshots(Vec<Mutex<Option<Arc<Published>>>>);
+/// The latest snapshot of each core.
+pub struct Snapshots(Vec<Latest>);
+
+#[derive(Default)]
+struct Latest {
+    /// The lock is held only to copy or replace a pointer.
+    published: Mutex<Option<Arc<Published>>>,
+    /// When the core last began to tick again, in monotonic microseconds, or `u64::MAX` while it does not.
+    woken_us: AtomicU64,
+}
 
 impl Snapshots {
     fn new(cores_count: usize) -> Snapshots {
-        Snapshots((0..cores_count).map(|_| Mutex::default()).collect())
+        Snapshots((0..cores_count).map(|_| Latest::default()).collect())
     }
 
     /// `None` until every core has published.
     fn latest(&self) -> Option<Vec<Arc<Published>>> {
-        self.0.iter().map(|place| place.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect()
+        self.0.iter().map(|core| core.published.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect()
+    }
+
+    fn woken_us(&self) -> Vec<u64> {
+        self.0.iter().map(|core| core.woken_us.load(Ordering::Relaxed)).collect()
     }
 }
 
@@ -59,6 +72,14 @@ pub struct MetricsDriver {
 
 impl Feature for MetricsDriver {
     type Message = std::convert::Infallible;
+
+    fn set_ticking(host: &mut impl Host, is_ticking: bool) {
+        let core = host.core();
+        if let Some(snapshots) = &host.state::<Self>().snapshots {
+            let woken_us = if is_ticking { core.clock.monotonic_us() } else { u64::MAX };
+            snapshots.0[core.id.index()].woken_us.store(woken_us, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Makes this core publish from its next tick on.
@@ -80,7 +101,7 @@ pub fn publish(host: &mut impl Host, clients: ClientFigures) {
     own.collector.observe(core);
     let mut published = Some(Published::new(|| own.collector.snapshot(core, clients)));
     // If the port's thread has the lock, it may have lost its CPU. The next tick tries again.
-    if let Ok(mut place) = snapshots.0[core.id.index()].try_lock() {
+    if let Ok(mut place) = snapshots.0[core.id.index()].published.try_lock() {
         std::mem::swap(&mut *place, &mut published);
         own.published_s = Some(now_s);
     }

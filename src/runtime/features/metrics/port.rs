@@ -41,9 +41,13 @@ fn answer(request: &Request, snapshots: &Snapshots, exporter: &RefCell<Exporter>
         return response;
     }
     let latest = snapshots.latest();
-    let view = latest
-        .as_ref()
-        .map(|latest| NodeView::new(latest.iter().map(|published| &published.snapshot).collect(), monotonic_us()));
+    let view = latest.as_ref().map(|latest| {
+        NodeView::new(
+            latest.iter().map(|published| &published.snapshot).collect(),
+            snapshots.woken_us(),
+            monotonic_us(),
+        )
+    });
     match (request.uri().path(), view.as_ref()) {
         ("/metrics", Some(view)) => {
             http::response(StatusCode::OK, Exporter::CONTENT_TYPE, exporter.borrow_mut().text(view))

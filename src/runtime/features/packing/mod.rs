@@ -139,6 +139,11 @@ impl Feature for PackingDriver {
         }
     }
 
+    /// Keys that come next have not aged while the core slept.
+    fn set_ticking(host: &mut impl Host, _: bool) {
+        host.split::<Self>().1.ticked.1 = host.now_ms();
+    }
+
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         // Other cores do not say when they have made room.

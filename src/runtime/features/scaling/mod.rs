@@ -131,6 +131,11 @@ impl Feature for ScalingDriver {
         }
     }
 
+    /// See `collect_memory`. With `activedefrag`, core 0 wakes the core for that when there is waste.
+    fn needs_ticks(host: &impl Host) -> bool {
+        state(host).has_had_slots && !host.core().config.activedefrag
+    }
+
     /// Follows CONFIG SET at once.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {

@@ -137,6 +137,10 @@ impl Feature for SnapshotsDriver {
         }
     }
 
+    fn needs_ticks(host: &impl Host) -> bool {
+        state(host).walk.is_under_way()
+    }
+
     /// Takes in what the target reports.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {

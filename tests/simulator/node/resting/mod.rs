@@ -163,6 +163,47 @@ fn a_replica_removes_its_own_expired_keys_after_they_have_moved_and_a_primary_fo
     assert!(is_tracking(&mut node, 0));
 }
 
+/// The cores that have a timer after the node has run for ten seconds.
+fn ticking_cores(node: &mut TestNode) -> Vec<usize> {
+    node.advance(Duration::from_secs(10));
+    (0..4).filter(|core| node.next_timer_ns(*core).is_some()).collect()
+}
+
+#[test]
+fn a_resting_core_stops_ticking_and_sleeps_through_the_requests_of_clients_and_monitors() {
+    for mode in ["", "appendonly yes", "cluster-enabled yes\nappendonly yes"] {
+        // Core 2 has worked before, and core 3 has not.
+        let mut node = TestNode::new(4, &format!("active-cores 3\n{mode}"));
+        let admin = node.client(0);
+        let key = node.key(2, "key");
+        node.expect(admin, &format!("SET {key} 1\nFT.CREATE index SCHEMA text TEXT"), &["+OK"; 2]);
+        set_active(&mut node, admin, 1);
+        assert_eq!(ticking_cores(&mut node), [0, 1], "{mode}");
+        for line in ["INFO everything", "FT.CREATE index SCHEMA text TEXT", &format!("INCR {key}")] {
+            node.call(admin, line);
+            node.advance(Duration::from_millis(1500));
+            assert_eq!([2, 3].map(|core| node.next_timer_ns(core)), [None; 2], "{line} with {mode}");
+        }
+    }
+}
+
+#[test]
+fn a_core_that_has_stopped_ticking_takes_settings_and_expires_keys_when_it_becomes_active() {
+    let mut node = TestNode::new(4, "active-cores 1\ncluster-enabled yes");
+    let admin = node.client(0);
+    assert_eq!(ticking_cores(&mut node), [0, 1]);
+    node.expect(admin, "CONFIG SET hz 20", &["+OK"]);
+    node.advance(Duration::from_millis(200));
+    assert!(node.next_timer_ns(3).is_some());
+    assert_eq!(ticking_cores(&mut node), [0, 1]);
+
+    set_active(&mut node, admin, 4);
+    let key = node.key(3, "key");
+    node.expect(admin, &format!("SET {key} 1 EX 1"), &["+OK"]);
+    assert_eq!(ticking_cores(&mut node), [0, 1, 2, 3]);
+    assert!(node.call(admin, "INFO stats").text().contains("expired_keys:1\r"));
+}
+
 #[test]
 fn the_code_of_a_script_exists_once() {
     const CODE_BYTES: usize = 10_000;

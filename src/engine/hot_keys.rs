@@ -88,7 +88,15 @@ impl TopKeys {
     /// Adds the keys of another core. Two cores know a key whose slot has moved between them.
     fn merge(&mut self, other: TopKeys) {
         for (key, weight) in other.weights {
-            self.weights.entry(key).or_default().counted += weight.counted;
+            let own = self.weights.entry(key).or_default();
+            own.counted += weight.counted;
+            own.credit += weight.credit;
+        }
+    }
+
+    fn trim(&mut self) {
+        while self.weights.len() > KEYS_MAX {
+            self.drop_lighter_half();
         }
     }
 
@@ -121,6 +129,26 @@ pub struct Session {
 }
 
 impl Session {
+    fn new(options: Options, begun: UnixMillis, process_cpu: CpuTime) -> Session {
+        Session {
+            options,
+            begun,
+            ended: None,
+            all: Cost::default(),
+            selected: Cost::default(),
+            sampled: Cost::default(),
+            by_cpu: TopKeys::default(),
+            by_net: TopKeys::default(),
+            process_cpu: [process_cpu; 2],
+        }
+    }
+
+    /// The same session for another core, which has counted nothing.
+    #[must_use]
+    pub fn without_counts(&self) -> Session {
+        Session { ended: self.ended, ..Session::new(self.options.clone(), self.begun, CpuTime::default()) }
+    }
+
     /// Adds what another core has counted.
     pub fn merge(&mut self, other: Session) {
         self.all.add(other.all);
@@ -142,18 +170,23 @@ pub fn is_active(core: &Core) -> bool {
 
 /// Begins a session in place of the last one.
 pub fn start(core: &mut Core, options: Options) {
-    core.observed.hot_keys = Some(Box::new(Session {
-        options,
-        begun: core.clock.unix(),
-        ended: None,
-        all: Cost::default(),
-        selected: Cost::default(),
-        sampled: Cost::default(),
-        by_cpu: TopKeys::default(),
-        by_net: TopKeys::default(),
-        process_cpu: [process_cpu(core); 2],
-    }));
+    replace(core, Some(Session::new(options, core.clock.unix(), process_cpu(core))));
+}
+
+/// Replaces the session of this core, and returns the old one.
+pub fn replace(core: &mut Core, session: Option<Session>) -> Option<Session> {
+    let old = std::mem::replace(&mut core.observed.hot_keys, session.map(Box::new));
     core.update_thresholds();
+    old.map(|old| *old)
+}
+
+/// Takes over what a core has counted that rests from now on.
+pub fn add_counts(core: &mut Core, counted: Session) {
+    if let Some(session) = &mut core.observed.hot_keys {
+        session.merge(counted);
+        session.by_cpu.trim();
+        session.by_net.trim();
+    }
 }
 
 /// Ends the session, and keeps its results. Returns false if none runs.

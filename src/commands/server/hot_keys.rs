@@ -16,7 +16,7 @@ const ROW: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::Exactly(2),
     // At the barrier, so that all cores have the same session whatever other clients do.
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::ALL_CORES).and(Flags::AT_BARRIER),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::ANNOUNCED).and(Flags::AT_BARRIER),
     keys: Keys::None,
     group: Group::Server,
     since: "8.6.0",
@@ -52,7 +52,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "hotkeys|get",
-        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::ALL_CORES),
+        flags: Flags::ADMIN.and(Flags::NOSCRIPT),
         summary: "Lists the keys with the highest cost.",
         complexity: "O(N) where N is the number of keys that are counted",
         run: Run::OnEveryCore { part: get_part, merge: get_merge },

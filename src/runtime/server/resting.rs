@@ -22,6 +22,7 @@ use crate::engine::accounts::AccountsCopy;
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::Core;
 use crate::engine::core_parts::Caching;
+use crate::engine::hot_keys::{self, Session};
 use crate::engine::latency::LatencyEvents;
 use crate::engine::pubsub::Subscriptions;
 use crate::engine::scripting::cache::ScriptCache;
@@ -56,6 +57,7 @@ pub struct Briefing {
     subscriptions: Subscriptions,
     caching: Caching,
     monitors: Vec<ClientRef>,
+    hot_keys: Option<Session>,
     stalls: Stalls,
     receipts: Vec<Receipt>,
 }
@@ -70,6 +72,7 @@ impl Briefing {
             subscriptions: core.subscriptions.clone(),
             caching: core.caching.clone(),
             monitors: core.monitors.clone(),
+            hot_keys: blank_session(core),
             stalls: core.stalls,
             receipts: core.stamps.receipts.clone(),
         }
@@ -88,6 +91,7 @@ impl Briefing {
         core.caching.prefixes.take_news();
         tracking::prefixes_changed(core);
         core.monitors.clone_from(&self.monitors);
+        hot_keys::replace(core, self.hot_keys.clone());
         core.stalls.adopt_client_pause(&self.stalls);
         core.stamps.receipts.clone_from(&self.receipts);
     }
@@ -97,6 +101,7 @@ impl Briefing {
 pub struct Records {
     logged: Vec<LogEntry>,
     latency: LatencyEvents,
+    hot_keys: Option<Session>,
     slot_costs: Vec<(Slot, SlotCost)>,
     dirty: u64,
     dirty_at_flush: Option<u64>,
@@ -108,6 +113,7 @@ impl Records {
         Records {
             logged: core.observed.command_logs.take_all(),
             latency: core.observed.latency.take_all(),
+            hot_keys: hot_keys::replace(core, blank_session(core)),
             slot_costs: core.observed.slot_usage.take_all(),
             dirty: std::mem::take(&mut core.keyspace.stats.dirty),
             dirty_at_flush: core.keyspace.stats.dirty_at_flush.take(),
@@ -117,11 +123,16 @@ impl Records {
     pub(super) fn add_to(self, core: &mut Core) {
         core.observed.command_logs.merge(self.logged, &core.config);
         core.observed.latency.merge(self.latency);
+        self.hot_keys.into_iter().for_each(|counted| hot_keys::add_counts(core, counted));
         self.slot_costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
         let stats = &mut core.keyspace.stats;
         stats.dirty += self.dirty;
         self.dirty_at_flush.inspect(|dirty| *stats.dirty_at_flush.get_or_insert(0) += dirty);
     }
+}
+
+fn blank_session(core: &Core) -> Option<Session> {
+    core.observed.hot_keys.as_deref().map(Session::without_counts)
 }
 
 /// How many of the first cores must go on working.
@@ -148,10 +159,10 @@ pub(super) fn set_working(server: &mut CoreServer, count: usize) {
 
 /// This core rests from now on.
 pub(super) fn begin(server: &mut CoreServer) {
+    server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
     if server.core.id != CoreId::STANDBY {
         Briefing::default().apply(server);
     }
-    server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
     server.census.show_figures(server.core.id, |_| Share::at_rest(&server.core, None));
 }
 

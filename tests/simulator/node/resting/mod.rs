@@ -122,7 +122,7 @@ fn blocks_for_more_cores(first_line: &str, count: usize, line: impl Fn(usize) ->
     (0..count).for_each(|number| assert!(!node.call(admin, &line(number)).is_error(), "{}", line(number)));
     // The standby core catches up.
     node.advance(Duration::from_millis(300));
-    // With the first tick after the move, a replica would begin to look for expired keys.
+    // A replica's search for expired keys allocates too.
     node.expect(admin, "DEBUG SET-ACTIVE-EXPIRE 0", &["+OK"]);
     allocations_in(|| set_active(&mut node, admin, 4))
 }
@@ -171,7 +171,7 @@ fn ticking_cores(node: &mut TestNode) -> Vec<usize> {
 
 #[test]
 fn a_resting_core_stops_ticking_and_sleeps_through_the_requests_of_clients_and_monitors() {
-    for mode in ["", "appendonly yes", "cluster-enabled yes\nappendonly yes"] {
+    for mode in ["cluster-enabled no", "cluster-enabled no\nappendonly yes", "appendonly yes"] {
         // Core 2 has worked before, and core 3 has not.
         let mut node = TestNode::new(4, &format!("active-cores 3\n{mode}"));
         let admin = node.client(0);
@@ -189,7 +189,7 @@ fn a_resting_core_stops_ticking_and_sleeps_through_the_requests_of_clients_and_m
 
 #[test]
 fn a_core_that_has_stopped_ticking_takes_settings_and_expires_keys_when_it_becomes_active() {
-    let mut node = TestNode::new(4, "active-cores 1\ncluster-enabled yes");
+    let mut node = TestNode::new(4, "active-cores 1");
     let admin = node.client(0);
     assert_eq!(ticking_cores(&mut node), [0, 1]);
     node.expect(admin, "CONFIG SET hz 20", &["+OK"]);
@@ -202,6 +202,30 @@ fn a_core_that_has_stopped_ticking_takes_settings_and_expires_keys_when_it_becom
     node.expect(admin, &format!("SET {key} 1 EX 1"), &["+OK"]);
     assert_eq!(ticking_cores(&mut node), [0, 1, 2, 3]);
     assert!(node.call(admin, "INFO stats").text().contains("expired_keys:1\r"));
+}
+
+#[test]
+fn hot_keys_are_counted_once_on_cores_that_begin_to_work_or_to_rest_during_the_session() {
+    let lists = [[1, 1, 1], [4, 1, 4], [4, 2, 1]].map(|counts| {
+        let mut node = TestNode::new(4, "active-cores 4");
+        let admin = node.client(0);
+        let keys = [0, 1, 2, 3].map(|core| node.key(core, "key"));
+        set_active(&mut node, admin, 1);
+        node.expect(admin, "HOTKEYS START METRICS 1 NET", &["+OK"]);
+        for count in counts {
+            set_active(&mut node, admin, count);
+            keys.iter().for_each(|key| node.expect(admin, &format!("SET {key} 1"), &["+OK"]));
+        }
+        set_active(&mut node, admin, 1);
+        node.expect(admin, "HOTKEYS STOP", &["+OK"]);
+        let results = node.call(admin, "HOTKEYS GET").to_string();
+        node.expect(admin, "HOTKEYS RESET", &["+OK"]);
+        set_active(&mut node, admin, 4);
+        node.expect(admin, "HOTKEYS GET", &["nil"]);
+        assert!(keys.iter().all(|key| results.contains(key)), "{results}");
+        results.split_once("by-net-bytes").unwrap().1.to_owned()
+    });
+    assert!(lists.iter().all(|list| *list == lists[0]), "{lists:?}");
 }
 
 #[test]

@@ -25,9 +25,9 @@ const EXCEPTIONS: &[(&str, &str)] = &[
          ft._aliasaddifnx, ft.aliasupdate, ft.aliasdel, ft._aliasdelifx, ft.synupdate, ft.dictadd, ft.dictdel",
         "a core that learnt a definition only with its slots would index their keys again",
     ),
-    ("debug, hotkeys, config resetstat, memory purge", "they are about the switches, counters and heap of each thread"),
+    ("debug, config resetstat, memory purge", "they are about the switches, counters and heap of each thread"),
     ("config set maxmemory, config set appendonly, config set appendfsync", "a resting core has memory and a file"),
-    ("info everything", "its reply has a line for each core"),
+    ("info everything", "it wakes nobody, but its reply has a line for each core"),
     ("pfselftest", "it only computes, and takes seconds"),
 ];
 

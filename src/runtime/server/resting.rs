@@ -5,45 +5,59 @@
 //! - A core that begins to work gets a [`Briefing`]: a copy of all that the working cores have announced to each other.
 //! - A core that begins to rest forgets that, and hands its [`Records`] in to core 0.
 //! - A resting core shows its figures after each pass, and INFO reads them there.
+//! - It stops ticking when it has been left alone for some seconds, and ticks again when anything wakes it.
 //!
 //! The standby core begins to work while core 0 is stuck, when nobody can brief it. So it gets all announcements, but is not
-//! woken for them. Resting cores still take part in what concerns the node's files, role and slots.
-
-use bytes::Bytes;
+//! woken for them: it reads them at its ticks, which never stop. Resting cores still take part in what concerns the node's files, role and slots.
 
 use super::CoreServer;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::hash::{HashMap, HashSet};
+use crate::base::hash::HashSet;
 use crate::base::immutable::Immutable;
 use crate::base::slot::Slot;
 use crate::commands::server::info::Share;
 use crate::engine::accounts::AccountsCopy;
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::Core;
+use crate::engine::core_parts::Caching;
+use crate::engine::hot_keys::{self, Session};
 use crate::engine::latency::LatencyEvents;
 use crate::engine::pubsub::Subscriptions;
 use crate::engine::scripting::cache::ScriptCache;
 use crate::engine::scripting::libraries::Libraries;
 use crate::engine::slot_usage::SlotCost;
 use crate::engine::stalls::Stalls;
-use crate::engine::tracking::{self, Redirect};
+use crate::engine::tracking;
 use crate::replication::machine::Receipt;
+use crate::runtime::features;
+
+/// A core that is left alone ticks for so many seconds, and so many times more. By then its buffers have shrunk, the rates in INFO
+/// have fallen to zero, and its metrics are published.
+const LAST_TICKS_S: u32 = 2;
+const LAST_TICKS_COUNT: u32 = 20;
+
+/// For how long a resting core has been left alone.
+#[derive(Default)]
+pub struct Solitude {
+    ticks_count: u32,
+    /// All envelopes that the core had got at its last tick.
+    envelopes_count: u64,
+}
 
 /// What only the working cores and the standby core know. The default is what a resting core keeps.
 #[derive(Default)]
 pub struct Briefing {
     state_version: u64,
     accounts: Option<AccountsCopy>,
-    scripts: ScriptCache,
-    libraries: Libraries,
+    /// A core that begins to rest frees its own at a tick, because the barrier must not wait for that.
+    scripts: Option<(ScriptCache, Libraries)>,
     listeners: HashSet<u64>,
     subscriptions: Subscriptions,
-    prefixes: Vec<(Bytes, ClientRef)>,
-    redirects: Vec<Redirect>,
-    moved_clients: HashMap<u64, ClientRef>,
+    caching: Caching,
     monitors: Vec<ClientRef>,
+    hot_keys: Option<Session>,
     stalls: Stalls,
     receipts: Vec<Receipt>,
 }
@@ -53,14 +67,12 @@ impl Briefing {
         Briefing {
             state_version: mesh.state_version(),
             accounts: Some(core.accounts.copy()),
-            scripts: core.scripting.cache.clone(),
-            libraries: core.scripting.libraries().clone(),
+            scripts: Some((core.scripting.cache.clone(), core.scripting.libraries().clone())),
             listeners: listeners.ids().clone(),
             subscriptions: core.subscriptions.clone(),
-            prefixes: core.caching.prefixes.all().collect(),
-            redirects: core.caching.redirects.iter().copied().collect(),
-            moved_clients: core.caching.moved_clients.clone(),
+            caching: core.caching.clone(),
             monitors: core.monitors.clone(),
+            hot_keys: blank_session(core),
             stalls: core.stalls,
             receipts: core.stamps.receipts.clone(),
         }
@@ -70,16 +82,16 @@ impl Briefing {
     pub(super) fn apply(&self, CoreServer { core, mesh, listeners, offers, .. }: &mut CoreServer) {
         mesh.set_state_version(self.state_version);
         self.accounts.iter().for_each(|copy| core.accounts.adopt(copy));
-        core.scripting.adopt(self.scripts.clone(), self.libraries.clone());
+        self.scripts.clone().into_iter().for_each(|(cache, libraries)| core.scripting.adopt(cache, libraries));
         listeners.reset(self.listeners.clone());
         core.subscriptions.clone_from(&self.subscriptions);
         *offers = Default::default();
-        core.caching = Default::default();
-        self.prefixes.iter().for_each(|(prefix, client)| core.caching.prefixes.add_prefix(prefix, *client));
-        self.redirects.iter().for_each(|redirect| core.caching.redirects.set(redirect.from.id, Some(*redirect)));
-        core.caching.moved_clients.clone_from(&self.moved_clients);
+        core.caching.clone_from(&self.caching);
+        // Core 0 tells of its own keys.
+        core.caching.prefixes.take_news();
         tracking::prefixes_changed(core);
         core.monitors.clone_from(&self.monitors);
+        hot_keys::replace(core, self.hot_keys.clone());
         core.stalls.adopt_client_pause(&self.stalls);
         core.stamps.receipts.clone_from(&self.receipts);
     }
@@ -89,6 +101,7 @@ impl Briefing {
 pub struct Records {
     logged: Vec<LogEntry>,
     latency: LatencyEvents,
+    hot_keys: Option<Session>,
     slot_costs: Vec<(Slot, SlotCost)>,
     dirty: u64,
     dirty_at_flush: Option<u64>,
@@ -100,6 +113,7 @@ impl Records {
         Records {
             logged: core.observed.command_logs.take_all(),
             latency: core.observed.latency.take_all(),
+            hot_keys: hot_keys::replace(core, blank_session(core)),
             slot_costs: core.observed.slot_usage.take_all(),
             dirty: std::mem::take(&mut core.keyspace.stats.dirty),
             dirty_at_flush: core.keyspace.stats.dirty_at_flush.take(),
@@ -109,11 +123,16 @@ impl Records {
     pub(super) fn add_to(self, core: &mut Core) {
         core.observed.command_logs.merge(self.logged, &core.config);
         core.observed.latency.merge(self.latency);
+        self.hot_keys.into_iter().for_each(|counted| hot_keys::add_counts(core, counted));
         self.slot_costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
         let stats = &mut core.keyspace.stats;
         stats.dirty += self.dirty;
         self.dirty_at_flush.inspect(|dirty| *stats.dirty_at_flush.get_or_insert(0) += dirty);
     }
+}
+
+fn blank_session(core: &Core) -> Option<Session> {
+    core.observed.hot_keys.as_deref().map(Session::without_counts)
 }
 
 /// How many of the first cores must go on working.
@@ -140,17 +159,46 @@ pub(super) fn set_working(server: &mut CoreServer, count: usize) {
 
 /// This core rests from now on.
 pub(super) fn begin(server: &mut CoreServer) {
+    server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
     if server.core.id != CoreId::STANDBY {
         Briefing::default().apply(server);
     }
-    server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
     server.census.show_figures(server.core.id, |_| Share::at_rest(&server.core, None));
+}
+
+/// Whether this core rests.
+#[inline]
+fn rests(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
+    core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count()
+}
+
+/// Whether this core rests, has got no message since its last tick, and has no work that needs another one.
+pub(super) fn is_left_alone(server: &CoreServer) -> bool {
+    rests(server)
+        && server.core.id != CoreId::STANDBY
+        && server.solitude.envelopes_count == server.mesh.traffic.envelopes_count
+        && !(server.has_waits() || server.background.has_work() || features::needs_ticks(server))
+}
+
+/// Counts a tick that is about to run. Returns true if another one must follow.
+pub(super) fn count_tick(server: &mut CoreServer) -> bool {
+    let ticks_count = if is_left_alone(server) { server.solitude.ticks_count + 1 } else { 0 };
+    server.solitude = Solitude { ticks_count, envelopes_count: server.mesh.traffic.envelopes_count };
+    ticks_count < LAST_TICKS_S * server.core.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
+}
+
+/// Frees the scripts that a resting core has had.
+pub(super) fn tick(server: &mut CoreServer) {
+    if rests(server) && server.core.id != CoreId::STANDBY {
+        server.core.scripting.adopt(ScriptCache::default(), Libraries::default());
+    }
 }
 
 /// Shows this core's figures if it rests. That must precede its envelopes, so that INFO agrees with what it has confirmed.
 #[inline]
-pub(super) fn show_figures(CoreServer { core, mesh, census, .. }: &mut CoreServer) {
-    if core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count() {
+pub(super) fn show_figures(server: &mut CoreServer) {
+    if rests(server) {
+        let CoreServer { core, mesh, census, .. } = server;
         core.memory.transfers.set_messages(mesh.gained_bytes());
         census.show_figures(core.id, |last| Share::at_rest(core, last));
     }

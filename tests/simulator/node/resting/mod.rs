@@ -4,6 +4,7 @@ mod sweep;
 
 use std::time::Duration;
 
+use super::memory::peak::allocations_in;
 use super::scaling::set_active;
 use super::script::TestNode;
 
@@ -110,6 +111,121 @@ fn cores_that_become_active_share_the_compiled_users() {
     set_active(&mut node, admin, 4);
     let each_bytes = (node.allocated_bytes() - before_bytes) / 100;
     assert!(each_bytes < PATTERN_BYTES as i64, "{each_bytes}");
+}
+
+/// The blocks that a node allocates while it goes from one active core to four, after it has got `line` for each number.
+fn blocks_for_more_cores(first_line: &str, count: usize, line: impl Fn(usize) -> String) -> u64 {
+    let mut node =
+        TestNode::new(4, "active-cores 1\ncluster-enabled no\nreplica-read-only no\nenable-debug-command yes");
+    let admin = node.client(0);
+    assert!(!node.call(admin, first_line).is_error());
+    (0..count).for_each(|number| assert!(!node.call(admin, &line(number)).is_error(), "{}", line(number)));
+    // The standby core catches up.
+    node.advance(Duration::from_millis(300));
+    // A replica's search for expired keys allocates too.
+    node.expect(admin, "DEBUG SET-ACTIVE-EXPIRE 0", &["+OK"]);
+    allocations_in(|| set_active(&mut node, admin, 4))
+}
+
+fn assert_more_cores_cost_nothing_for_each(first_line: &str, line: impl Fn(usize) -> String) {
+    let [few, many] = [20, 1020].map(|count| blocks_for_more_cores(first_line, count, &line));
+    assert!(many < few + 100, "{many} blocks for {few}");
+}
+
+#[test]
+fn cores_that_become_active_copy_no_script_and_no_library() {
+    assert_more_cores_cost_nothing_for_each("PING", |number| format!("EVAL return({number}) 0"));
+    assert_more_cores_cost_nothing_for_each("PING", |number| load(&format!("f{number}"), 1));
+}
+
+#[test]
+fn watches_and_the_own_expiries_of_a_replica_move_with_their_slots_as_a_whole() {
+    assert_more_cores_cost_nothing_for_each("PING", |number| format!("WATCH {{{}}}{number}", number % 10));
+    let set = |number| format!("SET {{{}}}{number} 1 EX 1000", number % 10);
+    assert_more_cores_cost_nothing_for_each("REPLICAOF 127.0.0.1 1", set);
+}
+
+#[test]
+fn a_replica_removes_its_own_expired_keys_after_they_have_moved_and_a_primary_forgets_them() {
+    let mut node = TestNode::new(4, "active-cores 1\ncluster-enabled no\nreplica-read-only no");
+    let admin = node.client(0);
+    let is_tracking = |node: &mut TestNode, count: usize| {
+        node.advance(Duration::from_secs(3));
+        node.call(admin, "INFO stats").text().contains(&format!("slave_expires_tracked_keys:{count}\r"))
+    };
+    node.expect(admin, "REPLICAOF 127.0.0.1 1", &["+OK"]);
+    for number in 0..600 {
+        node.expect(admin, &format!("SET {{{}}}{number} 1 EX {}", number % 5, [2, 1000][number % 2]), &["+OK"]);
+    }
+    set_active(&mut node, admin, 4);
+    assert!(is_tracking(&mut node, 300));
+    node.expect(admin, "DBSIZE\nREPLICAOF NO ONE", &[":300", "+OK"]);
+    assert!(is_tracking(&mut node, 0));
+}
+
+/// The cores that have a timer after the node has run for ten seconds.
+fn ticking_cores(node: &mut TestNode) -> Vec<usize> {
+    node.advance(Duration::from_secs(10));
+    (0..4).filter(|core| node.next_timer_ns(*core).is_some()).collect()
+}
+
+#[test]
+fn a_resting_core_stops_ticking_and_sleeps_through_the_requests_of_clients_and_monitors() {
+    for mode in ["cluster-enabled no", "cluster-enabled no\nappendonly yes", "appendonly yes"] {
+        // Core 2 has worked before, and core 3 has not.
+        let mut node = TestNode::new(4, &format!("active-cores 3\n{mode}"));
+        let admin = node.client(0);
+        let key = node.key(2, "key");
+        node.expect(admin, &format!("SET {key} 1\nFT.CREATE index SCHEMA text TEXT"), &["+OK"; 2]);
+        set_active(&mut node, admin, 1);
+        assert_eq!(ticking_cores(&mut node), [0, 1], "{mode}");
+        for line in ["INFO everything", "FT.CREATE index SCHEMA text TEXT", &format!("INCR {key}")] {
+            node.call(admin, line);
+            node.advance(Duration::from_millis(1500));
+            assert_eq!([2, 3].map(|core| node.next_timer_ns(core)), [None; 2], "{line} with {mode}");
+        }
+    }
+}
+
+#[test]
+fn a_core_that_has_stopped_ticking_takes_settings_and_expires_keys_when_it_becomes_active() {
+    let mut node = TestNode::new(4, "active-cores 1");
+    let admin = node.client(0);
+    assert_eq!(ticking_cores(&mut node), [0, 1]);
+    node.expect(admin, "CONFIG SET hz 20", &["+OK"]);
+    node.advance(Duration::from_millis(200));
+    assert!(node.next_timer_ns(3).is_some());
+    assert_eq!(ticking_cores(&mut node), [0, 1]);
+
+    set_active(&mut node, admin, 4);
+    let key = node.key(3, "key");
+    node.expect(admin, &format!("SET {key} 1 EX 1"), &["+OK"]);
+    assert_eq!(ticking_cores(&mut node), [0, 1, 2, 3]);
+    assert!(node.call(admin, "INFO stats").text().contains("expired_keys:1\r"));
+}
+
+#[test]
+fn hot_keys_are_counted_once_on_cores_that_begin_to_work_or_to_rest_during_the_session() {
+    let lists = [[1, 1, 1], [4, 1, 4], [4, 2, 1]].map(|counts| {
+        let mut node = TestNode::new(4, "active-cores 4");
+        let admin = node.client(0);
+        let keys = [0, 1, 2, 3].map(|core| node.key(core, "key"));
+        set_active(&mut node, admin, 1);
+        node.expect(admin, "HOTKEYS START METRICS 1 NET", &["+OK"]);
+        for count in counts {
+            set_active(&mut node, admin, count);
+            keys.iter().for_each(|key| node.expect(admin, &format!("SET {key} 1"), &["+OK"]));
+        }
+        set_active(&mut node, admin, 1);
+        node.expect(admin, "HOTKEYS STOP", &["+OK"]);
+        let results = node.call(admin, "HOTKEYS GET").to_string();
+        node.expect(admin, "HOTKEYS RESET", &["+OK"]);
+        set_active(&mut node, admin, 4);
+        node.expect(admin, "HOTKEYS GET", &["nil"]);
+        assert!(keys.iter().all(|key| results.contains(key)), "{results}");
+        results.split_once("by-net-bytes").unwrap().1.to_owned()
+    });
+    assert!(lists.iter().all(|list| *list == lists[0]), "{lists:?}");
 }
 
 #[test]

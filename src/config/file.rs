@@ -274,13 +274,8 @@ fn is_setting_of_module(name: &[u8]) -> bool {
 fn is_setting_of_bundled_module(name: &[u8]) -> bool {
     match name.strip_prefix(b"ts-") {
         Some(rest) => lookup(&[b"tls-", rest].concat()).is_none(),
-        None => is_setting_of_built_in_module(name),
+        None => name.starts_with(b"search-") || name.starts_with(b"bf-") || name.starts_with(b"cf-"),
     }
-}
-
-/// Whether a name belongs to search, or to the Bloom and cuckoo filters.
-fn is_setting_of_built_in_module(name: &[u8]) -> bool {
-    name.starts_with(b"search-") || name.starts_with(b"bf-") || name.starts_with(b"cf-")
 }
 
 /// The reason for a line that begins with `name` and is no directive, with the likely cause.
@@ -390,7 +385,7 @@ impl ConfigReader {
         match self.directive(&words) {
             Some(Ok(())) => Ok(()),
             // Releases without these features ignored these lines, so a file that worked with them must still start.
-            Some(Err(reason)) if is_setting_of_built_in_module(&words[0]) => {
+            Some(Err(reason)) if is_setting_of_bundled_module(&words[0]) => {
                 self.warnings.push(format!("'{}' is ignored: {reason}", place.text.escape_debug()));
                 Ok(())
             }
@@ -582,6 +577,12 @@ mod tests {
         let config = read("search-workers 4\nts-libmr-protocol INTERNAL\n").unwrap().config;
         assert_eq!(config.not_in_effect(|_| true)[0].0, "settings of modules");
         assert_eq!(reason("ts-port 6380"), BAD_DIRECTIVE);
+    }
+
+    #[test]
+    fn an_invalid_setting_of_time_series_is_a_warning() {
+        let loaded = read("ts-num-threads 32\nts-retention-policy 20d\nts-encoding plain\n").unwrap();
+        assert_eq!((loaded.config.ts_retention_policy, loaded.warnings.len()), (0, 3), "{:?}", loaded.warnings);
     }
 
     #[test]

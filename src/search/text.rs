@@ -10,7 +10,7 @@ use super::error::{SearchError, SearchResult};
 use crate::base::hash::HashSet;
 
 /// Only words with so many bytes have a stem.
-const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
+const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 3..=64;
 
 /// Only words with so many bytes have a sound.
 const SOUNDED_BYTES: std::ops::RangeInclusive<usize> = 3..=64;

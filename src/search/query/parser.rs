@@ -207,7 +207,7 @@ impl<'a> Parser<'a> {
                 true => {
                     self.text_leaf(with_stars(has_star_before, has_star_behind)(lowercase(&unescape(text)))).map(Some)
                 }
-                false => self.check_stop_words(text).and_then(|()| self.phrase(text)).map(Some),
+                false => self.phrase(text).map(Some),
             };
         }
         let is_parameter = self.cursor.rest().starts_with(b"$");
@@ -290,20 +290,6 @@ impl<'a> Parser<'a> {
             }
             node => node.unwrap_or_default(),
         })
-    }
-
-    /// As in Redis, dialect 1 refuses a stop word in the quotes that have just been read. redis-om explains this error.
-    fn check_stop_words(&self, text: &[u8]) -> SearchResult<()> {
-        let mut first_at = None;
-        if self.is_first_dialect() && !self.options.keeps_stop_words {
-            for_each_word(text, &mut Vec::new(), &mut |word, place| {
-                first_at = first_at.or(self.definition.stop_words.contain(word).then_some(place.start));
-            });
-        }
-        let Some(first_at) = first_at else { return Ok(()) };
-        let mut cursor = self.cursor;
-        cursor.at = cursor.at - 1 - text.len() + first_at;
-        Err(cursor.error("Syntax error"))
     }
 
     /// Applies `$phonetic` to the words of a node.

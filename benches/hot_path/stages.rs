@@ -130,7 +130,7 @@ pub fn all(criterion: &mut Criterion) {
     measure(criterion, "request/parse", || ahead.fill(&mut parser, black_box(&bytes), &mut 0, &LIMITS, 1));
     measure(criterion, "request/gate", || gate::check(core, 0, black_box(&get.as_args())));
     let mut fast = FastPath::of(core, 0, true).expect("an ordinary client");
-    measure(criterion, "request/pass", || fast.admit(core, black_box(get.as_args()), None).is_some());
+    measure(criterion, "request/pass", || fast.admit(core, black_box(get.as_args()), None, |_| true).is_some());
     let call = call_of(core, &get);
     measure(criterion, "request/door", || late::judge_call(core, black_box(&call)));
     measure(criterion, "request/look_up", || core.keyspace.read(0, Key::new(black_box(KEY.as_bytes()))).is_some());

@@ -136,6 +136,11 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
 }
 
 impl<'a> DataContext<'a> {
+    /// Whether the command has come to this core for the keys of one slot, and may use no others.
+    pub fn is_confined(&self) -> bool {
+        self.slot.is_some() && !self.caller.needs_all_keys
+    }
+
     /// The budget that a handler checks before it copies or indexes a whole value. `None` if the command must not fail,
     /// because it has run before, or other writes depend on it.
     pub fn work_budget(&self) -> Option<&'a WorkBudget> {

@@ -26,6 +26,7 @@ use crate::cluster::view::SlotOwners;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::time_series::TimeSeries;
 use crate::keyspace::{Key, Keyspace, ValueKind};
+use crate::persistence::rdb::payload;
 use crate::resp::Args;
 
 /// What one core lends.
@@ -192,19 +193,46 @@ pub fn uses_links(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
         && (spec.footprint().links == Links::Renamed || span::reaches_linked_keys(spec, args) || spec.runs_script())
 }
 
+/// Whether all series that a request may use beside those which it names are in this slot.
+pub fn are_links_within(core: &Core, spec: &CommandSpec, args: &Args<'_>, slot: Slot) -> bool {
+    linked_slots(core, spec, args).is_some_and(|all| all.iter().all(|linked| *linked == slot))
+}
+
+/// Whether a request that [uses links](uses_links) may create series in other slots, by `ts-compaction-policy`.
+pub fn may_create_destinations(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let has_no_tag = |index: usize| hash_tag(&args[index]).len() == args[index].len();
+    !core.config.ts_compaction_policy.rules.is_empty()
+        && spec.flags.has(Flags::DENYOOM)
+        && keys::indexes(spec, args).into_iter().flatten().any(has_no_tag)
+}
+
+/// Whether a request with a loan may begin a compaction rule between two slots.
+pub fn may_link(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let links =
+        || spec.runs_script() || matches!(spec.keys, Keys::Pair(..)) || may_create_destinations(core, spec, args);
+    uses_links(core, spec, args) && links() || restores_series(core, spec, args)
+}
+
+/// Whether a request stores a time series whose rules may lead to other cores.
+#[inline]
+pub fn restores_series(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    !core.cluster.enabled
+        && spec.footprint().links == Links::Restored
+        && args.get(3).and_then(payload::module_kind) == Some(ModuleKind::TimeSeries)
+}
+
 /// The slots for [`linked_owners`]. `None` if the request may create destinations in any slot.
-pub fn linked_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
+fn linked_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
     let mut slots = Vec::new();
     if !uses_links(core, spec, args) {
         return Some(slots);
     }
-    let may_create = spec.flags.has(Flags::DENYOOM) && !core.config.ts_compaction_policy.rules.is_empty();
+    if may_create_destinations(core, spec, args) {
+        return None;
+    }
     // A transaction or a script may select any database.
     let databases = 0..core.keyspace.databases();
     for key in keys::indexes(spec, args).into_iter().flatten().map(|index| Key::new(&args[index])) {
-        if may_create && hash_tag(key.bytes).len() == key.bytes.len() {
-            return None;
-        }
         let used = databases.clone().filter(|db| core.keyspace.has_module_values(*db, key.slot));
         // A value of another type may be compressed. An expired key has no type here, but can still have links.
         let series = ValueKind::Module(ModuleKind::TimeSeries);

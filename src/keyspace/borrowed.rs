@@ -56,6 +56,7 @@ impl Keyspace {
             keyspace.stats.dirty_at_flush =
                 keyspace.stats.dirty_at_flush.map(|in_loan| dirty + in_loan).or(dirty_at_flush);
             keyspace.set_notes(wanted);
+            self.new_links.append(&mut keyspace.new_links);
             keyspace
         };
         self.borrowed.take().into_iter().flat_map(|borrowed| borrowed.keyspaces).map(restore).collect()

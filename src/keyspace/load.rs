@@ -62,6 +62,7 @@ impl Keyspace {
         if self.databases[db].table(key.slot.index()).is_some_and(|table| table.find(hash, key.bytes).is_some()) {
             return false;
         }
+        self.note_links_of(key.slot, &value);
         let (expiry, access) = (expiry.map(UnixMillis::get), self.access.stored(access));
         let mut entry = value.place(key.bytes.len(), |value| EntryBox::new(key.bytes, value, false, expiry, access));
         self.packing.loaded(&mut entry);

@@ -50,6 +50,7 @@ mod garbage;
 pub mod hash;
 mod inline;
 pub mod intset;
+mod links;
 pub mod list;
 pub mod listpack;
 mod load;
@@ -243,6 +244,8 @@ pub struct Keyspace {
     /// The changed keys of the slot that a migration walks through.
     touched: Option<Box<export::Touched>>,
     borrowed: Option<Box<borrowed::Borrowed>>,
+    /// See [`Keyspace::take_new_links`].
+    new_links: Vec<Slot>,
     /// A buffer for strings that are being changed.
     scratch: Vec<u8>,
 }
@@ -268,6 +271,7 @@ impl Keyspace {
             random: Random::new(a ^ b.rotate_left(32)),
             garbage: Garbage::default(),
             has_replaced_tables: false,
+            new_links: Vec::new(),
             dropped: DroppedSlots::default(),
             eviction: EvictionPool::default(),
             attention: Attention::default(),

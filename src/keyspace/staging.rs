@@ -22,6 +22,7 @@ impl Keyspace {
         self.put_slots(staging.take_slots(&SlotSet::full()));
         self.used_databases().into_iter().for_each(|db| self.note_marked(db, None));
         self.stats.dirty = dirty;
+        self.new_links.append(&mut staging.new_links);
         self.discard_staging(staging);
     }
 

@@ -416,6 +416,7 @@ impl<'a> Entry<'a> {
     /// Stores what was loaded in place of what is there; the expiry stays. Not for a collection without elements.
     pub fn set_loaded(&mut self, value: LoadedValue<'_>) {
         let _scope = Account::Data.enter();
+        self.keyspace.note_links_of(self.key.slot, &value);
         value.place(self.key.bytes.len(), |value| self.store(value, false));
         let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index());
         if let Some((table, place)) = table.zip(self.place) {

@@ -69,9 +69,15 @@ impl<'a> FastPath<'a> {
     }
 
     /// Returns the call and the core that runs it, or `None` if the gate must judge the request. `known` is an argument
-    /// of this request whose slot has been computed already.
+    /// of this request whose slot has been computed already. `stays_unlinked` says whether no compaction rule leaves a slot.
     #[inline(always)]
-    pub fn admit(&mut self, core: &mut Core, args: Args<'a>, known: Option<Key<'_>>) -> Option<(&Call<'a>, CoreId)> {
+    pub fn admit(
+        &mut self,
+        core: &mut Core,
+        args: Args<'a>,
+        known: Option<Key<'_>>,
+        stays_unlinked: impl FnOnce(Slot) -> bool,
+    ) -> Option<(&Call<'a>, CoreId)> {
         self.call.args = args;
         let args = &self.call.args;
         let command = self.commands.find(args.get(0)?)?;
@@ -86,7 +92,7 @@ impl<'a> FastPath<'a> {
             (Keys::At(at, _), Some(key)) if std::ptr::eq(key.bytes, args.get(at)?) => Some(key.slot),
             _ if core.cluster.enabled => common_slot(core, spec, args).ok()?,
             _ if core.facts.cores_count == 1 => None,
-            _ => only_slot(core, spec, args),
+            _ => only_slot(core, spec, args, stays_unlinked),
         };
         let owner = match core.cluster.enabled {
             true => core.owners.owner(slot.filter(|slot| core.cluster.is_settled_here(*slot))?),
@@ -101,19 +107,32 @@ impl<'a> FastPath<'a> {
 /// The slot of all keys of a request without cluster mode. Counts a request that has none and cannot be split,
 /// unless the gate will.
 #[inline(never)]
-fn only_slot(core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
-    let Span::Slot(slot) = span::of_arguments(spec, args) else {
-        core.stats.requests_for_all_keys += u64::from(!core.are_slots_spread() && split::join_of(spec, args).is_none());
-        return None;
+fn only_slot(
+    core: &mut Core,
+    spec: &CommandSpec,
+    args: &Args<'_>,
+    stays_unlinked: impl FnOnce(Slot) -> bool,
+) -> Option<Slot> {
+    let slot = match span::of_arguments(spec, args) {
+        Span::Slot(slot) => Some(slot),
+        Span::NoKeys | Span::AllKeys => span::slot_of_series(core, spec, args).filter(|slot| stays_unlinked(*slot)),
     };
-    Some(slot)
+    let is_counted = slot.is_none() && !core.are_slots_spread() && split::join_of(spec, args).is_none();
+    core.stats.requests_for_all_keys += u64::from(is_counted);
+    slot
 }
 
 /// Whether the whole gate comes to the same result as a pass has.
 pub fn gate_agrees(core: &mut Core, call: &Call<'_>, owner: CoreId) -> bool {
     let verdict = super::check(core, call.caller.client.index, &call.args);
     let Verdict::Run { command, place, slot, is_slot_open: false } = verdict else { return false };
-    let place = if place == Place::AllKeys && !core.are_slots_spread() { Place::Core(CoreId::FIRST) } else { place };
+    let place = match (place, call.slot) {
+        (Place::AllKeys, _) if !core.are_slots_spread() => Place::Core(CoreId::FIRST),
+        (Place::AllKeys, Some(slot)) if span::slot_of_series(core, command.spec(), &call.args) == call.slot => {
+            Place::Core(core.owners.owner(slot))
+        }
+        _ => place,
+    };
     // With one core and without cluster mode, the gate computes no slot.
     command == call.command && place == Place::Core(owner) && (slot == call.slot || !core.cluster.enabled)
 }

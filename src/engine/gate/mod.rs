@@ -116,6 +116,8 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             verdict
         }
         Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
+            let restores_series = super::loans::restores_series(core, command.spec(), args);
+            let client = &mut core.clients[index as usize];
             match queues(command.spec()) {
                 true => {
                     let uses_fieldsets = command.spec().flags.has(Flags::FIELDSETS);
@@ -126,7 +128,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     if !transaction.failed {
                         let flags = core.scripting.flags_of(command.spec(), args);
                         let flushes = flush::drops_all_keys(command.spec()) && !client.port.is_of_core();
-                        let needs_all_keys = *place == Place::AllKeys || flushes;
+                        let needs_all_keys = *place == Place::AllKeys || flushes || restores_series;
                         let args = bound.unwrap_or_else(|| ArgsBuf::from(args));
                         let queued = Queued { command: *command, flags, slot: *slot, needs_all_keys, args };
                         transaction.add(queued, core.config.databases_count());

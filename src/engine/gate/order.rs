@@ -86,6 +86,7 @@ impl Order {
             // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
             () if super::is_watch(spec) => Order::Fence,
             () if split::join_of(spec, args).is_some() && split::is_allowed(core) => Order::ByKeys,
+            () if span::slot_of_series(core, spec, args).is_some() => Order::ByKeys,
             () if span::needs_all_keys(core, spec, args) => {
                 if spec.flags.has_any(MAY_WAIT) {
                     Order::Fence

@@ -5,9 +5,9 @@
 use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
-use crate::engine::keys;
 use crate::engine::spec::footprint::Links;
-use crate::engine::spec::{CommandSpec, Keys};
+use crate::engine::spec::{CommandSpec, Flags, Keys, Run};
+use crate::engine::{keys, loans};
 use crate::resp::Args;
 
 /// The keys that a request may use.
@@ -41,6 +41,17 @@ pub fn has_key_patterns(spec: &CommandSpec, args: &Args<'_>) -> bool {
 pub fn reaches_linked_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
     let links = spec.footprint().links;
     links == Links::Followed || links == Links::FollowedForLatest && args.iter().any(|word| is_word(word, "LATEST"))
+}
+
+/// Without cluster mode: the slot of a command on time series that needs no other unless a rule leads there
+/// (`runtime::cores::linked_slots`). A replica gets its rules from its primary at any time, so it always takes a loan.
+pub fn slot_of_series(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
+    let is_for_series = matches!(spec.run, Run::OnKeys(_)) && reaches_linked_keys(spec, args);
+    if !is_for_series || spec.flags.has(Flags::SLICED) || core.replication.role.is_replica() {
+        return None;
+    }
+    let Span::Slot(slot) = of_named_keys(spec, args) else { return None };
+    (!loans::may_create_destinations(core, spec, args)).then_some(slot)
 }
 
 fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {

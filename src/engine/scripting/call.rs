@@ -372,8 +372,7 @@ impl Run {
         let keeps_to = |slot| match span::of_arguments(spec, args) {
             _ if !matches!(spec.run, Where::OnKeys(_)) => true,
             Span::AllKeys if span::reaches_linked_keys(spec, args) => {
-                span::of_named_keys(spec, args) == Span::Slot(slot)
-                    && loans::linked_slots(core, spec, args).is_some_and(|all| all.iter().all(|linked| *linked == slot))
+                span::of_named_keys(spec, args) == Span::Slot(slot) && loans::are_links_within(core, spec, args, slot)
             }
             span => span == Span::Slot(slot),
         };

@@ -6,6 +6,7 @@ pub mod census;
 pub mod heartbeat;
 pub mod last_stop;
 pub mod ledger;
+pub mod linked_slots;
 pub mod loans;
 mod mailbox;
 pub mod merge;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
+use super::linked_slots::LinkedSlots;
 use crate::base::clock::{Clock, UnixMillis, monotonic_ns};
 use crate::base::core_id::{CoreId, CoreSet};
 
@@ -139,6 +140,7 @@ pub struct Sequencer {
     pinned: Vec<u64>,
     /// The tickets of earlier batches, the oldest first.
     tickets: VecDeque<Arc<Ticket>>,
+    linked_slots: LinkedSlots,
 }
 
 impl Sequencer {
@@ -152,6 +154,7 @@ impl Sequencer {
             obstructed: SharedSet::default(),
             stalled: SharedSet::default(),
         });
+        let linked_slots = LinkedSlots::maker();
         let part = |index| Sequencer {
             shared: shared.clone(),
             me: CoreId::new(index),
@@ -161,6 +164,7 @@ impl Sequencer {
             places_count: 0,
             pinned: Vec::new(),
             tickets: VecDeque::new(),
+            linked_slots: linked_slots(CoreId::new(index)),
         };
         (0..cores_count).map(part).collect()
     }
@@ -190,6 +194,12 @@ impl Sequencer {
         self.pinned.push(client_id);
     }
 
+    /// The slots whose time series must not be pinned.
+    #[inline]
+    pub fn linked_slots(&mut self) -> &mut LinkedSlots {
+        &mut self.linked_slots
+    }
+
     /// Ends the open batch. Its ticket must go into each of its envelopes, and then to [`Sequencer::publish`].
     pub fn close_batch(&mut self) -> Arc<Ticket> {
         let is_full = self.tickets.len() == TICKETS_MAX;
@@ -215,9 +225,10 @@ impl Sequencer {
     }
 
     /// Shows that this core has sent all that it has produced below `next_ns`. `None`: it produces nothing more before its
-    /// next reading. Returns the cores that must be woken.
+    /// next reading. The open batch must be empty. Returns the cores that must be woken.
     #[inline]
     pub fn report(&mut self, next_ns: Option<u64>) -> CoreSet {
+        self.linked_slots.end_batch(|| self.shared.counter.0.load(SeqCst));
         let progress = match next_ns {
             None if self.progress & 1 == 0 => return CoreSet::default(),
             None => self.reading << 1,

@@ -19,7 +19,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
-use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::gate::{self, Awaited, Place, Verdict, span};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
@@ -54,7 +54,9 @@ impl CoreServer {
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
                 while let Some(key) = keys.get(place)
-                    && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
+                    && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key, |slot| {
+                        mesh.order.linked_slots().stays_unlinked(slot)
+                    })
                 {
                     let (is_here, may_go) = if is_spread {
                         let is_here = owner == core.id && !connection.pending.has_running();
@@ -156,13 +158,20 @@ impl CoreServer {
             return false;
         }
         let is_import = self.core.clients[index as usize].migration.is_some();
-        let verdict = match is_import {
+        let mut verdict = match is_import {
             false => gate::check(&mut self.core, index, args),
             true => {
                 let has_running = self.connections.at(index).pending.has_running();
                 migration::judge(self, index, args, has_running)
             }
         };
+        if let Verdict::Run { command, place: place @ Place::AllKeys, slot, .. } = &mut verdict
+            && !self.core.clients[index as usize].is_node()
+            && let Some(own) = span::slot_of_series(&self.core, command.spec(), args)
+            && self.mesh.order.linked_slots().stays_unlinked(own)
+        {
+            (*place, *slot) = (Place::Core(self.core.owners.owner(own)), Some(own));
+        }
         let way = match verdict {
             Verdict::Run { command, place, is_slot_open, .. } => {
                 let (spec, is_throttled) = (command.spec(), throttle::is_on(self));

@@ -87,6 +87,9 @@ impl CoreServer {
     /// reply arrives before its stamp.
     #[inline]
     pub(crate) fn send_envelopes(&mut self) {
+        if self.mesh.order.linked_slots().is_linker() || self.core.keyspace.has_new_links() {
+            self.publish_links();
+        }
         if !self.core.stamps.unsent.is_empty() {
             self.core.stamps.unsent.drain(..).for_each(|stamp| self.mesh.send_stamp(stamp));
         }
@@ -97,6 +100,16 @@ impl CoreServer {
         let next_ns = if self.core.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
         self.mesh.flush(next_ns);
+    }
+
+    /// Shows all cores the slots that compaction rules have linked here, and whether more may follow.
+    #[cold]
+    fn publish_links(&mut self) {
+        let (core, table) = (&mut self.core, self.mesh.order.linked_slots());
+        core.keyspace.take_new_links().into_iter().for_each(|slot| table.add(slot));
+        if !(self.lending.has_work() || core.is_borrowing() || core.has_parked_script() || core.key_moves.is_active()) {
+            table.withdraw();
+        }
     }
 
     /// Shows whether pinned requests are welcome. Returns the lowest number under which this core may produce something

@@ -193,6 +193,7 @@ impl Request<'_> {
         if is_tied
             || earlier != Earlier::None && self.takes_brief_lock(core)
             || self.is_slot_open
+            || loans::restores_series(core, self.spec, self.args)
             || matches!(need, Need::Core(_)) && self.may_be_undone(core)
         {
             Pinning::Excluded

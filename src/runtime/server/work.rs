@@ -14,7 +14,7 @@ use crate::engine::client::{Caller, Endpoint};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
-use crate::engine::gate::late;
+use crate::engine::gate::{late, span};
 use crate::engine::large_writes;
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group};
@@ -296,6 +296,29 @@ impl Work {
         Some(owners.common(core.slot_cores()))
     }
 
+    /// Whether the work may begin a compaction rule between two slots (`cores::linked_slots`).
+    fn may_link(&self, core: &Core) -> bool {
+        let may_link = |spec: &CommandSpec, args: &ArgsBuf| match self.caller().needs_all_keys || core.is_borrowing() {
+            true => loans::may_link(core, spec, &args.as_args()),
+            false => loans::restores_series(core, spec, &args.as_args()),
+        };
+        core.are_slots_spread()
+            && match self {
+                Work::Call { call, .. } => may_link(call.command.spec(), &call.args),
+                Work::Exec { exec, .. } => exec.queue.iter().any(|one| may_link(one.command.spec(), &one.args)),
+                Work::Share { .. } => false,
+            }
+    }
+
+    /// Whether this is a command on a time series that has got a rule to another slot while the command has waited.
+    fn has_new_links(&self, core: &Core) -> bool {
+        let Work::Call { call, .. } = self else { return false };
+        let (spec, args) = (call.command.spec(), call.args.as_args());
+        !call.caller.needs_all_keys
+            && span::reaches_linked_keys(spec, &args)
+            && call.slot.is_some_and(|slot| !loans::are_links_within(core, spec, &args, slot))
+    }
+
     /// What this core lacks to run the work.
     fn lack(&self, core: &Core) -> Option<Lack> {
         let are_here = |owners: CoreSet| loans::here(core).includes(owners);
@@ -334,6 +357,7 @@ impl Work {
 #[inline]
 fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
     call.caller.needs_all_keys && core.are_slots_spread()
+        || core.are_slots_spread() && loans::restores_series(core, call.command.spec(), &call.args)
         || loans::has_ties(core) && call.command.spec().may_write()
         || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
@@ -354,12 +378,20 @@ impl CoreServer {
     }
 
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
-    pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
+    pub(super) fn admit(&mut self, mut work: Work, has_waited: bool) {
+        if work.has_new_links(&self.core) {
+            work.ask_for_all_keys();
+        }
         if self.lending.reruns.holds(work.client()) && work.is_for_keys() {
             return self.replies().hold(work, Until::RerunEnds);
         }
         let is_queued = self.lending.has_work_of(work.client()) && work.target().is_some();
-        let (caller, lack) = (*work.caller(), if is_queued { Some(Lack::Loan) } else { work.lack(&self.core) });
+        // The next loan has a later place. At the barrier, no request is on its way.
+        let is_early = work.may_link(&self.core)
+            && !self.mesh.order.linked_slots().ask_to_link(self.backlog.place_ns)
+            && !self.core.is_at_barrier;
+        let (caller, lack) =
+            (*work.caller(), if is_queued || is_early { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
             let may_slow_down = work.is_for_keys() && !self.core.is_at_barrier && lack.is_none();

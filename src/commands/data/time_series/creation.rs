@@ -58,9 +58,10 @@ pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, 
     let mut destinations = Vec::new();
     for rule in &cx.config.ts_compaction_policy.rules {
         let name = destination_name(key.bytes, rule);
-        if !cx.config.cluster_enabled || Key::new(&name).slot == key.slot {
+        // Without cluster mode, a confined write has passed the gate before the policy was set.
+        if !(cx.config.cluster_enabled || cx.is_confined()) || Key::new(&name).slot == key.slot {
             destinations.push((name, destination_labels(&labels, rule)?, *rule));
-        } else if !cx.obeys() {
+        } else if cx.config.cluster_enabled && !cx.obeys() {
             return Err(error("ERR TSDB: with ts-compaction-policy, the key of a new series needs a hash tag"));
         }
     }

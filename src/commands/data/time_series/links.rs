@@ -82,6 +82,7 @@ pub fn link(cx: &mut DataContext<'_>, source: Key<'_>, rule: Rule) {
     let mut words = vec![b"TS.CREATERULE", source.bytes, &rule.destination];
     words.extend(aggregation.split(' ').map(str::as_bytes));
     cx.journal_as(&words);
+    cx.keyspace.note_link(source.slot, &rule.destination);
     edit(cx, Key::new(&rule.destination), &mut |series| {
         series.set_source(source.bytes);
         true
@@ -149,6 +150,7 @@ pub fn follow_rename(cx: &mut DataContext<'_>, from: Key<'_>, to: Key<'_>) {
         };
         let is_at_hand = from.slot == other.slot || from.slot != to.slot;
         if is_at_hand && other.bytes != to.bytes && existing(cx, other).is_ok_and(points_back) {
+            cx.keyspace.note_link(to.slot, &name);
             edit(cx, other, &mut |series| {
                 series.unlink(to.bytes);
                 series.follow_rename(from.bytes, to.bytes);

@@ -1,8 +1,8 @@
 //! The commands of time series, with the replies of Redis 8.
 //!
 //! A rule lets a command use keys that it does not name. In a cluster these have the slot of the named key. Without cluster mode
-//! they may be anywhere, and are borrowed if another core has them (`engine::loans`). The commands that select by labels
-//! are in `commands::search::series`.
+//! they may be anywhere, and are borrowed if another core has them (`engine::loans`, `runtime::cores::linked_slots`).
+//! The commands that select by labels are in `commands::search::series`.
 
 mod creation;
 mod links;

@@ -41,6 +41,7 @@ pub mod system_memory;
 pub mod tally;
 pub mod text;
 pub mod timestamp;
+pub mod trail;
 pub mod trie;
 pub mod user_data;
 pub mod vectors;

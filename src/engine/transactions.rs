@@ -492,7 +492,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
     }
     caller.must_not_wait = true;
     let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-    if core.scripting.attempt.is_on() && !attempt::allows(core, caller.db, call.command, &call.args) {
+    if core.scripting.attempt.is_on() && !attempt::allows(core, call.command, &call.args) {
         return;
     }
     if let Err(error) = admit_queued(core, &call) {

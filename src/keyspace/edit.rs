@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Deref, DerefMut, Range};
 
 use super::Collection;
 use super::followed::{Changes, ListEnd};
-use super::hash::{Decide, Hash, HashLimits};
+use super::hash::{Decide, FieldEdit, Hash, HashLimits};
 use super::list::{End, Incoming, List, ListLimits, Side, position};
 use super::listpack::Element;
 use super::recorder::Sink;
@@ -126,8 +126,17 @@ impl Edit<'_, Hash> {
     }
 
     pub fn edit_fields(&mut self, fields: &[&[u8]], decide: Decide<'_>) {
-        if fields.iter().all(|field| self.record_field(field)) {
-            self.value.edit_fields(fields, decide);
+        if !matches!(self.sink, Some(Sink::Undo(_))) {
+            fields.iter().for_each(|field| _ = self.record_field(field));
+            return self.value.edit_fields(fields, decide);
+        }
+        // The undo log needs a copy only of a value that is removed.
+        for field in fields {
+            match decide(self.get(field).map(|value| (value, self.expiry(field)))) {
+                FieldEdit::Expire(expiry) if self.record_expiry(field) => self.value.set_expiry(field, expiry),
+                FieldEdit::Remove => _ = self.remove(field),
+                FieldEdit::Keep | FieldEdit::Expire(_) => {}
+            }
         }
     }
 
@@ -135,6 +144,13 @@ impl Edit<'_, Hash> {
     pub fn pop_expired(&mut self, now: UnixMillis) -> Option<Box<[u8]>> {
         let field: Box<[u8]> = self.first_expired(now)?.into();
         self.remove(&field).then_some(field)
+    }
+
+    fn record_expiry(&mut self, field: &[u8]) -> bool {
+        self.record_named(Element::Bytes(field), |hash, field, _| {
+            let old = hash.expiry(&field);
+            Some(move |hash: &mut Hash| hash.set_expiry(&field, old))
+        })
     }
 
     #[inline(always)]

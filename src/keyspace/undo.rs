@@ -5,8 +5,9 @@
 //! | A value is removed or replaced | The value itself, without a copy |
 //! | A key is created or renamed, or gets an expiry | The key, and the old expiry |
 //! | A large string, list, set, hash or sorted set changes | The old bytes or elements (`edit`) |
-//! | A stream, time series, array or filter changes | Its counters. The value records the rest (`trail`) |
-//! | Any other value changes | One copy, at the first change |
+//! | A large JSON document changes | The old entries (`modules::json::editor`) |
+//! | A stream, or another value of a module changes | Its counters. The value records the rest (`trail`) |
+//! | A small value changes, or a t-digest, which each write makes anew | One copy, at the first change |
 
 use std::ops::Range;
 
@@ -18,12 +19,9 @@ use super::modules::ModuleValue;
 use super::recorder::{Address, Recorder};
 use super::table::EntryPlace;
 use super::trail::{Ending, Inverse, Trailed};
-use super::{Disposal, Editable, Entry, Key, Keyspace, KeyspaceStats, Object, Value};
+use super::{Disposal, Editable, Entry, Key, Keyspace, KeyspaceStats, Object};
 use crate::base::account::Account;
-use crate::base::sharing::Share;
 
-/// Values up to this size are cheap to copy.
-const CHEAP_BYTES_MAX: usize = 64 << 10;
 /// About what the copy of an element takes beside its bytes.
 const ELEMENT_BYTES: usize = 96;
 /// A closed log keeps room for this many steps.
@@ -42,6 +40,8 @@ pub struct UndoLog {
     /// The next key that is created gets the value of the last [`OldState::MovedOut`].
     is_moving: bool,
     pub(super) room: Room,
+    /// See [`spare_bytes`].
+    spare_bytes: i64,
     stats: KeyspaceStats,
 }
 
@@ -75,8 +75,13 @@ pub(super) struct Room(Option<usize>);
 impl Room {
     pub fn copy(&mut self, element: Element<'_>) -> Option<Vec<u8>> {
         let bytes = if let Element::Bytes(bytes) = element { bytes.len() } else { 0 };
-        self.0 = self.0?.checked_sub(ELEMENT_BYTES + bytes);
-        self.0.map(|_| element.to_vec())
+        self.spend(1, bytes).map(|()| element.to_vec())
+    }
+
+    /// Takes the room for `count` records with `bytes` of copies in all.
+    pub fn spend(&mut self, count: usize, bytes: usize) -> Option<()> {
+        self.0 = self.0?.checked_sub(count.saturating_mul(ELEMENT_BYTES).saturating_add(bytes));
+        self.0.map(drop)
     }
 
     pub fn is_exceeded(&self) -> bool {
@@ -90,7 +95,10 @@ impl UndoLog {
         if self.find_whole(at, entry.borrow().key()).is_some() {
             return false;
         }
-        let is_large = entry.object_mut().is_some_and(|object| object.as_inline().is_none());
+        let is_large = entry.object_mut().is_some_and(|object| match object {
+            Object::Module(ModuleValue::Json(document)) => document.as_packed().is_none(),
+            _ => object.as_inline().is_none(),
+        });
         let old = if is_large { OldState::Elements(self.inverses.len()) } else { copy_of(entry) };
         self.push(at, entry.borrow().key(), old);
         is_large
@@ -129,6 +137,11 @@ impl UndoLog {
     ) {
         let copy = |Range { start, end }| Some((start, old.get(start..old.len().min(end))?.to_vec()));
         self.save(at, key, || OldState::Bytes(old.len(), ranges.filter_map(copy).collect()));
+    }
+
+    /// Notes the unused capacity of a string that has changed. It had `old_bytes` of that.
+    pub(super) fn note_spare(&mut self, old_bytes: usize, string: &Vec<u8>) {
+        self.spare_bytes += (string.capacity() - string.len()) as i64 - old_bytes as i64;
     }
 
     pub(super) fn save_expiry(&mut self, at: Address, key: &[u8], old_ms: Option<i64>) {
@@ -214,6 +227,7 @@ impl UndoLog {
 pub fn begin(keyspace: &mut Keyspace, mut log: Box<UndoLog>, room_bytes: usize) -> bool {
     log.stats = keyspace.stats;
     log.room = Room(Some(room_bytes));
+    log.spare_bytes = 0;
     keyspace.recorder.is_none() && keyspace.recorder.replace(Recorder::Undo(log)).is_none()
 }
 
@@ -221,6 +235,12 @@ pub fn begin(keyspace: &mut Keyspace, mut log: Box<UndoLog>, room_bytes: usize) 
 #[inline]
 pub fn has_overflowed(keyspace: &Keyspace) -> bool {
     matches!(&keyspace.recorder, Some(Recorder::Undo(log)) if log.room.is_exceeded())
+}
+
+/// By how many bytes the unused capacity of large strings has grown while the log was open. It is no cost of the log.
+#[inline]
+pub fn spare_bytes(keyspace: &Keyspace) -> i64 {
+    if let Some(Recorder::Undo(log)) = &keyspace.recorder { log.spare_bytes } else { 0 }
 }
 
 /// Keeps the changes, frees the old states, and returns the closed log. `None` if none is open.
@@ -284,12 +304,6 @@ pub fn roll_back(keyspace: &mut Keyspace) -> Option<Box<UndoLog>> {
     Some(log)
 }
 
-/// Whether a change of this value needs no copy that is slow, or that may grow beyond `room_bytes`.
-pub fn is_cheap(value: Value<'_>, room_bytes: usize) -> bool {
-    let Value::Object(Object::Module(value)) = value else { return true };
-    has_trails(value) || value.memory_bytes() <= if is_shared(value) { room_bytes } else { CHEAP_BYTES_MAX }
-}
-
 fn take_log(keyspace: &mut Keyspace) -> Option<Box<UndoLog>> {
     let recorder = keyspace.recorder.take_if(|recorder| matches!(recorder, Recorder::Undo(_)));
     if let Some(Recorder::Undo(log)) = recorder { Some(log) } else { None }
@@ -307,23 +321,17 @@ fn restore(keyspace: &mut Keyspace, at: Address, place: EntryPlace, change: impl
     });
 }
 
-fn has_trails(value: &ModuleValue) -> bool {
-    match value {
-        ModuleValue::Cuckoo(filter) => filter.has_trails(),
-        ModuleValue::TimeSeries(series) => series.has_trails(),
-        _ => matches!(value, ModuleValue::Array(_) | ModuleValue::Bloom(_) | ModuleValue::CountMin(_)),
-    }
-}
-
 fn trailed(object: &mut Object) -> Option<&mut (dyn Trailed + 'static)> {
     match object {
-        Object::Module(value) if !has_trails(value) => None,
         Object::Stream(stream) => Some(stream),
         Object::Module(ModuleValue::Array(array)) => Some(&mut **array),
-        Object::Module(ModuleValue::TimeSeries(series)) => Some(&mut **series),
+        Object::Module(ModuleValue::TimeSeries(series)) if series.has_trails() => Some(&mut **series),
         Object::Module(ModuleValue::Bloom(filter)) => Some(filter),
         Object::Module(ModuleValue::Cuckoo(filter)) => Some(filter),
         Object::Module(ModuleValue::CountMin(sketch)) => Some(sketch),
+        Object::Module(ModuleValue::TopK(sketch)) => Some(&mut **sketch),
+        Object::Module(ModuleValue::VectorSet(set)) => Some(&mut **set),
+        Object::Module(ModuleValue::Suggestions(all)) => Some(&mut **all),
         _ => None,
     }
 }
@@ -332,15 +340,6 @@ fn close_trails(object: Option<&mut Object>, ending: Ending) {
     object.and_then(trailed).into_iter().for_each(|value| value.close_trails(ending));
 }
 
-/// Whether a copy of this value shares its parts. The shared copy of other types only has to serve a snapshot.
-fn is_shared(value: &ModuleValue) -> bool {
-    matches!(value, ModuleValue::Json(_) | ModuleValue::Suggestions(_))
-}
-
-fn copy_of(entry: &mut EntryBox) -> OldState {
-    let copy = match entry.object_mut() {
-        Some(Object::Module(value)) if is_shared(value) => entry.share(),
-        _ => entry.borrow().duplicate(entry.borrow().key()),
-    };
-    OldState::Whole(copy, Disposal::Now)
+fn copy_of(entry: &EntryBox) -> OldState {
+    OldState::Whole(entry.borrow().duplicate(entry.borrow().key()), Disposal::Now)
 }

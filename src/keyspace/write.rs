@@ -9,6 +9,7 @@ use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
 use super::inline::{Editable, edit_new};
+use super::modules::json::{Document, Editor};
 use super::modules::time_series::{Labels, TimeSeries};
 use super::packing::KeyAddress;
 use super::recorder::{Address, Recorder};
@@ -187,7 +188,11 @@ impl<'a> Entry<'a> {
                 log.save_bytes(at, self.key.bytes, &heap, ranges);
             }
             let mut bytes = Vec::from(heap);
+            let spare_bytes = bytes.capacity() - bytes.len();
             let (result, changed) = change(&mut bytes);
+            if let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder {
+                log.note_spare(spare_bytes, &bytes);
+            }
             if fits_embedded(self.key.bytes.len(), bytes.len()) {
                 self.place_value::<false>(NewValue::Embedded(&bytes), true, changed);
             } else {
@@ -271,6 +276,31 @@ impl<'a> Entry<'a> {
             table.with_entry(place, |entry| log.save_object(at, entry));
         }
         table.object_mut(place).and_then(T::of_mut).map(Some).ok_or(WrongKind)
+    }
+
+    /// Like [`Entry::collection_mut`], for a JSON document.
+    ///
+    /// # Errors
+    /// [`WrongKind`]: the value is of another kind.
+    pub fn edit_document(&mut self) -> Result<Option<Editor<'_>>, WrongKind> {
+        let Some(place) = self.place else { return Ok(None) };
+        let at = self.address();
+        let (table, recorder) = self.unpacked_table(place, |object| Document::of(object).is_some()).ok_or(WrongKind)?;
+        let log = match recorder {
+            Some(Recorder::Undo(log)) => {
+                table.with_entry(place, |entry| log.begin_edit(at, entry)).then_some(&mut **log)
+            }
+            _ => None,
+        };
+        Ok(Some(Editor::new(table.object_mut(place).and_then(Document::of_mut).ok_or(WrongKind)?, log)))
+    }
+
+    /// Whether a change that needs `count` undo records may happen. If not, it must be left out, and the open undo log will be
+    /// rolled back. Commands ask this if their arguments and replies do not bound that number.
+    #[inline]
+    pub fn has_undo_room(&mut self, count: usize) -> bool {
+        let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder else { return true };
+        log.room.spend(count, 0).is_some()
     }
 
     /// The table of the key, and the recorder. A packed collection that `is_wanted` is unpacked first.

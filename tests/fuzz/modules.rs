@@ -6,7 +6,7 @@ use slotcore::commands::data::arrays::{Pace, Regex};
 use slotcore::config::{Config, DuplicatePolicy};
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
-use slotcore::keyspace::modules::json::{Document, Json, Location, Strictness, parse};
+use slotcore::keyspace::modules::json::{Document, Editor, Json, Location, Strictness, parse};
 use slotcore::keyspace::modules::t_digest::TDigest;
 use slotcore::keyspace::modules::time_series::{Sample, TimeSeries};
 use slotcore::keyspace::modules::vector_set::{Filter, Search, VectorSet};
@@ -99,8 +99,10 @@ pub fn json_path(input: &[u8]) {
         let patch = document.shared_copy();
         for (number, location) in locations.iter().enumerate() {
             match Location(location).split_last() {
-                Some((parent, step)) if number > 0 => document.edit(parent, |parent| parent.remove(step)),
-                _ => document.edit(Location(location), |target| target.merge(patch.view())),
+                Some((parent, step)) if number > 0 => {
+                    Editor::unrecorded(&mut document).edit(parent, |parent| parent.remove(step))
+                }
+                _ => Editor::unrecorded(&mut document).edit(Location(location), |target| target.merge(patch.view())),
             };
         }
         check_document(document);

@@ -19,13 +19,14 @@ use crate::config::Config;
 use crate::engine::attention;
 use crate::engine::core::{Core, Effect};
 use crate::engine::journal::Savepoint;
-use crate::engine::keys;
+use crate::engine::loans;
+use crate::engine::spec::footprint::Links;
 use crate::engine::spec::{CommandSpec, Flags, Group, Run};
 use crate::engine::stats::StatsBackup;
 use crate::engine::table::CommandId;
 use crate::engine::tracking;
 use crate::keyspace::undo::{self, UndoLog};
-use crate::keyspace::{Key, Note, NotesWanted};
+use crate::keyspace::{Note, NotesWanted};
 use crate::resp::Args;
 
 /// The longest attempt, in microseconds. A fifth of `busy-reply-threshold` is the limit if that is less.
@@ -152,14 +153,13 @@ pub fn begin(core: &mut Core, tracks: bool) {
 }
 
 /// Whether a command can be part of an attempt, provided that its keys are on this core.
-pub(super) fn can_undo(core: &mut Core, db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
+pub(super) fn can_undo(core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     match spec.run {
-        Run::OnKeys(_) if spec.flags.has(Flags::WRITE) => {
-            let room_bytes = usize::try_from(added_bytes_max(core) - core.scripting.attempt.added_bytes);
-            let attempt = &mut core.scripting.attempt;
-            attempt.bytes_before_write = attempt.is_on().then(|| core.memory.allocated_bytes());
-            room_bytes
-                .is_ok_and(|bytes| !spec.flags.has(Flags::MODULE) || has_cheap_values(core, db, spec, args, bytes))
+        _ if loans::restores_series(core, spec, args) => false,
+        _ if is_data_command(spec) && spec.flags.has(Flags::WRITE) => {
+            let before_bytes = core.scripting.attempt.is_on().then(|| used_bytes(core));
+            core.scripting.attempt.bytes_before_write = before_bytes;
+            core.scripting.attempt.added_bytes <= added_bytes_max(core)
         }
         Run::OnKeys(_) => true,
         // These change only their client, or leave effects.
@@ -169,29 +169,31 @@ pub(super) fn can_undo(core: &mut Core, db: u16, spec: &CommandSpec, args: &Args
     }
 }
 
-/// Whether the undo log needs no large copy for the values that a request names.
-fn has_cheap_values(core: &Core, db: u16, spec: &CommandSpec, args: &Args<'_>, room_bytes: usize) -> bool {
-    let named = keys::indexes(spec, args).into_iter().flatten().map(|at| Key::new(&args[at]));
-    let mut entries = named.filter_map(|key| core.keyspace.entry_as_it_is(usize::from(db), key));
-    entries.all(|entry| undo::is_cheap(entry.value, room_bytes))
+/// Whether a command uses nothing but keys when a script calls it.
+pub(super) fn is_data_command(spec: &CommandSpec) -> bool {
+    matches!(spec.run, Run::OnKeys(_)) || spec.footprint().links == Links::Restored
+}
+
+/// The memory of this core, without the room that strings have taken for later appends.
+fn used_bytes(core: &Core) -> i64 {
+    core.memory.allocated_bytes() - undo::spare_bytes(&core.keyspace)
 }
 
 /// Counts the memory of the command that has just run, and fails the attempt if its log had no room.
 #[inline]
 pub fn end_command(core: &mut Core) {
-    let attempt = &mut core.scripting.attempt;
-    if let Some(before_bytes) = attempt.bytes_before_write.take() {
-        attempt.added_bytes += core.memory.allocated_bytes() - before_bytes;
+    if let Some(before_bytes) = core.scripting.attempt.bytes_before_write.take() {
+        core.scripting.attempt.added_bytes += used_bytes(core) - before_bytes;
     }
     if undo::has_overflowed(&core.keyspace) {
-        attempt.fail();
+        core.scripting.attempt.fail();
     }
 }
 
 /// Prepares the running attempt for a command of its transaction. Returns false if the attempt has failed.
-pub fn allows(core: &mut Core, db: u16, command: CommandId, args: &Args<'_>) -> bool {
+pub fn allows(core: &mut Core, command: CommandId, args: &Args<'_>) -> bool {
     note_command(core, command);
-    if core.scripting.attempt.has_failed() || !can_undo(core, db, command.spec(), args) {
+    if core.scripting.attempt.has_failed() || !can_undo(core, command.spec(), args) {
         core.scripting.attempt.fail();
     }
     !core.scripting.attempt.has_failed()

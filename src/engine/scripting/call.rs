@@ -370,7 +370,7 @@ impl Run {
     fn fits_attempt(&self, core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
         // A proven script has no such slot. It is in an attempt only as a part of a transaction.
         let keeps_to = |slot| match span::of_arguments(spec, args) {
-            _ if !matches!(spec.run, Where::OnKeys(_)) => true,
+            _ if !attempt::is_data_command(spec) => true,
             Span::AllKeys if span::reaches_linked_keys(spec, args) => {
                 span::of_named_keys(spec, args) == Span::Slot(slot) && loans::are_links_within(core, spec, args, slot)
             }
@@ -378,7 +378,7 @@ impl Run {
         };
         !(self.needs_loan || core.scripting.attempt.has_failed())
             && self.attempt_slot.is_none_or(keeps_to)
-            && attempt::can_undo(core, self.db(core), spec, args)
+            && attempt::can_undo(core, spec, args)
     }
 
     fn judge_write(&self, core: &Core, spec: &CommandSpec) -> Result<(), String> {

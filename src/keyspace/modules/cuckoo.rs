@@ -17,6 +17,7 @@ use super::pages::{Paged, Pages, allocate, allocate_declared};
 use super::stored::{Fields, Header, write_header};
 use super::{ChunkError, Damage, Dumped, Field, FilterError, HasRoom, TypeInfo};
 use crate::base::murmur::murmur64a;
+use crate::keyspace::trail::Trail;
 
 const FREE: u8 = 0;
 const TABLES_MAX: usize = u16::MAX as usize;
@@ -44,6 +45,7 @@ pub struct CuckooFilter {
     pub deletions_count: u64,
     pub iterations_max: u16,
     pub expansion: u16,
+    trail: Trail<CuckooFilter>,
 }
 
 #[derive(Clone, Debug)]
@@ -141,16 +143,18 @@ impl CuckooFilter {
         let buckets_count = (shape.capacity / u64::from(shape.bucket_size)).checked_next_power_of_two();
         let tables = vec![Table::new(buckets_count.ok_or(FilterError::NoMemory)?, shape.bucket_size, has_room)?];
         let expansion = if shape.expansion == 0 { 0 } else { shape.expansion.next_power_of_two() };
-        Ok(CuckooFilter { tables, items_count: 0, deletions_count: 0, iterations_max: shape.iterations_max, expansion })
+        Ok(CuckooFilter {
+            tables,
+            items_count: 0,
+            deletions_count: 0,
+            iterations_max: shape.iterations_max,
+            expansion,
+            trail: Trail::default(),
+        })
     }
 
     pub fn tables_count(&self) -> usize {
         self.tables.len()
-    }
-
-    /// Whether trails can undo its changes. A compaction may free any table but the first.
-    pub(in crate::keyspace) fn has_trails(&self) -> bool {
-        self.tables.len() == 1 || self.tables[0].places.is_trail_open()
     }
 
     /// Of the first table.
@@ -204,15 +208,27 @@ impl CuckooFilter {
     /// Removes an item once. Returns false if the filter does not have it.
     pub fn remove(&mut self, item: &[u8]) -> bool {
         let item = Item::of(item);
+        let is_compaction_due = self.does_removal_compact();
         if !self.tables.iter_mut().rev().any(|table| table.replace(item, item.fingerprint, FREE)) {
             return false;
         }
         self.items_count = self.items_count.saturating_sub(1);
         self.deletions_count = self.deletions_count.saturating_add(1);
-        if self.tables.len() > 1 && self.deletions_count as f64 > self.items_count as f64 * 0.1 {
+        if is_compaction_due {
             self.compact(false);
         }
         true
+    }
+
+    /// Whether the next removal is followed by a compaction.
+    pub fn does_removal_compact(&self) -> bool {
+        let deletions_count = self.deletions_count.saturating_add(1);
+        self.tables.len() > 1 && deletions_count as f64 > self.items_count.saturating_sub(1) as f64 * 0.1
+    }
+
+    /// The most places that a compaction changes.
+    pub fn compacted_places_max(&self) -> usize {
+        2 * self.tables[1..].iter().map(|table| table.places.len()).sum::<usize>()
     }
 
     /// Moves fingerprints to earlier tables, and frees the last tables as far as they become empty. Stops at the first
@@ -221,7 +237,10 @@ impl CuckooFilter {
         for number in (1..self.tables.len()).rev() {
             let (earlier, rest) = self.tables.split_at_mut(number);
             match rest[0].empty_into(earlier) {
-                true if rest.len() == 1 => self.tables.truncate(number),
+                true if rest.len() == 1 => {
+                    let table = self.tables.remove(number);
+                    self.trail.add(move |filter| _ = filter.tables.splice(number.., [table]));
+                }
                 false if !is_thorough => break,
                 _ => {}
             }
@@ -260,7 +279,8 @@ impl CuckooFilter {
             })
         };
         let tables = (0..tables_count).map(table).collect::<Option<_>>()?;
-        let filter = CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion };
+        let filter =
+            CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion, trail: Trail::default() };
         (header.0.is_empty() && filter.is_sound()).then_some(filter)
     }
 }
@@ -285,6 +305,10 @@ impl Paged for CuckooFilter {
 
     fn array_mut(&mut self, number: usize) -> &mut Pages {
         &mut self.tables[number].places
+    }
+
+    fn trail(&mut self) -> Option<&mut Trail<Self>> {
+        Some(&mut self.trail)
     }
 
     fn fields(&self) -> Vec<Field> {
@@ -328,7 +352,8 @@ impl Paged for CuckooFilter {
         let mut table =
             || Ok(Table { buckets_count: fields.unsigned()?, bucket_size, places: Pages::declared(fields.blob()?) });
         let tables = (0..tables_count).map(|_| table()).collect::<Result<_, Damage>>()?;
-        let filter = CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion };
+        let filter =
+            CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion, trail: Trail::default() };
         let is_sound = filter.is_sound() && filter.buckets_count() == buckets_count;
         if is_sound { Ok(filter) } else { Err("the sizes of a cuckoo filter do not fit together") }
     }

@@ -73,8 +73,13 @@ impl Pages {
         self.trail.add(|array| array.pages = old);
     }
 
-    pub(super) fn is_trail_open(&self) -> bool {
-        self.trail.is_open()
+    /// Returns false if the trail was open already.
+    pub(super) fn open_trail(&mut self) -> bool {
+        self.trail.open()
+    }
+
+    pub(super) fn close_trail(&mut self, ending: Ending) {
+        take(&mut self.trail).close(self, ending);
     }
 
     /// Adds `count` bytes from `offset` on to the trail, if that is open.
@@ -187,6 +192,11 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
     /// Reads and checks the stored fields. The arrays are only declared.
     fn from_fields(fields: &mut Fields<'_>) -> Result<Self, Damage>;
 
+    /// The trail that brings freed arrays back, if the type frees any.
+    fn trail(&mut self) -> Option<&mut Trail<Self>> {
+        None
+    }
+
     fn arrays(&self) -> impl Iterator<Item = &Pages> {
         (0..self.arrays_count()).map(|number| self.array(number))
     }
@@ -246,11 +256,12 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
     }
 }
 
-/// The value may get more arrays meanwhile, but must keep those that it has.
+/// The value may get more arrays meanwhile.
 impl<T: Paged> Trailed for Box<T> {
     fn open_trails(&mut self) -> Option<Inverse> {
-        let is_opened = (0..self.arrays_count()).all(|number| self.array_mut(number).trail.open());
+        let is_opened = (0..self.arrays_count()).all(|number| self.array_mut(number).open_trail());
         let mut old = is_opened.then(|| self.copy_with(|_| Pages::default()))?;
+        self.trail().map(Trail::open);
         Some(inverse(move |value: &mut T| {
             (0..old.arrays_count()).for_each(|number| *old.array_mut(number) = take(value.array_mut(number)));
             *value = old;
@@ -258,9 +269,8 @@ impl<T: Paged> Trailed for Box<T> {
     }
 
     fn close_trails(&mut self, ending: Ending) {
-        for number in 0..self.arrays_count() {
-            take(&mut self.array_mut(number).trail).close(self.array_mut(number), ending);
-        }
+        self.trail().map(take).unwrap_or_default().close(self, ending);
+        (0..self.arrays_count()).for_each(|number| self.array_mut(number).close_trail(ending));
     }
 }
 

@@ -357,6 +357,11 @@ impl Group {
         (id, true)
     }
 
+    /// How many entries wait for the consumer with this name. 0 if there is none.
+    pub fn pending_count_of(&self, name: &[u8]) -> usize {
+        self.by_name.get(name).map_or(0, |id| self.consumers[id.0 as usize].pending.len())
+    }
+
     /// Removes a consumer with all that waits for it. Returns how many entries that were, and what is left to be freed.
     /// `None` if there is no such consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<(usize, Group)> {

@@ -10,6 +10,7 @@
 
 use super::pages::Pages;
 use crate::base::sharing::Share;
+use crate::base::trail::Ending;
 use crate::base::vectors::prefetch_beginning;
 
 /// The highest level of a node.
@@ -208,6 +209,19 @@ impl Graph {
     /// Allocated bytes.
     pub fn memory_bytes(&self) -> usize {
         self.lowest.memory_bytes() + self.upper.memory_bytes()
+    }
+
+    /// Begins to record all changes of links, and returns what restores the rest.
+    pub fn open_trails(&mut self) -> impl FnOnce(&mut Graph) + use<> {
+        self.lowest.open_trail();
+        self.upper.open_trail();
+        let old = (self.free_upper, self.entry, self.nodes_count);
+        move |graph| (graph.free_upper, graph.entry, graph.nodes_count) = old
+    }
+
+    pub fn close_trails(&mut self, ending: Ending) {
+        self.lowest.close_trail(ending);
+        self.upper.close_trail(ending);
     }
 
     fn take_upper_row(&mut self) -> u32 {

@@ -1,6 +1,7 @@
 //! A table of rows of one length that grows without a large copy, and that a snapshot can share.
 
 use crate::base::sharing::{CopyOnWrite, Share};
+use crate::base::trail::{Ending, Trail};
 
 /// A page has about so many bytes, or one row. A write during a snapshot copies one page.
 const PAGE_BYTES: usize = 64 << 10;
@@ -15,14 +16,16 @@ pub struct Pages<T> {
     /// A page has 2 to this power rows.
     page_bits: u32,
     rows_count: u32,
+    trail: Trail<Pages<T>>,
 }
 
-impl<T: Clone + Default> Pages<T> {
+impl<T: Clone + Default + Send + Sync + 'static> Pages<T> {
     /// `width` must be at least 1.
     pub fn new(width: usize) -> Pages<T> {
         let row_bytes = width * size_of::<T>();
         let page_bytes = if row_bytes < LONG_ROW_BYTES { PAGE_BYTES } else { 4 * PAGE_BYTES };
-        Pages { pages: Vec::new(), width, page_bits: (page_bytes / row_bytes).max(1).ilog2(), rows_count: 0 }
+        let page_bits = (page_bytes / row_bytes).max(1).ilog2();
+        Pages { pages: Vec::new(), width, page_bits, rows_count: 0, trail: Trail::default() }
     }
 
     pub fn rows_count(&self) -> u32 {
@@ -46,11 +49,14 @@ impl<T: Clone + Default> Pages<T> {
         }
         page.resize(page.len() + self.width, T::default());
         self.rows_count += 1;
+        self.trail.add(|table| table.swap_remove(table.rows_count - 1));
         self.rows_count - 1
     }
 
     /// Removes a row, and gives its number to the last one.
     pub fn swap_remove(&mut self, row: u32) {
+        self.save(self.rows_count - 1);
+        self.trail.add(|table| _ = table.push());
         let page = &mut **self.pages.last_mut().expect("the row exists");
         let mut last: Vec<T> = page.drain(page.len() - self.width..).collect();
         if page.is_empty() {
@@ -69,6 +75,7 @@ impl<T: Clone + Default> Pages<T> {
 
     #[inline]
     pub fn row_mut(&mut self, row: u32) -> &mut [T] {
+        self.save(row);
         let offset = self.offset(row);
         &mut self.pages[(row >> self.page_bits) as usize][offset..][..self.width]
     }
@@ -77,6 +84,25 @@ impl<T: Clone + Default> Pages<T> {
     pub fn unshared_row(&mut self, row: u32) -> Option<&mut [T]> {
         let offset = self.offset(row);
         Some(&mut self.pages[(row >> self.page_bits) as usize].unshared()?[offset..][..self.width])
+    }
+
+    /// Begins to record all changes. Returns false if they are recorded already.
+    pub fn open_trail(&mut self) -> bool {
+        self.trail.open()
+    }
+
+    pub fn close_trail(&mut self, ending: Ending) {
+        std::mem::take(&mut self.trail).close(self, ending);
+    }
+
+    /// Adds a row to the trail, if that is open.
+    #[inline]
+    fn save(&mut self, row: u32) {
+        if self.trail.is_open() {
+            std::hint::cold_path();
+            let old = self.row(row).to_vec();
+            self.trail.add(move |table| table.row_mut(row).clone_from_slice(&old));
+        }
     }
 
     #[inline]
@@ -99,6 +125,6 @@ impl<T: Clone + Default> Pages<T> {
 
 impl<T> Share for Pages<T> {
     fn share(&mut self) -> Self {
-        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), ..*self }
+        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), trail: Trail::default(), ..*self }
     }
 }

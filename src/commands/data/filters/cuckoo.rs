@@ -163,6 +163,7 @@ fn count(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// CF.DEL key item.
 fn delete(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    check_compaction(cx, args, CuckooFilter::does_removal_compact)?;
     let is_removed = edit(cx, args, "cf.del", |filter: &mut CuckooFilter, _| {
         let is_removed = filter.remove(&args[2]);
         (is_removed, is_removed)
@@ -173,10 +174,19 @@ fn delete(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// CF.COMPACT key.
 fn compact(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    check_compaction(cx, args, |_| true)?;
     let done = edit(cx, args, "cf.compact", |filter: &mut CuckooFilter, _| (filter.compact(true), true));
     done.ok().flatten().ok_or(error("Cuckoo filter was not found"))?;
     cx.reply.ok();
     Ok(())
+}
+
+/// Ends the attempt of a script whose undo log has no room for a compaction that `is_due`.
+fn check_compaction(cx: &mut DataContext<'_>, args: &Args<'_>, is_due: fn(&CuckooFilter) -> bool) -> CommandResult {
+    let (db, key) = (cx.db(), cx.key(&args[1]));
+    let filter = cx.keyspace.peek(db, key).and_then(|value| value.collection().ok()).filter(|filter| is_due(filter));
+    let count = filter.map_or(0, CuckooFilter::compacted_places_max);
+    if count == 0 || cx.keyspace.write(db, key).has_undo_room(count) { Ok(()) } else { Err(CommandError::Undone) }
 }
 
 /// CF.INFO key.

@@ -7,7 +7,7 @@ use super::{PathText, integer, parse_value};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
-use crate::keyspace::modules::json::{Document, Json, Step};
+use crate::keyspace::modules::json::{Editor, Json, Step};
 use crate::resp::{Args, Reply};
 
 const NO_ARRAY: &str = " or not an array";
@@ -75,7 +75,7 @@ pub fn pop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         results.push(length_of(value).map(|_| None));
         Ok(length_of(value).is_some_and(|length| length > 0))
     })?;
-    let take_element = |array: &mut Document| {
+    let take_element = |array: &mut Editor<'_>| {
         let last = length_of(array.view())?.checked_sub(1)?;
         let step = Step::Index(from_start(index, last + 1).clamp(0, last as i64) as usize);
         let element = array.view().child(step)?.to_text();
@@ -104,7 +104,7 @@ fn kept_range(start: i64, stop: i64, length: usize) -> Range<usize> {
 pub fn trim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (text, start, stop) = (PathText::at(args, 2), integer(&args[3])?, integer(&args[4])?);
     let update = Update::plan(cx, args, text, Growth::default(), |value, _| Ok(length_of(value).is_some()))?;
-    let results = update.apply(cx, "json.arrtrim", |array: &mut Document| {
+    let results = update.apply(cx, "json.arrtrim", |array: &mut Editor<'_>| {
         let length = length_of(array.view()).unwrap_or(0);
         let kept = kept_range(start, stop, length);
         for removed in [kept.end..length, 0..kept.start].into_iter().filter(|range| !range.is_empty()) {

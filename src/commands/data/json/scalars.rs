@@ -72,7 +72,7 @@ pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation
     })?;
     let is_portable = std::mem::replace(&mut update.targets.is_portable, true) && is_like_redis;
     update.apply_by_number(cx, operation.event(), |target, number| {
-        results[number].into_iter().for_each(|result| *target = result.into());
+        results[number].into_iter().for_each(|result| target.set(result.into()));
         true
     });
     if !is_portable {
@@ -102,7 +102,7 @@ pub fn toggle(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let update = Update::plan(cx, args, text, Growth::default(), |value, _| Ok(matches!(value, Json::Bool(_))))?;
     let results = update.apply(cx, "json.toggle", |target| {
         let toggled = matches!(target.view(), Json::Bool(false));
-        *target = Document::from(Json::Bool(toggled));
+        target.set(Document::from(Json::Bool(toggled)));
         toggled
     });
     let write = |reply: &mut Reply<'_>, value: bool| match update.is_legacy {

@@ -9,7 +9,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
-use crate::keyspace::modules::json::{Document, Entries, Json, Location, Parsed, Step};
+use crate::keyspace::modules::json::{Document, Editor, Entries, Json, Location, Parsed, Step};
 use crate::resp::Args;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,11 +123,11 @@ impl Placement {
         self.is_new && self.targets.iter().any(|(location, _)| location.0.is_empty())
     }
 
-    fn apply(&self, document: &mut Document, value: Document, mode: Mode) {
+    fn apply(&self, document: &mut Editor<'_>, value: Document, mode: Mode) {
         if let Some((location, _)) = self.targets.iter().next().filter(|_| self.is_new) {
             return match location.split_last() {
                 Some((parent, Step::Name(name))) => _ = document.edit(parent, |object| object.insert(name, value)),
-                _ => *document = value,
+                _ => document.set(value),
             };
         }
         if mode == Mode::Merge {
@@ -138,7 +138,7 @@ impl Placement {
         }
         let mut next_value = copies(value, self.targets.len());
         self.targets.edit(document, |target, _| {
-            *target = next_value();
+            target.set(next_value());
             true
         });
     }
@@ -278,7 +278,11 @@ fn plan_several(
             return Err(CommandError::OutOfMemory);
         }
         if let Some(draft) = draft {
-            placement.apply(draft.get_or_insert_default(), value.document.clone(), Mode::Replace);
+            placement.apply(
+                &mut Editor::unrecorded(draft.get_or_insert_default()),
+                value.document.clone(),
+                Mode::Replace,
+            );
         }
         assignments.push(Assignment { at, placement, value: value.document });
     }
@@ -300,7 +304,7 @@ fn are_independent(args: &Args<'_>, assignments: &[Assignment]) -> bool {
 /// A copy of the document at a key that shares its large parts.
 fn draft_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<Document>, CommandError> {
     let (db, key) = (cx.db(), cx.key(key));
-    Ok(cx.keyspace.write(db, key).collection_mut().map_err(|_| super::OTHER_TYPE)?.map(Document::shared_copy))
+    Ok(cx.keyspace.write(db, key).edit_document().map_err(|_| super::OTHER_TYPE)?.map(|mut own| own.shared_copy()))
 }
 
 /// JSON.DEL key [path]. Without its root, the key is gone.
@@ -343,7 +347,7 @@ pub fn clear(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut update =
         Update::plan(cx, args, PathText::at(args, 2), Growth::default(), |value, _| Ok(cleared(value).is_some()))?;
     update.targets.keep_outermost();
-    update.apply(cx, "json.clear", |target| cleared(target.view()).map(|empty| *target = empty.into()));
+    update.apply(cx, "json.clear", |target| cleared(target.view()).map(|empty| target.set(empty.into())));
     reply_length(&mut cx.reply, update.targets.len());
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
-use crate::keyspace::modules::json::{Document, Json, Location};
+use crate::keyspace::modules::json::{Document, Editor, Json, Location};
 use crate::resp::{Args, Reply};
 
 /// The work of edits, in the steps of a [`Budget`]. An edit may go through its value, and copies each level above it.
@@ -94,8 +94,8 @@ impl Targets {
         self.list.iter().map(|(range, number)| (Location(&self.locations[range.clone()]), *number))
     }
 
-    /// Lets `change` edit each target, as [`Document::edit_each`] does.
-    pub fn edit(&self, document: &mut Document, change: impl FnMut(&mut Document, usize) -> bool) {
+    /// Lets `change` edit each target, as [`Editor::edit_each`] does.
+    pub fn edit(&self, document: &mut Editor<'_>, change: impl FnMut(&mut Editor<'_>, usize) -> bool) {
         match &self.list[..] {
             [(range, number)] => document.edit_each(&[(Location(&self.locations[range.clone()]), *number)], change),
             _ => document.edit_each(&Vec::from_iter(self.iter()), change),
@@ -193,10 +193,10 @@ pub fn before_write<R>(
 }
 
 /// Lets `change` edit the document that [`before_write`] has found, and publishes the event.
-pub fn write(cx: &mut DataContext<'_>, key: &[u8], event: &'static str, change: impl FnOnce(&mut Document)) {
+pub fn write(cx: &mut DataContext<'_>, key: &[u8], event: &'static str, change: impl FnOnce(&mut Editor<'_>)) {
     let (db, key) = (cx.db(), cx.key(key));
     let mut entry = cx.keyspace.write(db, key);
-    change(entry.collection_mut().ok().flatten().expect("the command has found a document"));
+    change(&mut entry.edit_document().ok().flatten().expect("the command has found a document"));
     entry.commit(1);
     cx.notify(NotifyFlags::MODULE, event, key.bytes);
 }
@@ -226,12 +226,12 @@ impl<'a> Update<'a> {
         Ok(Update { args: *args, targets, is_legacy })
     }
 
-    /// Lets `change` edit each target, as [`Document::edit_each`] does, and records the write.
+    /// Lets `change` edit each target, as [`Editor::edit_each`] does, and records the write.
     pub fn apply_by_number(
         &self,
         cx: &mut DataContext<'_>,
         event: &'static str,
-        change: impl FnMut(&mut Document, usize) -> bool,
+        change: impl FnMut(&mut Editor<'_>, usize) -> bool,
     ) {
         if self.targets.is_empty() {
             return;
@@ -247,7 +247,7 @@ impl<'a> Update<'a> {
         &self,
         cx: &mut DataContext<'_>,
         event: &'static str,
-        mut change: impl FnMut(&mut Document) -> T,
+        mut change: impl FnMut(&mut Editor<'_>) -> T,
     ) -> Vec<Option<T>> {
         let mut results: Vec<Option<T>> = (0..self.targets.selected_count).map(|_| None).collect();
         self.apply_by_number(cx, event, |target, number| {

@@ -161,6 +161,11 @@ fn create_consumer(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn delete_consumer(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
+    let group = entry.collection::<Stream>()?.and_then(|stream| stream.groups.get(&args[3]));
+    let pending_count = group.map_or(0, |group| group.pending_count_of(&args[4]));
+    if !entry.has_undo_room(pending_count) {
+        return Err(CommandError::Undone);
+    }
     let groups = &mut entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups;
     let group = groups.get_mut(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
     let (pending, remains) = group.remove_consumer(&args[4]).unzip();

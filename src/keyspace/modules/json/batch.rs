@@ -1,7 +1,7 @@
 //! Edits many values of a document in one pass. One by one, each edit would search and copy its packed neighbours again.
 
 use super::container::Builder;
-use super::{Document, Entries, Json, Location, Step};
+use super::{Document, Editor, Entries, Json, Location, Step};
 use crate::base::hash::HashMap;
 
 /// So many edited entries of one array or object are worth a common copy.
@@ -15,7 +15,7 @@ const BATCH_MAX: usize = 1024;
 /// A value to edit, with a number that the caller gives it.
 pub type Target<'a> = (Location<'a>, usize);
 /// Edits the value of the target with this number. Returns false if it must be removed.
-type Change<'c> = &'c mut dyn FnMut(&mut Document, usize) -> bool;
+type Change<'c> = &'c mut dyn FnMut(&mut Editor<'_>, usize) -> bool;
 
 /// The targets within one entry of an array or an object.
 struct Group<'t, 'a> {
@@ -27,7 +27,7 @@ struct Group<'t, 'a> {
 
 impl Group<'_, '_> {
     /// Returns false if the entry must be removed.
-    fn edit(&self, entry: &mut Document, change: Change<'_>) -> bool {
+    fn edit(&self, entry: &mut Editor<'_>, change: Change<'_>) -> bool {
         entry.edit_within(self.targets, self.depth_bytes, change)
     }
 
@@ -36,10 +36,10 @@ impl Group<'_, '_> {
     }
 }
 
-impl Document {
+impl Editor<'_> {
     /// Lets `change` edit each target that exists, and removes those for which it returns false, except the root.
     /// The targets must be in descending order, so that later and inner values come first.
-    pub fn edit_each(&mut self, targets: &[Target<'_>], mut change: impl FnMut(&mut Document, usize) -> bool) {
+    pub fn edit_each(&mut self, targets: &[Target<'_>], mut change: impl FnMut(&mut Editor<'_>, usize) -> bool) {
         self.edit_within(targets, 0, &mut change);
     }
 
@@ -84,7 +84,8 @@ impl Document {
         let elements: Option<Vec<_>> = array.elements(range.start).take(range.len()).map(copy).collect();
         let mut elements = elements.filter(|elements| elements.len() == range.len())?;
         for group in batch {
-            elements[group.index()? - range.start].take_if(|element| !group.edit(element, change));
+            elements[group.index()? - range.start]
+                .take_if(|element| !group.edit(&mut Editor::unrecorded(element), change));
         }
         self.splice(range, elements.into_iter().flatten().collect());
         Some(())
@@ -98,7 +99,7 @@ impl Document {
             if let Step::Name(name) = group.step
                 && let Some(place) = places.get(name.0)
             {
-                members[*place].1.take_if(|value| !group.edit(value, change));
+                members[*place].1.take_if(|value| !group.edit(&mut Editor::unrecorded(value), change));
             }
         }
         let mut builder = Builder::new(true);
@@ -106,7 +107,7 @@ impl Document {
             value.into_iter().for_each(|value| builder.push(Some(name), value));
         }
         drop(places);
-        *self = Document::of_container(builder.finish());
+        self.set(Document::of_container(builder.finish()));
     }
 }
 

@@ -117,10 +117,13 @@ impl Index {
         if self.numbers.contains(name) {
             return false;
         }
-        let length = 8 - self.next_number.leading_zeros() as usize / 8;
-        self.numbers.insert(name, &self.next_number.to_le_bytes()[..length]);
+        self.set(name, self.next_number);
         self.next_number += 1;
         true
+    }
+
+    fn set(&mut self, name: &[u8], number: u64) {
+        self.numbers.insert(name, &number.to_le_bytes()[..8 - number.leading_zeros() as usize / 8]);
     }
 }
 
@@ -212,6 +215,46 @@ impl Container {
                 packed::decode(packed::skip(bytes, position - self.starts[run] as usize))
             }
         })
+    }
+
+    /// A copy of an entry that shares its large parts.
+    pub(super) fn copy_child(&mut self, step: Step<'_>) -> Option<Document> {
+        let run = self.locate(step)?;
+        match &mut self.runs[run].content {
+            Content::Large { value, .. } => Some(value.shared_copy()),
+            Content::Packed { .. } => self.child(step).map(Document::from),
+        }
+    }
+
+    /// The number of a member of an object.
+    pub(super) fn number_of(&self, name: &[u8]) -> Option<u64> {
+        self.index.as_ref()?.get(name)
+    }
+
+    /// Gives a member of an object its old number and value, or removes it if it had none.
+    pub(super) fn restore_member(&mut self, name: &[u8], old: Option<(u64, Document)>) {
+        let (number, value) = match old {
+            Some(old) if self.number_of(name).is_none() => old,
+            _ => return self.replace(&Span::Member(name), Vec::from_iter(old.map(|(_, value)| value))),
+        };
+        let at = self.run_of(number);
+        let index = self.index.as_mut().expect("only objects have members");
+        index.set(name, number);
+        let mut members = vec![(name, value)];
+        match self.runs.get_mut(at).map(|run| &mut run.content) {
+            Some(Content::Large { name, value }) => members.push((name.as_deref().unwrap_or_default(), take(value))),
+            Some(Content::Packed { count, bytes }) => {
+                let mut rest = &(**bytes)[..];
+                let next = |_| (packed::take_content(&mut rest), packed::take_value(&mut rest).into());
+                members.extend((0..*count).map(next));
+            }
+            None => {}
+        }
+        let mut writer = RunWriter::new(true);
+        let place = members[1..].partition_point(|(other, _)| index.get(other) < Some(number));
+        members[..=place].rotate_left(1);
+        members.into_iter().for_each(|(name, value)| writer.push(Some(name), value));
+        self.set_runs(at..self.runs.len().min(at + 1), writer.take_runs());
     }
 
     /// Lets `change` edit an entry in place. Returns false if there is none, or it is packed.

@@ -5,11 +5,12 @@
 //! the size of the document.
 //!
 //! Strings and numbers are kept as the text that Redis prints for them. `view` reads values, `parser` makes them from
-//! text, and `printer` makes text. `path` selects values, and gives their `location` for an edit. `batch` makes
-//! many edits at once.
+//! text, and `printer` makes text. `path` selects values, and gives their `location`. `editor` changes them, and `batch`
+//! makes many edits at once.
 
 mod batch;
 mod container;
+mod editor;
 mod location;
 mod number;
 mod packed;
@@ -30,6 +31,7 @@ use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use container::{Container, Weight};
+pub use editor::Editor;
 pub use location::{Location, Step};
 pub use number::{Number, Precision};
 pub use parser::{ParseError, Parsed, Strictness, parse};
@@ -133,105 +135,6 @@ impl Document {
             Form::LongString(escaped) => Form::LongString(Share::share(escaped)),
             Form::Container(container) => Form::Container(Share::share(container)),
         })
-    }
-
-    /// Lets `change` edit the value at a location. Returns `None` if there is no such value.
-    pub fn edit<R>(&mut self, location: Location<'_>, change: impl FnOnce(&mut Document) -> R) -> Option<R> {
-        let (mut change, mut result) = (Some(change), None);
-        self.descend(location, &mut |target| result = change.take().map(|change| change(target)));
-        result
-    }
-
-    fn descend(&mut self, mut location: Location<'_>, change: &mut dyn FnMut(&mut Document)) {
-        match location.next() {
-            None => change(self),
-            Some(step) => self.edit_child(step, &mut |child| child.descend(location, change)),
-        }
-    }
-
-    /// Lets `change` edit an element or a member, if there is one. A packed one is copied out and put back.
-    fn edit_child(&mut self, step: Step<'_>, change: &mut dyn FnMut(&mut Document)) {
-        if let Form::Container(container) = &mut self.0
-            && container.edit_large_child(step, change)
-        {
-            return self.pack_if_small();
-        }
-        if let Some(mut child) = self.view().child(step).map(Document::from) {
-            change(&mut child);
-            self.replace(Span::of(step), vec![child]);
-        }
-    }
-
-    /// Sets a member of an object. A new one goes to its end. Does nothing to other values.
-    pub fn insert(&mut self, name: Text<'_>, value: Document) {
-        if matches!(self.view(), Json::Object(_)) {
-            self.replace(Span::Member(name.0), vec![value]);
-        }
-    }
-
-    /// Removes an element or a member, if there is one.
-    pub fn remove(&mut self, step: Step<'_>) {
-        if self.view().child(step).is_some() {
-            self.replace(Span::of(step), Vec::new());
-        }
-    }
-
-    /// Replaces a range of the elements of an array.
-    ///
-    /// # Panics
-    /// The value is no array, or the range is not within it.
-    pub fn splice(&mut self, range: Range<usize>, values: Vec<Document>) {
-        assert!(matches!(self.view(), Json::Array(array) if range.start <= range.end && range.end <= array.len()));
-        self.replace(Span::Elements(range), values);
-    }
-
-    /// Appends to a string. Does nothing to other values.
-    pub fn append(&mut self, more: Text<'_>) {
-        if let Form::LongString(escaped) = &mut self.0 {
-            escaped.extend_from_slice(more.0);
-        } else if let Json::String(text) = self.view() {
-            *self = Document::of_string(&[text.0, more.0].concat());
-        }
-    }
-
-    /// Applies a merge patch as in RFC 7396.
-    pub fn merge(&mut self, patch: Json<'_>) {
-        let Json::Object(members) = patch else { return *self = Document::from(patch) };
-        if !matches!(self.view(), Json::Object(_)) {
-            *self = Document::from(Json::Object(Entries::EMPTY));
-        }
-        for (name, value) in members.members() {
-            if matches!(value, Json::Null) {
-                self.remove(Step::Name(name));
-            } else if self.view().child(Step::Name(name)).is_some() {
-                self.edit_child(Step::Name(name), &mut |child| child.merge(value));
-            } else {
-                let mut child = Document::default();
-                child.merge(value);
-                self.insert(name, child);
-            }
-        }
-    }
-
-    fn replace(&mut self, span: Span<'_>, values: Vec<Document>) {
-        if let Form::Packed(bytes) = &mut self.0 {
-            match packed::replaced(bytes, &span, &values) {
-                Some(new) => return *bytes = new,
-                None => self.0 = Form::Container(Box::new(Container::unpacked(packed::decode(bytes)))),
-            }
-        }
-        if let Form::Container(container) = &mut self.0 {
-            container.replace(&span, values);
-            self.pack_if_small();
-        }
-    }
-
-    fn pack_if_small(&mut self) {
-        if let Form::Container(container) = &self.0
-            && let Some(bytes) = container.packed()
-        {
-            self.0 = Form::Packed(bytes);
-        }
     }
 
     fn weight(&self) -> Weight {

@@ -3,8 +3,8 @@
 use super::path::{Budget, Exhausted, Path};
 use super::*;
 use crate::base::random::Random;
-use crate::keyspace::Collection;
 use crate::keyspace::modules::tests::check_life_cycle;
+use crate::keyspace::{AccessPolicy, Collection, Key, Keyspace, KeyspaceOptions, undo};
 
 #[derive(Clone, Debug)]
 enum Tree {
@@ -81,15 +81,18 @@ impl Tree {
     }
 
     /// Makes the same random edit to the tree and to `document`.
-    fn edit(&mut self, document: &mut Document, random: &mut Random) {
-        assert_eq!(text_of(document), self.text());
+    fn edit(&mut self, document: &mut Editor<'_>, random: &mut Random) {
+        assert_eq!(document.view().to_text(), self.text().as_bytes());
         let value = Tree::random(random, 2);
         match self {
             Tree::Scalar(text) if text.starts_with('"') => {
                 text.insert_str(text.len() - 1, "more\\t");
                 document.append(Text(b"more\\t"));
             }
-            Tree::Scalar(_) => (*document, *self) = (parsed(&value.text()), value),
+            Tree::Scalar(_) => {
+                document.set(parsed(&value.text()));
+                *self = value;
+            }
             Tree::Array(elements) => {
                 let start = index_below(random, elements.len() + 1);
                 let range = start..elements.len().min(start + [0, 1, 1, 20][index_below(random, 4)]);
@@ -127,7 +130,12 @@ fn edits_change_a_document_like_a_tree_and_leave_its_copies_alone() {
         for round in 0..120 {
             let mut location = Vec::new();
             let target = tree.pick(random, &mut location);
-            assert!(document.edit(Location(&location), |value| target.edit(value, random)).is_some(), "seed {seed}");
+            assert!(
+                Editor::unrecorded(&mut document)
+                    .edit(Location(&location), |value| target.edit(value, random))
+                    .is_some(),
+                "seed {seed}"
+            );
             let text = tree.text();
             assert_eq!((text_of(&document), document.view().text_bytes()), (text.clone(), text.len()), "seed {seed}");
             if round % 30 == 0 {
@@ -136,6 +144,36 @@ fn edits_change_a_document_like_a_tree_and_leave_its_copies_alone() {
         }
         copies.iter().for_each(|(copy, text)| assert_eq!(text_of(copy), *text, "seed {seed}"));
         check_life_cycle(document.into_object());
+    }
+}
+
+#[test]
+fn an_undo_log_takes_any_edits_back() {
+    let key = Key::new(b"k");
+    for seed in 0..200 {
+        let random = &mut Random::new(seed);
+        let mut keyspace =
+            Keyspace::new(KeyspaceOptions { databases: 1, hash_seeds: [1; 4], access: AccessPolicy::Lru });
+        let mut tree = Tree::Array(vec![Tree::random(random, 3), Tree::Object(Vec::new())]);
+        keyspace.write(0, key).set_collection(parsed(&tree.text()));
+        for round in 0..6 {
+            let before = tree.clone();
+            assert!(undo::begin(&mut keyspace, Box::default(), usize::MAX));
+            for _ in 0..random.below(60) {
+                let (mut location, mut entry) = (Vec::new(), keyspace.write(0, key));
+                let target = tree.pick(random, &mut location);
+                entry.edit_document().unwrap().unwrap().edit(Location(&location), |value| target.edit(value, random));
+            }
+            if round % 2 == 0 {
+                undo::roll_back(&mut keyspace);
+                tree = before;
+            } else {
+                undo::commit(&mut keyspace);
+            }
+            let entry = keyspace.write(0, key);
+            let (document, text) = (entry.collection().unwrap().unwrap(), tree.text());
+            assert_eq!((text_of(document), document.view().text_bytes()), (text.clone(), text.len()), "seed {seed}");
+        }
     }
 }
 
@@ -155,21 +193,21 @@ fn many_edits_at_once_equal_single_ones() {
         let is_kept = |number: usize| {
             !number.is_multiple_of(5) || locations.iter().filter(|other| **other == locations[number]).count() > 1
         };
-        let change = |value: &mut Document, number: usize| {
+        let change = |value: &mut Editor<'_>, number: usize| {
             if !matches!(value.view(), Json::Array(_) | Json::Object(_)) {
-                *value = parsed(&format!("\"{}\"", "x".repeat(number * 7 % 90)));
+                value.set(parsed(&format!("\"{}\"", "x".repeat(number * 7 % 90))));
             }
         };
         let targets: Vec<_> = locations.iter().map(|bytes| Location(bytes)).zip(0..).collect();
         let (mut at_once, mut singly) = (original.clone(), original);
-        at_once.edit_each(&targets, |value, number| {
+        Editor::unrecorded(&mut at_once).edit_each(&targets, |value, number| {
             change(value, number);
             is_kept(number)
         });
         for (location, number) in targets {
             let (parent, step) = location.split_last().unwrap();
-            singly.edit(location, |value| change(value, number));
-            singly.edit(parent, |parent| (!is_kept(number)).then(|| parent.remove(step)));
+            Editor::unrecorded(&mut singly).edit(location, |value| change(value, number));
+            Editor::unrecorded(&mut singly).edit(parent, |parent| (!is_kept(number)).then(|| parent.remove(step)));
         }
         assert_eq!(
             (text_of(&at_once), at_once.view().text_bytes()),
@@ -214,7 +252,8 @@ fn text_is_kept_as_redis_prints_it() {
 #[test]
 fn a_merge_patch_adds_replaces_and_removes_members() {
     let mut document = parsed(r#"{"keep":1,"drop":2,"inner":{"a":[1],"b":2},"scalar":3}"#);
-    document.merge(parsed(r#"{"drop":null,"inner":{"a":[null]},"scalar":{"x":null,"y":1},"new":4}"#).view());
+    Editor::unrecorded(&mut document)
+        .merge(parsed(r#"{"drop":null,"inner":{"a":[null]},"scalar":{"x":null,"y":1},"new":4}"#).view());
     assert_eq!(text_of(&document), r#"{"keep":1,"inner":{"a":[null],"b":2},"scalar":{"y":1},"new":4}"#);
 }
 

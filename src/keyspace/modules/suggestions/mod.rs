@@ -17,6 +17,7 @@ use super::{BlobPlace, Damage, Field, FieldSource, ModuleType, RecordLoader, Typ
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Inverse, Trail, Trailed};
 use crate::keyspace::{Collection, Object};
 use crate::search::text::lowercase;
 
@@ -53,6 +54,7 @@ pub struct Suggestions {
     ends: Vec<usize>,
     /// The allocations of all texts and payloads.
     texts_bytes: usize,
+    trail: Trail<Suggestions>,
 }
 
 /// The indexes of a page, and of a suggestion in it.
@@ -112,8 +114,13 @@ impl Suggestions {
         let Page { suggestions, score_max } = &mut *self.pages[page];
         *score_max = score_max.max(new.score);
         if found.is_ok() {
-            suggestions[at] = new;
+            let old = std::mem::replace(&mut suggestions[at], new);
+            self.trail.add(move |all| all.put_back(&old));
             return self.count();
+        }
+        if self.trail.is_open() {
+            let text = text.to_vec();
+            self.trail.add(move |all| all.remove(&text));
         }
         suggestions.insert(at, new);
         self.ends[page..].iter_mut().for_each(|end| *end += 1);
@@ -130,13 +137,19 @@ impl Suggestions {
     pub fn remove(&mut self, text: &[u8]) {
         let Ok((page, at)) = self.find(text) else { return };
         let suggestions = &mut self.pages[page].suggestions;
-        self.texts_bytes -= size_class(suggestions.remove(at).bytes.len());
+        let old = suggestions.remove(at);
+        self.texts_bytes -= size_class(old.bytes.len());
+        self.trail.add(move |all| all.put_back(&old));
         suggestions.shrink_to(2 * suggestions.len());
         self.ends[page..].iter_mut().for_each(|end| *end -= 1);
         if suggestions.is_empty() {
             self.pages.remove(page);
             self.ends.remove(page);
         }
+    }
+
+    fn put_back(&mut self, old: &Suggestion) {
+        self.add(old.text(), old.score, false, Some(old.payload()));
     }
 
     fn get(&self, (page, at): Place) -> &Suggestion {
@@ -162,6 +175,16 @@ impl Suggestions {
     fn nth(&self, index: usize) -> &Suggestion {
         let page = self.ends.partition_point(|end| *end <= index);
         self.get((page, index + self.pages[page].suggestions.len() - self.ends[page]))
+    }
+}
+
+impl Trailed for Suggestions {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        self.trail.open().then(|| Box::new(|_: &mut Object| ()) as Inverse)
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        std::mem::take(&mut self.trail).close(self, ending);
     }
 }
 
@@ -214,7 +237,7 @@ impl ModuleType for Box<Suggestions> {
 
     fn share(&mut self) -> Self {
         let pages = self.pages.iter_mut().map(Share::share).collect();
-        Box::new(Suggestions { pages, ends: self.ends.clone(), texts_bytes: self.texts_bytes })
+        Box::new(Suggestions { pages, ends: self.ends.clone(), texts_bytes: self.texts_bytes, trail: Trail::default() })
     }
 
     fn stored_bytes(&self) -> usize {

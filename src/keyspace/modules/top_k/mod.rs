@@ -21,6 +21,7 @@ use crate::base::random::Random;
 use crate::base::sharing::CopyOnWrite;
 use crate::base::steps;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Inverse, Trail, Trailed, inverse};
 
 /// The largest `k` and `depth` of a new sketch. An addition may look at all leaders, and looks at all rows.
 pub const LEADERS_MAX: u32 = 100_000;
@@ -71,6 +72,8 @@ pub struct TopK {
     items_bytes: usize,
     /// Wraps around. It gives each addition other random numbers, also if the last one has changed no bucket.
     additions_count: u32,
+    /// Of the heap.
+    trail: Trail<TopK>,
 }
 
 impl TopK {
@@ -83,7 +86,7 @@ impl TopK {
         let bytes = shape.buckets_bytes().filter(|bytes| has_room(bytes.saturating_add(heap_bytes)));
         let buckets = Pages::zeroed(bytes.ok_or(FilterError::NoMemory)?);
         let heap = vec![Leader::default(); shape.k as usize].into();
-        Ok(TopK { shape, buckets, heap, items_bytes: 0, additions_count: 0 })
+        Ok(TopK { shape, buckets, heap, items_bytes: 0, additions_count: 0, trail: Trail::default() })
     }
 
     pub fn shape(&self) -> Shape {
@@ -169,29 +172,49 @@ impl TopK {
     /// Gives an item this count in the heap. Returns the item whose place it takes.
     fn lead(&mut self, item: &[u8], fingerprint: u32, count: u32) -> Option<Box<[u8]>> {
         if let Some(place) = self.place_of(item, fingerprint) {
-            self.heap[place].count = count;
-            sift_down(&mut self.heap, place);
+            let old = std::mem::replace(&mut self.heap[place].count, count);
+            self.trail.add(move |sketch| sketch.heap[place].count = old);
+            self.sift_down(place);
             return None;
         }
         let expelled = std::mem::replace(&mut self.heap[0], Leader { fingerprint, count, item: item.into() });
         self.items_bytes = self.items_bytes + size_class(item.len()) - size_class(expelled.item.len());
-        sift_down(&mut self.heap, 0);
+        if self.trail.is_open() {
+            let old = expelled.clone();
+            self.trail.add(move |sketch| sketch.heap[0] = old);
+        }
+        self.sift_down(0);
         (!expelled.is_vacant()).then_some(expelled.item)
+    }
+
+    /// Moves a leader below those with lower counts. As in Redis, its first step also passes an equal count. That decides
+    /// which of several equal leaders is pushed out next.
+    fn sift_down(&mut self, start: usize) {
+        let heap = &mut **self.heap;
+        let mut place = start;
+        while let Some(left) = heap.get(2 * place + 1) {
+            let is_right_lower = heap.get(2 * place + 2).is_some_and(|right| right.count < left.count);
+            let child = 2 * place + 1 + usize::from(is_right_lower);
+            if heap[child].count > heap[place].count || heap[child].count == heap[place].count && place != start {
+                return;
+            }
+            heap.swap(place, child);
+            self.trail.add(move |sketch| sketch.heap.swap(place, child));
+            place = child;
+        }
     }
 }
 
-/// Moves a leader below those with lower counts. As in Redis, its first step also passes an equal count. That decides which
-/// of several equal leaders is pushed out next.
-fn sift_down(heap: &mut [Leader], start: usize) {
-    let mut place = start;
-    while let Some(left) = heap.get(2 * place + 1) {
-        let is_right_lower = heap.get(2 * place + 2).is_some_and(|right| right.count < left.count);
-        let child = 2 * place + 1 + usize::from(is_right_lower);
-        if heap[child].count > heap[place].count || heap[child].count == heap[place].count && place != start {
-            return;
-        }
-        heap.swap(place, child);
-        place = child;
+impl Trailed for TopK {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let old = (self.items_bytes, self.additions_count);
+        (self.trail.open() && self.buckets.open_trail())
+            .then(|| inverse(move |sketch: &mut TopK| (sketch.items_bytes, sketch.additions_count) = old))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        self.buckets.close_trail(ending);
+        std::mem::take(&mut self.trail).close(self, ending);
     }
 }
 

@@ -16,6 +16,7 @@ use crate::keyspace::entry::size_class;
 use crate::keyspace::modules::pages::Pages;
 use crate::keyspace::modules::stored::Fields;
 use crate::keyspace::modules::{BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use crate::keyspace::trail::Trail;
 use crate::keyspace::{Collection, Object};
 
 const PLACE_BYTES: usize = 24;
@@ -71,7 +72,7 @@ impl ModuleType for Box<TopK> {
     }
 
     fn share(&mut self) -> Self {
-        Box::new(TopK { buckets: self.buckets.share(), heap: self.heap.share(), ..**self })
+        Box::new(TopK { buckets: self.buckets.share(), heap: self.heap.share(), trail: Trail::default(), ..**self })
     }
 
     fn stored_bytes(&self) -> usize {
@@ -123,7 +124,14 @@ impl ModuleType for Box<TopK> {
         (0..shape.k).try_for_each(|_| fields.blob().map(drop))?;
         fields.finish()?;
         let heap = Vec::with_capacity(shape.k as usize).into();
-        let sketch = TopK { shape, buckets: Pages::declared(buckets_bytes), heap, items_bytes: 0, additions_count: 0 };
+        let sketch = TopK {
+            shape,
+            buckets: Pages::declared(buckets_bytes),
+            heap,
+            items_bytes: 0,
+            additions_count: 0,
+            trail: Trail::default(),
+        };
         Ok(Box::new(TopKLoader(Some(sketch))))
     }
 }

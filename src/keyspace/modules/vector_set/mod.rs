@@ -27,6 +27,7 @@ use crate::base::sharing::Share;
 use crate::base::steps;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
+use crate::keyspace::trail::{Ending, Inverse, Trailed, inverse};
 pub use crate::search::vectors::Neighbor;
 use crate::search::vectors::{Graph, Pages, Space, Walk};
 
@@ -255,6 +256,25 @@ impl VectorSet {
     fn uncount(&mut self, row: u32) {
         self.texts_bytes -= size_class(self.element(row).text.len());
         self.attributes_count -= usize::from(self.element(row).attributes().is_some());
+    }
+}
+
+impl Trailed for VectorSet {
+    fn open_trails(&mut self) -> Option<Inverse> {
+        let is_opened = self.order.trail.open() && self.elements.open_trail() && self.vectors.rows.open_trail();
+        let restore_graph = is_opened.then(|| self.graph.open_trails())?;
+        let old = (self.texts_bytes, self.attributes_count, self.insertions_count);
+        Some(inverse(move |set: &mut VectorSet| {
+            restore_graph(&mut set.graph);
+            (set.texts_bytes, set.attributes_count, set.insertions_count) = old;
+        }))
+    }
+
+    fn close_trails(&mut self, ending: Ending) {
+        std::mem::take(&mut self.order.trail).close(&mut self.order, ending);
+        self.elements.close_trail(ending);
+        self.vectors.rows.close_trail(ending);
+        self.graph.close_trails(ending);
     }
 }
 

@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use super::Element;
 use crate::base::sharing::{CopyOnWrite, Share};
+use crate::base::trail::Trail;
 use crate::search::vectors::Pages;
 
 /// A chunk with so many rows is split.
@@ -11,7 +12,10 @@ const CHUNK_ROWS_MAX: usize = if cfg!(test) { 8 } else { 1024 };
 
 /// Sorted chunks of rows. None is empty.
 #[derive(Clone, Debug, Default)]
-pub struct Order(Vec<CopyOnWrite<Vec<u32>>>);
+pub struct Order {
+    chunks: Vec<CopyOnWrite<Vec<u32>>>,
+    pub trail: Trail<Order>,
+}
 
 fn name_of(row: u32, elements: &Pages<Element>) -> &[u8] {
     elements.row(row)[0].name()
@@ -24,27 +28,37 @@ impl Order {
 
     pub fn rows_from(&self, start: Bound<&[u8]>, elements: &Pages<Element>) -> impl Iterator<Item = u32> + use<'_> {
         let (chunk, index) = self.place(start, elements);
-        self.0[chunk..].iter().flatten().copied().skip(index)
+        self.chunks[chunk..].iter().flatten().copied().skip(index)
     }
 
     /// The name in this row must be new.
     pub fn insert(&mut self, row: u32, elements: &Pages<Element>) {
         let (chunk, index) = self.place_of(row, elements);
-        let Some(rows) = self.0.get_mut(chunk) else { return self.0.push(vec![row].into()) };
+        let Some(rows) = self.chunks.get_mut(chunk) else {
+            self.trail.add(|order| order.chunks.clear());
+            return self.chunks.push(vec![row].into());
+        };
         rows.insert(index, row);
+        self.trail.add(move |order| _ = order.chunks[chunk].remove(index));
         if rows.len() == CHUNK_ROWS_MAX {
             let later = rows.split_off(CHUNK_ROWS_MAX / 2);
             rows.shrink_to_fit();
-            self.0.insert(chunk + 1, later.into());
+            self.chunks.insert(chunk + 1, later.into());
+            self.trail.add(move |order| {
+                let later = order.chunks.remove(chunk + 1);
+                order.chunks[chunk].extend(&later);
+            });
         }
     }
 
     pub fn remove(&mut self, row: u32, elements: &Pages<Element>) {
         let (chunk, index) = self.place_of(row, elements);
-        let rows = &mut self.0[chunk];
+        let rows = &mut self.chunks[chunk];
         assert_eq!(rows.remove(index), row);
+        self.trail.add(move |order| order.chunks[chunk].insert(index, row));
         if rows.is_empty() {
-            self.0.remove(chunk);
+            self.chunks.remove(chunk);
+            self.trail.add(move |order| order.chunks.insert(chunk, CopyOnWrite::default()));
         } else if 4 * rows.len() < rows.capacity() {
             rows.shrink_to_fit();
         }
@@ -53,17 +67,18 @@ impl Order {
     /// Notes that the element in `row` is about to move to `new_row`.
     pub fn renumber(&mut self, row: u32, new_row: u32, elements: &Pages<Element>) {
         let (chunk, index) = self.place_of(row, elements);
-        self.0[chunk][index] = new_row;
+        self.chunks[chunk][index] = new_row;
+        self.trail.add(move |order| order.chunks[chunk][index] = row);
     }
 
     /// Frees a chunk. Returns false if there was none.
     pub fn free_some(&mut self) -> bool {
-        self.0.pop().is_some()
+        self.chunks.pop().is_some()
     }
 
     /// Allocated bytes for so many rows, about.
     pub fn memory_bytes(&self, rows_count: u32) -> usize {
-        self.0.capacity() * size_of::<CopyOnWrite<Vec<u32>>>() + rows_count as usize * size_of::<u32>() * 3 / 2
+        self.chunks.capacity() * size_of::<CopyOnWrite<Vec<u32>>>() + rows_count as usize * size_of::<u32>() * 3 / 2
     }
 
     fn place_of(&self, row: u32, elements: &Pages<Element>) -> (usize, usize) {
@@ -77,14 +92,14 @@ impl Order {
             Bound::Excluded(name) => name_of(*row, elements) <= name,
             Bound::Unbounded => false,
         };
-        let Some((_, earlier)) = self.0.split_last() else { return (0, 0) };
+        let Some((_, earlier)) = self.chunks.split_last() else { return (0, 0) };
         let chunk = earlier.partition_point(|rows| rows.last().is_some_and(is_before));
-        (chunk, self.0[chunk].partition_point(is_before))
+        (chunk, self.chunks[chunk].partition_point(is_before))
     }
 }
 
 impl Share for Order {
     fn share(&mut self) -> Self {
-        Order(self.0.iter_mut().map(Share::share).collect())
+        Order { chunks: self.chunks.iter_mut().map(Share::share).collect(), trail: Trail::default() }
     }
 }

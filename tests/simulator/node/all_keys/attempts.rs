@@ -156,14 +156,16 @@ fn a_transaction_runs_once_if_its_script_arrives_while_it_waits() {
     let (mut node, [_, runner, loader, _], [_, _, c, _]) = started("");
     let code = "\"return redis.call('GET', KEYS[1])\"";
     let digest = node.call(loader, &format!("SCRIPT LOAD {code}")).text();
-    node.expect(loader, &format!("SCRIPT FLUSH\nTOPK.RESERVE {{{c}}}big 1 9999 9 0.9"), &["+OK", "+OK"]);
-    let transaction = format!("MULTI\nINCR {c}\nEVALSHA {digest} 1 {c}\nTOPK.ADD {{{c}}}big y");
+    node.expect(loader, &format!("SCRIPT FLUSH\nCF.RESERVE {{{c}}}big 4 EXPANSION 32768"), &["+OK", "+OK"]);
+    // The filter grows, so that no undo log has room for its compaction.
+    node.call(loader, &format!("CF.INSERT {{{c}}}big ITEMS a a a a a"));
+    let transaction = format!("MULTI\nINCR {c}\nEVALSHA {digest} 1 {c}\nCF.COMPACT {{{c}}}big");
     node.expect(runner, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
     node.hold(0);
     node.send(runner, "EXEC");
     node.expect(loader, &format!("EVAL {code} 1 {c}"), &["nil"]);
     node.release(0);
-    assert!(node.reply(runner).to_string().ends_with("[nil]]"));
+    assert!(node.reply(runner).to_string().ends_with("+OK]"));
     node.expect(loader, &format!("GET {c}"), &["'1'"]);
 }
 

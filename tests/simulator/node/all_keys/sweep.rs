@@ -17,8 +17,6 @@ use crate::node::script::{TestNode, encode};
 enum Waived {
     MemoryInScript,
     Memory,
-    /// A script that writes a large value gets all keys.
-    LargeValue,
     Example,
 }
 
@@ -29,10 +27,8 @@ const EXCEPTIONS: &[(&str, Waived, &str)] = &[
     ("linsert", Waived::Memory, "it splits a full node of 8 KiB"),
     ("ts.del", Waived::Memory, "it unpacks a chunk of up to 512 samples"),
     ("cms.merge", Waived::Memory, "it writes all counters"),
-    ("json.*", Waived::Memory, "an edit copies up to 8 KiB, and the undo log takes a pointer for each 8 KiB"),
-    ("ft.sugadd ft.sugdel", Waived::LargeValue, "the undo log shares all pages, and must have room for their copies"),
-    ("vadd vrem vsetattr", Waived::LargeValue, "a graph has no undo records"),
-    ("restore* himport|set migrate", Waived::Example, "they replace or remove whole values, and are never undone"),
+    ("json.*", Waived::Memory, "an edit copies up to 8 KiB"),
+    ("restore* himport|set migrate", Waived::Example, "they take whole values that no line can hold"),
     ("flush* swapdb trimslots cluster|* function|* ft.*", Waived::Example, "they are about no single key"),
 ];
 
@@ -59,8 +55,11 @@ const VALUES: &[(&str, &str)] = &[
     ("cuckoo", "CF.RESERVE $k $size0 | CF.INSERT $k ITEMS [ m$i"),
     ("sketch", "CMS.INITBYDIM $k $size 2 | CMS.INCRBY $k [ m$i 1"),
     ("top", "TOPK.RESERVE $k 10 | TOPK.ADD $k [ m$i"),
+    ("grown", "CF.RESERVE $k $size EXPANSION 1 | CF.INSERT $k ITEMS [ m$i x$i"),
+    ("wide", "TOPK.RESERVE $k 10 $size 7 0.9 | TOPK.ADD $k [ m$i"),
     ("digest", "TDIGEST.CREATE $k | TDIGEST.ADD $k [ $i"),
     ("json", r#"JSON.SET $k . {"a":[],"n":2,"s":"","b":true} | JSON.ARRAPPEND $k .a [ $i"#),
+    ("members", r#"JSON.SET $k . {"a":[]} | JSON.SET $k .m$i $i"#),
     ("vectors", "VADD $k VALUES 2 $i 99 m$i EF 10"),
     ("suggestions", "FT.SUGADD $k m$i $i"),
 ];
@@ -200,10 +199,12 @@ fn each_write_has_an_example() {
 fn a_write_of_one_element_costs_the_same_on_a_large_key_and_stops_no_core() {
     let mut stage = Stage::new();
     let mut faults = Vec::new();
-    for example in chosen_examples().filter(|example| waived_for(example.requests) < Some(Waived::LargeValue)) {
+    for example in chosen_examples() {
         let loans_count = stage.counter("key_loans");
+        // A graph is slow to build.
+        let large_size = if example.value == "vectors" { 10_000 } else { 100_000 };
         for (is_in_script, waiver) in [(false, Waived::Memory), (true, Waived::MemoryInScript)] {
-            let [small, large] = [100, 100_000].map(|size| stage.cost_bytes(example, size, is_in_script));
+            let [small, large] = [100, large_size].map(|size| stage.cost_bytes(example, size, is_in_script));
             assert!(small > 0 || !is_in_script, "the measured steps have run {}", example.requests);
             if large > 2 * small + 2048 && waived_for(example.requests) < Some(waiver) {
                 faults
@@ -224,8 +225,7 @@ fn undoing_any_write_restores_the_exact_values() {
     let states = |stage: &mut Stage| stage.keys().map(|key| state_of(&mut stage.node, reader, &key));
     let mut faults = Vec::new();
     for example in chosen_examples() {
-        let large_size = if example.value == "vectors" { 20 } else { 3000 };
-        for size in [100, large_size] {
+        for size in [100, 3000] {
             let mut requests = stage.prepare(example, size, 1);
             requests.push(format!("GET {}", stage.node.key(0, "foreign")));
             let before = states(&mut stage);
@@ -263,4 +263,80 @@ fn a_bulk_move_does_not_multiply_an_element_that_the_undo_log_has_no_room_for() 
     assert!((1..20).contains(&(grown_bytes / ELEMENT_BYTES as i64)), "{grown_bytes}");
     assert_eq!(stage.counter("script_reruns"), 1);
     assert_eq!(stage.must(&format!("LLEN {new}")).integer(), 40);
+}
+
+#[test]
+fn small_changes_of_values_above_the_undo_share_are_not_run_again() {
+    const VALUE_BYTES: usize = 5 << 20;
+    let mut stage = Stage::new();
+    let [key, other, new] = stage.keys();
+    let text = "x".repeat(VALUE_BYTES);
+    stage.must(&format!("SET {key} {text}"));
+    stage.must(&format!("HSET {other} huge {text} small 1"));
+    stage.must(&format!(r#"JSON.SET {new} . {{"s":"{text}","n":1}}"#));
+    let requests = [
+        format!("APPEND {key} v"),
+        format!("HEXPIRE {other} 999 FIELDS 1 huge"),
+        format!(r#"JSON.STRAPPEND {new} .s "v""#),
+        format!("JSON.NUMINCRBY {new} .n 1"),
+    ];
+    let script = stage.script(Example { uses_value_up: true, value: "", requests: "" }, &requests);
+    stage.node.send_bytes(stage.client, &script);
+    assert!(!stage.node.reply(stage.client).is_error());
+    assert_eq!(stage.counter("script_reruns"), 0);
+}
+
+#[test]
+fn a_restore_in_a_script_is_undone_only_with_its_script() {
+    let mut stage = Stage::new();
+    let [key, other, _] = stage.keys();
+    let foreign = stage.node.key(0, "foreign");
+    stage.must(&format!("SET {key} old"));
+    stage.must(&format!("RPUSH {other} a"));
+    let payload = stage.must(&format!("DUMP {other}")).bytes().to_vec();
+    let code = b"local old = redis.call('TYPE', KEYS[1]) redis.call('RESTORE', ARGV[1], 0, ARGV[2], 'REPLACE') \
+        redis.call('GET', ARGV[3]) return old";
+    let missing = format!("{}missing", stage.tag);
+    for (restored, read, reply, reruns_count) in
+        [(&key, &foreign, "+string", 1), (&key, &missing, "+list", 1), (&foreign, &missing, "+list", 2)]
+    {
+        let words = [b"EVAL", &code[..], b"1", key.as_bytes(), restored.as_bytes(), &payload, read.as_bytes()];
+        stage.node.send_bytes(stage.client, &encode(&words));
+        stage.node.expect(stage.client, &format!("LLEN {restored}"), &[reply, ":1"]);
+        assert_eq!(stage.counter("script_reruns"), reruns_count);
+    }
+}
+
+#[test]
+fn a_change_with_too_many_undo_records_is_left_out_of_the_attempt() {
+    let mut stage = Stage::new();
+    for (value, requests) in [("stream", "XGROUP DELCONSUMER $k read c"), ("grown", "CF.COMPACT $k")] {
+        let example = Example { uses_value_up: true, value, requests };
+        let requests = stage.prepare(example, 100_000, 1);
+        let (script, reruns_count) = (stage.script(example, &requests), stage.counter("script_reruns"));
+        stage.node.hold(0);
+        stage.node.send_bytes(stage.client, &script);
+        let grown_bytes = (0..4).map(|_| growth_in(|| _ = stage.node.step(1))).max().unwrap();
+        assert!(grown_bytes < 1 << 20, "{requests:?}: {grown_bytes}");
+        stage.node.release(0);
+        assert!(!stage.node.reply(stage.client).is_error());
+        assert_eq!(stage.counter("script_reruns"), reruns_count + 1);
+    }
+}
+
+#[test]
+fn undoing_a_compaction_brings_the_freed_tables_of_a_cuckoo_filter_back() {
+    let mut stage = Stage::new();
+    let example = Example { uses_value_up: true, value: "grown", requests: "" };
+    let (reader, [key, ..]) = (stage.node.client(1), stage.keys());
+    stage.prepare(example, 100, 1);
+    let before = state_of(&mut stage.node, reader, &key);
+    let each = |command, name| Vec::from_iter((1..=100).map(|number| format!("{command} {key} {name}{number}")));
+    let leave = vec![format!("GET {}", stage.node.key(0, "foreign"))];
+    let requests = [each("CF.DEL", "m"), each("CF.DEL", "x"), each("CF.ADD", "a"), each("CF.ADD", "b"), leave].concat();
+    let script = stage.script(example, &requests);
+    stage.node.hold(0);
+    stage.node.send_bytes(stage.client, &script);
+    stage.node.settle();
+    assert_eq!(state_of(&mut stage.node, reader, &key), before);
 }

@@ -9,8 +9,11 @@ pub fn text(argument: &[u8]) -> &[u8] {
 }
 
 /// Whether an argument is the option `word` (upper or lower case, all the same).
+#[inline]
 pub fn is_word(argument: &[u8], word: &str) -> bool {
-    text(argument).eq_ignore_ascii_case(word.as_bytes())
+    // As `text(argument)` would, but most arguments differ by their length.
+    argument.get(word.len()).is_none_or(|byte| *byte == 0)
+        && argument.get(..word.len()).is_some_and(|text| text.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// A signed 64-bit integer.

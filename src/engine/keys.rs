@@ -23,12 +23,20 @@ pub fn for_each_key(
 /// Reads the number of keys from the argument at `count_at`. Digits count up to the first other character, as in C's
 /// `atoi`. Returns `None` if there is no number, or if it is larger than the number of arguments behind it. The handler
 /// returns the error for these cases.
+#[inline]
 pub fn keys_count(args: &Args<'_>, count_at: usize) -> Option<usize> {
-    let text = args.get(count_at)?.trim_ascii_start();
+    let count = match args.get(count_at)? {
+        [digit @ b'0'..=b'9'] => usize::from(digit - b'0'),
+        text => leading_number(text)?,
+    };
+    (0..args.len().saturating_sub(count_at)).contains(&count).then_some(count)
+}
+
+fn leading_number(text: &[u8]) -> Option<usize> {
+    let text = text.trim_ascii_start();
     let text = text.strip_prefix(b"+").unwrap_or(text);
     let digits = text.iter().position(|byte| !byte.is_ascii_digit()).map_or(text, |end| &text[..end]);
-    let count = parse_u64_lenient(digits).and_then(|count| usize::try_from(count).ok())?;
-    (0..args.len().saturating_sub(count_at)).contains(&count).then_some(count)
+    usize::try_from(parse_u64_lenient(digits)?).ok()
 }
 
 /// Returns the argument indexes of the command's keys. No index is past the end.
@@ -83,7 +91,10 @@ pub fn indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<impl Iterator<Item
 #[inline(always)]
 pub fn likely_key<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     let is_script = |name: &[u8; 4]| name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal");
-    args.get(if args.len() > 3 && args[0].first_chunk().is_some_and(is_script) { 3 } else { 1 })
+    if args.len() > 3 && args[0].first_chunk().is_some_and(is_script) {
+        return args.get(3).filter(|_| &args[2] != b"0");
+    }
+    args.get(1)
 }
 
 /// What the request does with the key at `index`, which [`key_indexes`] has returned.

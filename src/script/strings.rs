@@ -62,12 +62,10 @@ unsafe extern "C-unwind" {
 
 /// Lua's hash of a string, of all its bytes.
 fn hash_of(bytes: &[u8]) -> u32 {
-    let (mut hash, mut left) = (bytes.len() as u32, bytes.len());
-    while left > 0 {
-        left -= 1;
-        hash ^= (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(bytes[left]));
-    }
-    hash
+    let add = |hash: u32, byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte));
+    // The loop over a chunk is unrolled.
+    let (first, chunks) = bytes.as_rchunks::<8>();
+    first.iter().rfold(chunks.iter().rfold(bytes.len() as u32, |hash, chunk| chunk.iter().rfold(hash, add)), add)
 }
 
 /// The string of these bytes: the one that is there, or a new one.

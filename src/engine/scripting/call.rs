@@ -402,7 +402,11 @@ impl Run {
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
         }
-        if !core.cluster.enabled && core.scripting.attempt.is_on() && span::reaches_linked_keys(spec, args) {
+        if !core.cluster.enabled
+            && self.attempt_slot.is_some()
+            && core.scripting.attempt.is_on()
+            && attempt::is_data_command(spec)
+        {
             // `fits_attempt` has found all its keys in this slot.
             return Ok(self.attempt_slot);
         }

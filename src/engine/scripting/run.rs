@@ -282,7 +282,7 @@ fn unproven_slot(cx: &Context<'_>, args: &Args<'_>, order: &Order<'_>) -> Result
         return Ok(None);
     }
     let digest = Digest::named(order.name).filter(|_| !order.is_function);
-    let unproven = digest.zip(reach::declared_slot(args));
+    let unproven = digest.zip(cx.slot.or_else(|| reach::declared_slot(args)));
     // A transaction begins its attempt before its first command.
     let can_attempt = unproven.is_some() && (core.scripting.attempt.is_on() || !cx.caller.must_not_wait);
     match can_attempt || core.has_all_keys() {

@@ -20,13 +20,15 @@ pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Valu
 }
 
 /// A piece of the text.
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    /// Its bytes are in the reader.
-    String,
+    /// A string without escapes.
+    Plain(&'a [u8]),
+    /// Any other string. Its bytes are in the reader.
+    Escaped,
     Number(f64),
     Boolean(bool),
     Null,
@@ -37,7 +39,7 @@ enum Token {
     Error(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// As errors name it.
     fn name(&self) -> &'static str {
         match self {
@@ -45,7 +47,7 @@ impl Token {
             Token::ObjectEnd => "T_OBJ_END",
             Token::ArrayBegin => "T_ARR_BEGIN",
             Token::ArrayEnd => "T_ARR_END",
-            Token::String => "T_STRING",
+            Token::Plain(_) | Token::Escaped => "T_STRING",
             Token::Number(_) => "T_NUMBER",
             Token::Boolean(_) => "T_BOOLEAN",
             Token::Null => "T_NULL",
@@ -65,12 +67,12 @@ struct Tokenizer<'a> {
     /// Where the last token began, or what is wrong with it.
     start: usize,
     invalid_numbers: bool,
-    /// The last string, without its escapes.
+    /// The last string that had escapes, without them.
     string: Vec<u8>,
 }
 
-impl Tokenizer<'_> {
-    fn next(&mut self) -> Token {
+impl<'a> Tokenizer<'a> {
+    fn next(&mut self) -> Token<'a> {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
@@ -93,12 +95,12 @@ impl Tokenizer<'_> {
         }
     }
 
-    fn single(&mut self, token: Token) -> Token {
+    fn single(&mut self, token: Token<'a>) -> Token<'a> {
         self.at += 1;
         token
     }
 
-    fn word(&mut self) -> Token {
+    fn word(&mut self) -> Token<'a> {
         let rest = &self.text[self.at..];
         let (len, token) = if rest.starts_with(b"true") {
             (4, Token::Boolean(true))
@@ -132,7 +134,7 @@ impl Tokenizer<'_> {
         }
     }
 
-    fn number(&mut self) -> Token {
+    fn number(&mut self) -> Token<'a> {
         match number::read(&self.text[self.at..]) {
             Some((number, len)) => {
                 self.at += len;
@@ -142,18 +144,21 @@ impl Tokenizer<'_> {
         }
     }
 
-    /// A string, put into `self.string`.
-    fn quoted(&mut self) -> Token {
+    /// A string. One with escapes is put into `self.string`.
+    fn quoted(&mut self) -> Token<'a> {
         self.at += 1;
         self.string.clear();
         loop {
             let rest = &self.text[self.at..];
             let plain = memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
-            self.string.extend_from_slice(&rest[..plain]);
             self.at += plain;
+            if self.string.is_empty() && rest.get(plain) == Some(&b'"') {
+                return self.single(Token::Plain(&rest[..plain]));
+            }
+            self.string.extend_from_slice(&rest[..plain]);
             let failed = match rest.get(plain) {
                 None => "unexpected end of string",
-                Some(b'"') => return self.single(Token::String),
+                Some(b'"') => return self.single(Token::Escaped),
                 Some(_) => match self.escape(rest.get(plain + 1).copied()) {
                     Ok(()) => continue,
                     Err(what) => what,
@@ -229,7 +234,7 @@ struct Parser<'a> {
     array_metatable: Option<Value>,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     fn document(mut self, lua: &Lua) -> Result<Value, Failure> {
         let progress = Progress::new(lua);
         self.stack.reserve(3).then_some(()).ok_or(mlua::Error::StackError)?;
@@ -253,9 +258,10 @@ impl Parser<'_> {
 
     /// Pushes the value that `token` begins. Returns false if that has opened something, whose first value `token` then
     /// begins.
-    fn begin(&mut self, token: &mut Token) -> Result<bool, Failure> {
+    fn begin(&mut self, token: &mut Token<'a>) -> Result<bool, Failure> {
         match token {
-            Token::String => self.stack.push(Item::String(&self.reader.string)),
+            Token::Plain(text) => self.stack.push(Item::String(text)),
+            Token::Escaped => self.stack.push(Item::String(&self.reader.string)),
             Token::Number(number) => self.stack.push(Item::Number(*number)),
             Token::Boolean(value) => self.stack.push(Item::Boolean(*value)),
             Token::Null => self.stack.push(Item::Null),
@@ -293,9 +299,10 @@ impl Parser<'_> {
     }
 
     /// Pushes the key that `token` is. Returns the token behind the colon, with which its value begins.
-    fn key(&mut self, token: &Token) -> Result<Token, Failure> {
+    fn key(&mut self, token: &Token<'_>) -> Result<Token<'a>, Failure> {
         match token {
-            Token::String => self.stack.push(Item::String(&self.reader.string)),
+            Token::Plain(text) => self.stack.push(Item::String(text)),
+            Token::Escaped => self.stack.push(Item::String(&self.reader.string)),
             other => return Err(self.expected("object key string", other)),
         }
         match self.reader.next() {
@@ -326,12 +333,12 @@ impl Parser<'_> {
         }
     }
 
-    fn expected(&self, what: &str, found: &Token) -> Failure {
+    fn expected(&self, what: &str, found: &Token<'_>) -> Failure {
         let (name, at) = (found.name(), self.reader.start + 1);
         Failure::message(format!("Expected {what} but found {name} at character {at}"))
     }
 }
 
-fn ends(token: &Token, open: &Open) -> bool {
+fn ends(token: &Token<'_>, open: &Open) -> bool {
     matches!((token, open.is_object), (Token::ArrayEnd, false) | (Token::ObjectEnd, true))
 }

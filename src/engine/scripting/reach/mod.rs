@@ -73,14 +73,13 @@ impl Profile {
 
     /// Whether the request `args` may use more than the slots of its declared keys.
     pub(super) fn leaves_declared_slots(self, args: &Args<'_>, is_cluster: bool) -> bool {
-        let mut declared = args.iter().skip(3).take(keys::keys_count(args, 2).unwrap_or(0)).peekable();
         // Such a script is refused any other slot. Without declared keys, its first command chooses the slot.
         let is_confined = is_cluster
             && self.flags.is_some_and(|flags| !flags.has(FunctionFlags::ALLOW_CROSS_SLOT))
-            && declared.peek().is_some();
+            && declared_keys(args).next().is_some();
         match self.reach {
             Reach::DeclaredKeys => false,
-            Reach::ExtendedKeys => !is_confined && declared.any(|key| hash_tag(key).len() == key.len()),
+            Reach::ExtendedKeys => !is_confined && declared_keys(args).any(|key| hash_tag(key).len() == key.len()),
             Reach::AnyKey => !is_confined,
             Reach::WholeNode => true,
         }
@@ -97,9 +96,8 @@ impl Core {
     /// Whether the script of a request needs all keys. `None` if this core does not know the script.
     pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
         let profile = self.scripting.profile_of(spec, args)?;
-        let is_cluster = self.cluster.enabled;
         let is_attempted = || !profile.habit.needs_all_keys && !is_function(spec) && declared_slot(args).is_some();
-        Some(profile.leaves_declared_slots(args, is_cluster) && !is_attempted())
+        Some(profile.leaves_declared_slots(args, self.cluster.enabled) && !is_attempted())
     }
 }
 
@@ -113,9 +111,13 @@ pub fn may_be_undone(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
 
 /// The slot of the keys that the request `args` declares. `None` if there are none, or they have several slots.
 pub(super) fn declared_slot(args: &Args<'_>) -> Option<Slot> {
-    let mut slots = args.iter().skip(3).take(keys::keys_count(args, 2)?).map(key_slot);
+    let mut slots = declared_keys(args).map(key_slot);
     let first = slots.next()?;
     slots.all(|slot| slot == first).then_some(first)
+}
+
+fn declared_keys<'a>(args: &'a Args<'_>) -> impl Iterator<Item = &'a [u8]> {
+    (3..3 + keys::keys_count(args, 2).unwrap_or(0)).map(|at| &args[at])
 }
 
 /// Whether a command calls a function. That can change the variables of its library, and so cannot be undone.

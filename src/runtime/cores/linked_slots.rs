@@ -96,3 +96,25 @@ impl LinkedSlots {
         self.shared.linkers.set(self.me, false);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::slot::key_slot;
+
+    /// The simulation cannot show this, because its turns do not overlap.
+    #[test]
+    fn a_linker_runs_only_behind_the_batches_that_count_on_the_table() {
+        let [mut sender, mut linker] = [0, 1].map(CoreId::new).map(LinkedSlots::maker());
+        let [linked, other] = [b"a", b"b"].map(|key| key_slot(key));
+        assert!(sender.stays_unlinked(linked));
+        assert!(!linker.ask_to_link(10), "the open batch may get any number");
+        sender.end_batch(|| 20);
+        assert!(!linker.ask_to_link(15));
+        assert!(!sender.stays_unlinked(other));
+        assert!(linker.ask_to_link(21), "a sender that was refused holds nobody up");
+        linker.add(linked);
+        linker.withdraw();
+        assert_eq!([linked, other].map(|slot| sender.stays_unlinked(slot)), [false, true]);
+    }
+}

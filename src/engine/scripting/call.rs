@@ -370,16 +370,15 @@ impl Run {
     fn fits_attempt(&self, core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
         // A proven script has no such slot. It is in an attempt only as a part of a transaction.
         let keeps_to = |slot| match span::of_arguments(spec, args) {
-            _ if !matches!(spec.run, Where::OnKeys(_)) => true,
+            _ if !attempt::is_data_command(spec) => true,
             Span::AllKeys if span::reaches_linked_keys(spec, args) => {
-                span::of_named_keys(spec, args) == Span::Slot(slot)
-                    && loans::linked_slots(core, spec, args).is_some_and(|all| all.iter().all(|linked| *linked == slot))
+                span::of_named_keys(spec, args) == Span::Slot(slot) && loans::are_links_within(core, spec, args, slot)
             }
             span => span == Span::Slot(slot),
         };
         !(self.needs_loan || core.scripting.attempt.has_failed())
             && self.attempt_slot.is_none_or(keeps_to)
-            && attempt::can_undo(core, self.db(core), spec, args)
+            && attempt::can_undo(core, spec, args)
     }
 
     fn judge_write(&self, core: &Core, spec: &CommandSpec) -> Result<(), String> {
@@ -403,7 +402,11 @@ impl Run {
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
         }
-        if !core.cluster.enabled && core.scripting.attempt.is_on() && span::reaches_linked_keys(spec, args) {
+        if !core.cluster.enabled
+            && self.attempt_slot.is_some()
+            && core.scripting.attempt.is_on()
+            && attempt::is_data_command(spec)
+        {
             // `fits_attempt` has found all its keys in this slot.
             return Ok(self.attempt_slot);
         }

@@ -25,6 +25,7 @@ x-node: &node
   restart: unless-stopped
   # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
   stop_grace_period: 30s
+  command: slotcore ${SLOTCORE_OPTIONS:-}
   # Every client and every peer is an open file.
   ulimits:
     nofile: 16384
@@ -42,6 +43,7 @@ x-environment: &environment
   # Without a password too the nodes must reach each other; only this network and this machine reach them.
   SLOTCORE_PROTECTED_MODE: "no"
   SLOTCORE_CORES: ${SLOTCORE_CORES:-auto}
+  SLOTCORE_MAXMEMORY: ${SLOTCORE_MAXMEMORY:-}
 
 services:
   # The one that builds the image: built once for each service it would be another one for each, and the next 'up' would start all of them

@@ -10,6 +10,7 @@ x-node: &node
   restart: unless-stopped
   # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
   stop_grace_period: 30s
+  command: slotcore ${SLOTCORE_OPTIONS:-}
   user: "10001:10001"
   environment:
     SLOTCORE_GROUP_NAME: mymaster
@@ -24,6 +25,7 @@ x-node: &node
     SLOTCORE_MASTERAUTH: ${SLOTCORE_PASSWORD:-}
     SLOTCORE_PROTECTED_MODE: "no"
     SLOTCORE_CORES: ${SLOTCORE_CORES:-auto}
+    SLOTCORE_MAXMEMORY: ${SLOTCORE_MAXMEMORY:-}
   networks: {default: {aliases: [group]}}
   read_only: true
   cap_drop: [ALL]

@@ -35,6 +35,7 @@ services:
     scale: 6
     # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
     stop_grace_period: 30s
+    command: slotcore ${SLOTCORE_OPTIONS:-}
     environment:
       SLOTCORE_CLUSTER_ENABLED: "yes"
       SLOTCORE_CLUSTER_DISCOVERY: dns:node
@@ -48,6 +49,7 @@ services:
       SLOTCORE_MASTERAUTH: ${SLOTCORE_PASSWORD:-}
       SLOTCORE_PROTECTED_MODE: "no"
       SLOTCORE_CORES: ${SLOTCORE_CORES:-auto}
+      SLOTCORE_MAXMEMORY: ${SLOTCORE_MAXMEMORY:-}
     # The port for clients inside of the container; the bus is 10000 above it.
     labels: {slotcore.announce: "6379"}
     ports: ["6379", "16379"]

@@ -23,6 +23,7 @@ services:
     scale: 6
     # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
     stop_grace_period: 30s
+    command: slotcore ${SLOTCORE_OPTIONS:-}
     restart: unless-stopped
     user: "10001:10001"
     environment:
@@ -37,6 +38,7 @@ services:
       SLOTCORE_PASSWORD_FILE: /run/secrets/password
       SLOTCORE_PROTECTED_MODE: "no"
       SLOTCORE_CORES: ${SLOTCORE_CORES:-auto}
+      SLOTCORE_MAXMEMORY: ${SLOTCORE_MAXMEMORY:-}
     secrets: [password]
     # Where this machine reaches a node first: docker compose port node 6379. What the nodes announce is their own addresses.
     ports: ["127.0.0.1::6379"]

@@ -89,6 +89,7 @@ class Compose:
         self.project, self.files, self.folder = project, list(files), folder
         # Empty variables keep the defaults of the compose files, whatever the checkout's .env says.
         defaults = {"SLOTCORE_CORES": "", "SLOTCORE_IO_BACKEND": "", "SLOTCORE_MEMLOCK": memlock()}
+        defaults |= {"SLOTCORE_MAXMEMORY": "", "SLOTCORE_OPTIONS": ""}
         self.environment = {**os.environ, **defaults, **variables, "COMPOSE_PROJECT_NAME": project}
 
     def __call__(self, *words, **more):

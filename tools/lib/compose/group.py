@@ -3,6 +3,7 @@
 import pathlib
 from collections.abc import Iterator
 
+from settings import VARIABLES, must_be_in_force
 from workload import FAILURES
 
 from cluster import connect, must, must_use
@@ -16,7 +17,7 @@ SETTLE_MAX_S = 30
 def project_of(root: str, name: str, variables: dict[str, str], ports: list[int]) -> Compose:
     settings = {f"SLOTCORE_PORT_{number}": str(port) for number, port in enumerate(ports, 1)}
     settings |= {"SLOTCORE_PASSWORD": PASSWORD, "SLOTCORE_CLUSTER_NODE_TIMEOUT": "2000"}
-    settings |= {"SLOTCORE_REPLICATION_MODE": "sync"}
+    settings |= {"SLOTCORE_REPLICATION_MODE": "sync"} | VARIABLES
     return Compose(name, ["group.yml"], pathlib.Path(root) / "conf/compose", variables | settings)
 
 
@@ -46,6 +47,7 @@ def check(compose: Compose, ports: list[int]) -> Iterator[str]:
     [primary] = {wait_for_primary(port, 3) for port in ports}
     must([count(port) for port in ports] == [1, 2, 3], "the ports do not lead to one node")
     must_use("io_uring", [("127.0.0.1", ports[0])], PASSWORD)
+    must_be_in_force(ports[0], PASSWORD)
     must_have_profile(compose.container(SERVICES[0]), True)
     yield "three members have formed a group, and each port leads to the primary"
 

@@ -22,6 +22,7 @@ import fixed
 import group
 import image
 import scaled
+import settings
 from engine import Failed, docker
 
 PASSWORD = "drill password"
@@ -66,6 +67,7 @@ def variables():
 
 def test_image(prefix, _plan):
     say(checkout.check(os.environ["ROOT"]))
+    say(settings.check(os.environ["ROOT"]))
     profile = pathlib.Path(os.environ["ROOT"]) / "conf/seccomp-io_uring.json"
     for line in image.check(os.environ["SLOTCORE_IMAGE"], os.environ["SLOTCORE_BASE_IMAGE"], str(profile), prefix):
         say(line)

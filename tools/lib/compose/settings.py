@@ -1,0 +1,44 @@
+"""Each compose file gives the directives of an env file to all of its nodes, and to no other service."""
+
+import os
+import pathlib
+import tempfile
+
+from cluster import connect, must
+from engine import run
+
+VARIABLES = {
+    "SLOTCORE_MAXMEMORY": "123mb",
+    "SLOTCORE_OPTIONS": "--maxmemory-policy allkeys-lfu --save '900 7'",
+}
+DIRECTIVES = {"maxmemory": str(123 << 20), "maxmemory-policy": "allkeys-lfu", "save": "900 7"}
+NODE_SERVICES = {
+    "docker-compose.yml": 6,
+    "conf/compose/group.yml": 3,
+    "conf/compose/scale.yml": 1,
+    "conf/compose/nat.yml": 1,
+}
+
+
+def check(root: str) -> str:
+    """Needs no engine. Returns a line for the report."""
+    environment = {name: value for name, value in os.environ.items() if name not in VARIABLES}
+    text = pathlib.Path(root, ".env.example").read_text()
+    for name, value in VARIABLES.items():
+        text = text.replace(f"\n{name}=\n", f"\n{name}={value}\n")
+    with tempfile.NamedTemporaryFile("w") as settings:
+        print(text, file=settings, flush=True)
+        for name, count in NODE_SERVICES.items():
+            file = pathlib.Path(root, name)
+            command = (*os.environ["COMPOSE"].split(), "--env-file", settings.name, "-f", file.name, "config")
+            services = run(*command, cwd=file.parent, env=environment).split("\nx-")[0]
+            for words in ("SLOTCORE_MAXMEMORY: 123mb", "allkeys-lfu"):
+                must(services.count(words) == count, f"{name} gives '{words}' to {services.count(words)} services")
+    return ".env: all nodes get maxmemory and further directives"
+
+
+def must_be_in_force(port: int, password: str) -> None:
+    """Checks a node that compose has started with `VARIABLES`."""
+    with connect(("127.0.0.1", port), password) as client:
+        found = client.config_get(*DIRECTIVES)
+    must(found == DIRECTIVES, f"the node has the directives {found}")

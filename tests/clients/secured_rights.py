@@ -19,17 +19,18 @@ SCRAPE = [
 ]
 
 # Commands that nobody may run. `|` stands between a command and its subcommand.
-NO_JOB = ["flushall", "keys *", "scan 0", "monitor", "acl|setuser default on nopass", "function|flush", "script|flush"]
+NO_JOB = ["flushall", "keys *", "monitor", "acl|setuser default on nopass", "function|flush", "script|flush"]
 READ, WRITE, SCRIPT = "get app:a", "set app:a b", "eval return 0"
 COPY, DEMOTE, SECRET = "psync ? -1", "replicaof no one", "config|get masterauth"
-CHANGE = ["config|set maxmemory 1", "cluster|failover", "cluster|delslots 0", "acl|log reset"]
+# Only for the administrator.
+ADMINISTER = ["config|set maxmemory 1", "cluster|failover", "cluster|delslots 0", "acl|log reset", "scan 0"]
 NOT_ITS_JOB = {
-    "application": [COPY, DEMOTE, SECRET, *CHANGE, "client|kill id 0", "slowlog|get", "cluster|getkeysinslot 0 1"],
-    "replica": [READ, SCRIPT, DEMOTE, SECRET, *CHANGE, "publish app:a b"],
-    "sentinel": [READ, WRITE, SCRIPT, COPY, SECRET, *CHANGE],
-    "exporter": [READ, WRITE, SCRIPT, COPY, DEMOTE, SECRET, *CHANGE, "slowlog|reset"],
+    "application": [COPY, DEMOTE, SECRET, *ADMINISTER, "client|kill id 0", "slowlog|get", "cluster|getkeysinslot 0 1"],
+    "replica": [READ, SCRIPT, DEMOTE, SECRET, *ADMINISTER, "publish app:a b"],
+    "sentinel": [READ, WRITE, SCRIPT, COPY, SECRET, *ADMINISTER],
+    "exporter": [READ, WRITE, SCRIPT, COPY, DEMOTE, SECRET, *ADMINISTER, "slowlog|reset"],
     "administrator": [READ, WRITE, SCRIPT, COPY, "subscribe app:a"],
-    "backup": [READ, WRITE, SCRIPT, DEMOTE, SECRET, *CHANGE],
+    "backup": [READ, WRITE, SCRIPT, DEMOTE, SECRET, *ADMINISTER],
 }
 # Commands that the user may run, but not with this key or channel: (user, request, reason, object).
 NOT_ITS_OWN = [

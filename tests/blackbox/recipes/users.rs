@@ -41,8 +41,6 @@ fn the_administrator_troubleshoots_a_node() {
     site.start_cluster_of_one("127.0.0.1:7000", "");
     let mut commands = Section::of("guides/troubleshooting.md", "Troubleshooting").commands();
     commands.extend(Section::of("reference/server-commands.md", "Hot keys").commands());
-    // No shipped user may see the names of all keys.
-    commands.retain(|command| !["--memkeys", "--bigkeys", " monitor "].iter().any(|word| command.contains(word)));
     site.run("administrator", &commands.join("\n"));
     site.assert_nothing_was_refused();
 }

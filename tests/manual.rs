@@ -1,7 +1,7 @@
 //! Checks README.md, ARCHITECTURE.md and the pages in `docs/` and `.github/`: links, lengths, and the tables that repeat what
 //! the program knows.
 //!
-//! No server is started. The examples of the pages are run by `blackbox/manual.rs`.
+//! No server is started. The examples of the pages are run by `tools/manual-test`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,7 +37,7 @@ fn root() -> &'static Path {
 }
 
 fn pages() -> Vec<Page> {
-    let mut paths = vec![root().join("README.md"), root().join("ARCHITECTURE.md")];
+    let mut paths = vec![root().join("README.md"), root().join("ARCHITECTURE.md"), root().join("CHANGELOG.md")];
     let mut folders = vec![root().join("docs"), root().join(".github")];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("a folder") {
@@ -149,6 +149,22 @@ fn files_that_pages_name_exist() {
         }
     }
     assert_none("files that do not exist", &wrong);
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let index = Page::read(root().join("docs/README.md"));
+    let listed: BTreeSet<String> = links(&index.text).map(|link| format!("docs/{link}")).collect();
+    let names = pages().into_iter().map(|page| page.name());
+    let missing = names.filter(|name| name.starts_with("docs/") && *name != index.name() && !listed.contains(name));
+    assert_none("docs/README.md lacks pages", &Vec::from_iter(missing));
+}
+
+#[test]
+fn the_changelog_has_this_version() {
+    let heading = concat!("## ", env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+    let changelog = Page::read(root().join("CHANGELOG.md"));
+    assert!(changelog.text.lines().any(|line| line == heading), "CHANGELOG.md lacks '{heading}'");
 }
 
 #[test]

@@ -170,7 +170,8 @@ mod tests {
     fn the_manual_lists_every_family() {
         let page = include_str!("../../../docs/reference/metrics.md");
         let rows = page.lines().skip_while(|line| *line != "## Metrics").filter_map(|line| line.strip_prefix("| `"));
-        let listed: BTreeSet<&str> = rows.filter_map(|row| row.split('`').next()).collect();
+        let first_cells = rows.filter_map(|row| row.split('|').next());
+        let listed: BTreeSet<&str> = first_cells.flat_map(|cell| cell.split('`').step_by(2)).collect();
         let known: BTreeSet<&str> = all().map(|family| family.name).collect();
         let wrong: Vec<&&str> = listed.symmetric_difference(&known).collect();
         assert!(wrong.is_empty(), "families that only docs/reference/metrics.md or only the program has: {wrong:?}");

@@ -227,13 +227,13 @@ fn the_vector_sets_of_redis_open_whole() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
-/// Format 9 adds the values and commands of JSON and the filters. Redis 8.8 wrote the second folder, with its modules for
-/// JSON, filters and search. So equal digests also show that the hashes of the filters are Redis's.
+/// Format 9 adds the values and commands of JSON and the filters. The modules of Redis Stack 7.4 wrote the second folder, in
+/// Redis 8.8. So equal digests also show that the hashes of the filters are Redis's.
 #[test]
 fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
     let expected = Server::slotcore(&["--enable-debug-command", "yes"]);
     modules::write_all(&expected);
-    for fixture in ["format-9", "redis-8.8-modules"] {
+    for fixture in ["format-9", "redis-stack-7.4-modules"] {
         let dir = dir_with(fixture);
         let options = ["--enable-debug-command", "yes", "--appendonly", "yes", "--dir"];
         let server = Server::slotcore(&[&options[..], &[dir.to_str().expect("a path of text")]].concat());
@@ -282,7 +282,7 @@ fn the_append_only_files_of_format_15_open_whole() {
 /// Redis with the search module 2.10 wrote this snapshot.
 #[test]
 fn the_indexes_and_suggestions_of_redis_stack_open_whole() {
-    let dir = dir_with("redis-stack-indexes");
+    let dir = dir_with("redis-stack-7.4-indexes");
     let server = Server::slotcore(&["--dir", dir.join("appendonlydir").to_str().expect("a path of text")]);
     wait_until_loaded(&server);
     let table = [

@@ -317,7 +317,7 @@ fn stored_append_only_files_of_both_dialects_open_whole() {
         let dir = crate::support::server::fresh_dir();
         let folder = dir.join("appendonlydir");
         fs::create_dir_all(&folder).expect("a folder");
-        let fixture = format!("{}/tests/fixtures/field-expiry-{dialect}", env!("CARGO_MANIFEST_DIR"));
+        let fixture = format!("{}/tests/fixtures/field-expiry-for-{dialect}", env!("CARGO_MANIFEST_DIR"));
         for file in fs::read_dir(fixture).expect("the fixture").flatten() {
             fs::copy(file.path(), folder.join(file.file_name())).expect("a copy");
         }

@@ -210,9 +210,9 @@ fn rules_come_along_by_backup() {
 }
 
 #[test]
-fn a_snapshot_of_redis_opens_with_its_samples_and_open_buckets() {
+fn a_snapshot_of_redis_stack_opens_with_its_samples_and_open_buckets() {
     let dir = fresh_dir();
-    std::fs::copy("tests/fixtures/redis-8.8-time-series.rdb", dir.join("dump.rdb")).expect("a copy");
+    std::fs::copy("tests/fixtures/redis-stack-7.4-time-series.rdb", dir.join("dump.rdb")).expect("a copy");
     let loaded = Server::slotcore(&["--dir", dir.to_str().expect("a path of text")]);
     wait_until_loaded(&loaded);
     // Redis got these samples, and the rules of all aggregators but the last two.

@@ -291,7 +291,10 @@ pub fn run_task(
         let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
         let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
         let progress = match task {
-            Task::Series(task) => task.run(core, &slots, &is_over).transpose().map_or(Progress::Paused, Progress::Done),
+            Task::Series(task) => task
+                .run(&mut core.keyspace, (&core.accounts, &core.config), &slots, &is_over)
+                .transpose()
+                .map_or(Progress::Paused, Progress::Done),
             Task::Index(task) => with_indexes(core.keyspace.keyspace_of(owner), |indexes, documents| {
                 task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
             }),

@@ -3,10 +3,12 @@
 //! A series that MIGRATE moves meanwhile may be in the shares of both nodes, and the merge counts it once. It is never in
 //! neither, because the target is asked after the source has answered.
 
+use super::accounts::Accounts;
 use super::accounts::rights::Request;
-use super::core::Core;
 use super::table::table;
 use crate::base::slot::SlotSet;
+use crate::config::Config;
+use crate::keyspace::Keyspace;
 use crate::keyspace::modules::time_series::{Query, QueryKind, Refusal, Selection};
 use crate::resp::Args;
 use crate::search::error::SearchError;
@@ -56,7 +58,8 @@ impl SeriesTask {
     /// task has not ended. `slots` is only called in a cluster.
     pub fn run(
         &mut self,
-        core: &Core,
+        keyspace: &mut Keyspace,
+        (accounts, config): (&Accounts, &Config),
         slots: &dyn Fn() -> SlotView,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Option<Share>, Failure> {
@@ -66,15 +69,16 @@ impl SeriesTask {
             empty => empty.insert(Box::new(Running::begin(order, slots)?)),
         };
         let command = table().find_recorded(&args[0], None);
-        let request = command.map(|command| Request::new(command, args, order.db as _, &core.config));
+        let request = command.map(|command| Request::new(command, args, order.db as _, config));
         // A user that was deleted meanwhile may read nothing.
-        let rights =
-            order.user.as_ref().map(|name| core.accounts.find(name).map(|user| &core.accounts.get(user).rights));
+        let rights = order.user.as_ref().map(|name| accounts.find(name).map(|user| &accounts.get(user).rights));
         let may_read = |key: &[u8]| {
             rights.is_none_or(|own| own.zip(request.as_ref()).is_some_and(|(own, it)| own.allows_reading(it, key)))
         };
         let partial = loop {
-            let step = running.selection.step(&running.query, &core.keyspace, &may_read);
+            let no_touch = std::mem::replace(&mut keyspace.no_touch, !order.touches);
+            let step = running.selection.step(&running.query, keyspace, &may_read);
+            keyspace.no_touch = no_touch;
             match step.map_err(|refusal| Failure::Refused(error_of(refusal)))? {
                 Some(partial) => break partial,
                 None if is_over() => return Ok(None),

@@ -21,6 +21,7 @@ use slotcore::cluster::message;
 use slotcore::cluster::nodes_conf as cluster_file;
 use slotcore::cluster::settings::ClusterSettings;
 use slotcore::config::{Config, DIRECTIVES, Sources, load, split_words};
+use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, LoadedValue, Object, StringValue, Value};
 use slotcore::persistence::aof::format::{CommandReader, Damage, Step, Units};
 use slotcore::persistence::rdb::{
@@ -527,6 +528,12 @@ fn content(value: Value<'_>) -> Vec<Vec<u8>> {
                 [[b"n", &name.to_vec()[..]].concat(), [&name.to_vec()[..], b"=", &value.to_vec()].concat()]
             })
             .collect(),
+        // Loading may end its chunks elsewhere.
+        Value::Object(Object::Module(ModuleValue::TimeSeries(series))) => {
+            let mut bytes = Vec::new();
+            series.digest(&mut |part| bytes.extend_from_slice(part));
+            vec![bytes]
+        }
         Value::Object(Object::Stream(_) | Object::Module(_)) => {
             let mut bytes = Vec::new();
             Encoder::new(false).value(value, &mut bytes);

@@ -11,7 +11,7 @@ use slotcore::keyspace::modules::t_digest::TDigest;
 use slotcore::keyspace::modules::time_series::{Sample, TimeSeries};
 use slotcore::keyspace::modules::vector_set::{Filter, Search, VectorSet};
 use slotcore::keyspace::{LoadedValue, Object, Value};
-use slotcore::persistence::rdb::{Encoder, LoadLimits, decode_value};
+use slotcore::persistence::rdb::{Encoder, LoadLimits, decode_value, series};
 use slotcore::search::vectors::{ElementType, GraphOptions, GraphWriter, Metric, Vector, VectorFormat, VectorIndex};
 
 /// The type byte of a module's value in RDB.
@@ -111,6 +111,12 @@ pub fn json_path(input: &[u8]) {
 
 /// A stored value is refused, or can be used and stored again. The input is what follows its type byte.
 pub fn module_value(input: &[u8]) {
+    if series::has_unknown_rules(MODULE_VALUE, input)
+        && let Ok(Object::Module(value)) = series::read_without_rules(input)
+    {
+        assert!(decoded(input).is_none());
+        check_stored_form(&value);
+    }
     let Some(mut value) = decoded(input) else { return };
     check_stored_form(&value);
     let has_room = &mut |bytes| bytes < 1 << 16;

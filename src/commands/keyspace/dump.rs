@@ -160,14 +160,15 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
 
 /// Records a RESTORE so that both Redis and Valkey can run it. A time to live is recorded as the time that it ends,
 /// `expiry`. A hash in the form of one of them is recorded without the expiries of its fields, which follow as commands.
-/// Any other value in a later form is recorded in that of version 10.
+/// Any other value in a later form is recorded in that of version 10, and a module's value in the version that a node writes.
 #[cold]
 fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
     let mut portable = payload::with_older_version(&args[3]).or_else(|| payload::with_known_version(&args[3]));
     let mut expiries = Vec::<(Box<[u8]>, UnixMillis)>::new();
     // An array has only one form.
     let is_array = payload::module_kind(&args[3]) == Some(ModuleKind::Array);
-    if (payload::has_later_type(&args[3]) && !is_array || active_times::may_be_in(&args[3]))
+    let has_other_form = payload::has_later_type(&args[3]) && !is_array || payload::has_other_module_version(&args[3]);
+    if (has_other_form || active_times::may_be_in(&args[3]))
         && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
     {
         let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);

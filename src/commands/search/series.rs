@@ -41,7 +41,7 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> SeriesOrder {
     let accounts = &cx.core.accounts;
     let user = (!accounts.trusts(call.user)).then(|| accounts.get(call.user).name[..].into());
-    SeriesOrder { command: (&call.args).into(), db, user, scope: None }
+    SeriesOrder { command: (&call.args).into(), db, user, touches: !cx.caller.no_touch, scope: None }
 }
 
 const MRANGE: CommandSpec = CommandSpec {

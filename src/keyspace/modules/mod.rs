@@ -23,6 +23,8 @@ pub mod vector_set;
 #[cfg(test)]
 mod tests;
 
+use std::ops::RangeInclusive;
+
 use super::defragmentation::Mover;
 use super::object::{Collection, Object};
 use array::Array;
@@ -46,7 +48,7 @@ pub const LARGE_BYTES_MIN: usize = 64 << 10;
 pub struct TypeInfo {
     /// What TYPE answers, and files store: nine characters for the type of a module.
     pub name: &'static str,
-    /// The version of the stored form, 0 to 1023.
+    /// The version of the stored form that a node writes, 0 to 1023.
     pub version: u16,
     /// The module of Redis that has the type. Empty if Redis has it in its core.
     pub module: &'static str,
@@ -61,6 +63,8 @@ pub struct TypeInfo {
 /// What the node needs of a type.
 trait ModuleType: Clone + Send {
     const INFO: TypeInfo;
+    /// The versions of the stored form that a node reads.
+    const VERSIONS: RangeInclusive<u16> = Self::INFO.version..=Self::INFO.version;
 
     /// Allocated bytes. Must not visit all parts of a large value.
     fn memory_bytes(&self) -> usize;
@@ -101,7 +105,7 @@ trait ModuleType: Clone + Send {
     }
 
     /// See [`ModuleKind::record_loader`].
-    fn record_loader() -> Option<Box<dyn RecordLoader>> {
+    fn record_loader(_version: u16) -> Option<Box<dyn RecordLoader>> {
         None
     }
 }
@@ -124,6 +128,11 @@ macro_rules! module_types {
                 match self { $(ModuleKind::$variant => &<$held>::INFO,)+ }
             }
 
+            /// Whether a node reads this version of the stored form.
+            pub fn reads(self, version: u16) -> bool {
+                match self { $(ModuleKind::$variant => <$held>::VERSIONS.contains(&version),)+ }
+            }
+
             /// Returns the loader for a stored value with these fields.
             ///
             /// # Errors
@@ -133,8 +142,8 @@ macro_rules! module_types {
             }
 
             /// The loader of a type whose values have [records](ModuleValue::record). Other types have `loader`.
-            pub fn record_loader(self) -> Option<Box<dyn RecordLoader>> {
-                match self { $(ModuleKind::$variant => <$held>::record_loader(),)+ }
+            pub fn record_loader(self, version: u16) -> Option<Box<dyn RecordLoader>> {
+                match self { $(ModuleKind::$variant => <$held>::record_loader(version),)+ }
             }
         }
 

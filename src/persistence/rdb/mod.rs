@@ -30,6 +30,7 @@ mod module;
 mod parts;
 pub mod payload;
 mod reader;
+pub mod series;
 mod stream_state;
 mod survey;
 mod templates;

@@ -61,7 +61,7 @@ impl TypeId {
 
     /// The type, if a node can read this version of it.
     pub fn kind(self) -> Option<ModuleKind> {
-        ModuleKind::named(&self.letters()).filter(|kind| kind.info().version == self.version())
+        ModuleKind::named(&self.letters()).filter(|kind| kind.reads(self.version()))
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) fn field_end(bytes: &[u8], at: usize) -> Result<(u64, bool), Stop> {
 }
 
 /// Reads fields up to their end. Returns them, and the contents of the blobs among them.
-fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), RdbError> {
+pub(super) fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), RdbError> {
     let (mut fields, mut blobs) = (Vec::new(), Vec::new());
     loop {
         fields.push(match cursor.byte()? {
@@ -149,7 +149,8 @@ pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> 
 /// Reads the id of a value whose type has records, and returns its loader. Reads nothing of any other value.
 pub(super) fn open_records(cursor: &mut Cursor<'_>) -> Option<Box<dyn RecordLoader>> {
     let mut behind = cursor.clone();
-    let loader = TypeId(behind.length().ok()?).kind()?.record_loader()?;
+    let id = TypeId(behind.length().ok()?);
+    let loader = id.kind()?.record_loader(id.version())?;
     *cursor = behind;
     Some(loader)
 }

@@ -98,6 +98,15 @@ pub fn module_kind(head: &[u8]) -> Option<ModuleKind> {
     }
 }
 
+/// Whether a payload has a module's value in a version that a node reads, but does not write.
+pub fn has_other_module_version(payload: &[u8]) -> bool {
+    let [MODULE, id @ ..] = payload else { return false };
+    Cursor::new(id)
+        .length()
+        .map(TypeId)
+        .is_ok_and(|id| id.kind().is_some_and(|kind| kind.info().version != id.version()))
+}
+
 /// Whether a payload has a type that version 10 lacks.
 pub fn has_later_type(payload: &[u8]) -> bool {
     payload.first().is_some_and(|kind| *kind > STREAM_2)

@@ -13,6 +13,7 @@ use super::cursor::{Cursor, Stop, length, string_end};
 use super::error::RdbError;
 use super::grammar::{Part, Scan, is_one_string, opcode_parts, value_parts};
 use super::module::{self, TypeId};
+use super::series;
 use super::stream_state;
 use super::templates::Templates;
 use super::types::*;
@@ -107,6 +108,7 @@ pub struct RecordReader {
     options: ReaderOptions,
     version_check: RdbVersionCheck,
     passes_peer_indexes: bool,
+    passes_unknown_rules: bool,
     format: Option<Format>,
     /// Where in the file the window begins.
     offset: u64,
@@ -139,6 +141,7 @@ impl RecordReader {
             options,
             version_check: RdbVersionCheck::Strict,
             passes_peer_indexes: false,
+            passes_unknown_rules: false,
             format: None,
             offset: 0,
             at: 0,
@@ -163,6 +166,12 @@ impl RecordReader {
     #[must_use]
     pub fn passing_peer_indexes(self) -> RecordReader {
         RecordReader { passes_peer_indexes: true, ..self }
+    }
+
+    /// Such a reader returns the time series of [`series::has_unknown_rules`], where others refuse the file.
+    #[must_use]
+    pub fn passing_unknown_rules(self) -> RecordReader {
+        RecordReader { passes_unknown_rules: true, ..self }
     }
 
     /// A second reader that finds the same records in the next window, for another thread. It checks no checksum.
@@ -348,6 +357,9 @@ impl<'w> Batch<'_, 'w> {
                     item.value.unwrap_or(item.body)
                 }
             };
+            if series::has_unknown_rules(item.code, &self.window[value..reader.at]) && !reader.passes_unknown_rules {
+                return Err(self.unsupported_value(item.code, item.body - 1));
+            }
             if item.code == STREAM_2 {
                 reader.at = stream_state::end_with_fact(self.window, reader.at)?;
             }

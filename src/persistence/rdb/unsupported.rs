@@ -2,6 +2,7 @@
 
 use super::cursor::Cursor;
 use super::module::TypeId;
+use super::series;
 use super::types::{MODULE, MODULE_PRE_GA};
 use crate::base::user_data;
 use crate::keyspace::modules::ModuleKind;
@@ -9,6 +10,8 @@ use crate::keyspace::modules::ModuleKind;
 const SHOWN_KEY_BYTES: usize = 256;
 const KEY_ADVICE: &str = "; on the server that has it, delete it or store its data in a supported type, and try again \
     ('slotcore cluster check --for-replacement' looks for more such keys)";
+const SERIES_WITH_RULES: &str = "a time series with compaction rules";
+const RULES_ADVICE: &str = "; 'slotcore cluster import' copies it with its rules from the running server";
 
 /// The auxiliary records in which Redis and Valkey keep their search indexes. A node reads only those of Redis Stack 7.4.
 pub(super) const REDIS_INDEXES: &str = "ft_index0";
@@ -48,6 +51,9 @@ pub const MODULE_RECORDS: &[ModuleRecord] = &[
 pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
     match kind {
         MODULE => match Cursor::new(bytes).length().map(TypeId) {
+            Ok(id) if series::has_unknown_rules(kind, bytes) => {
+                Some(format!("{SERIES_WITH_RULES} in version {}", id.version()))
+            }
             Ok(id) if id.kind().is_some() => None,
             Ok(id) if ModuleKind::named(id.name().as_bytes()).is_some() => {
                 Some(format!("a value of the module type {} in version {}", id.name(), id.version()))
@@ -63,7 +69,8 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
 /// The sentence that refuses a key. `what` describes its value. It ends with what to do.
 pub fn refusal(key: &[u8], what: &str) -> String {
     let key = user_data::value(key.get(..SHOWN_KEY_BYTES).unwrap_or(key).escape_ascii().to_string().as_bytes());
-    format!("the key '{key}' is {what}, which is not supported{KEY_ADVICE}")
+    let advice = if what.starts_with(SERIES_WITH_RULES) { RULES_ADVICE } else { KEY_ADVICE };
+    format!("the key '{key}' is {what}, which is not supported{advice}")
 }
 
 /// The sentence that refuses an opcode. Its length is not known, so a key behind it cannot be found.

@@ -19,6 +19,8 @@ pub struct SeriesOrder {
     pub db: usize,
     /// The name of the user whose rights count. `None` if it may read all keys.
     pub user: Option<Box<[u8]>>,
+    /// Whether the series that are read count as used. Not after CLIENT NO-TOUCH.
+    pub touches: bool,
     /// `None` outside of a cluster.
     pub scope: Option<Box<Scope>>,
 }

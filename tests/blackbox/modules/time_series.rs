@@ -373,3 +373,22 @@ fn a_long_range_runs_in_slices_and_sees_the_series_as_it_was() {
     other.pipeline(&["TS.DEL s 250000 +", "DEL s"]);
     assert!(reader.read().value == at_once.items()[0]);
 }
+
+#[test]
+fn a_query_by_labels_counts_as_a_use_of_the_series_that_it_reads() {
+    let server =
+        Server::slotcore(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0", "--lfu-decay-time", "0"]);
+    let client = &mut server.connect();
+    client.pipeline(&["TS.CREATE a LABELS all 1", "TS.CREATE b LABELS all 1", "TS.CREATE c LABELS all 1 hidden 1"]);
+    let counts = || ["a", "b", "c"].map(|key| server.connect().must(&format!("OBJECT FREQ {key}")).integer());
+    for (lines, expected) in [
+        (&["TS.MRANGE - + FILTER all=1 hidden="][..], [1, 1, 0]),
+        (&["MULTI", "TS.MGET FILTER all=1", "EXEC"], [1, 1, 1]),
+        (&["TS.QUERYINDEX all=1"], [0, 0, 0]),
+        (&["CLIENT NO-TOUCH ON", "TS.MGET FILTER all=1"], [0, 0, 0]),
+    ] {
+        let before = counts();
+        client.pipeline(lines);
+        assert_eq!(counts(), [0, 1, 2].map(|at| before[at] + expected[at]), "{lines:?}");
+    }
+}

@@ -2,16 +2,14 @@
 //!
 //! A new series is recorded with all its options, so that it does not depend on the directives of whoever replays it.
 
-use super::{OTHER_TYPE, existing, links, notify, refused};
+use super::{OTHER_TYPE, existing, limits, links, notify, refused};
 use crate::base::number::{parse_f64, parse_i64};
 use crate::config::time_series::{DefaultRule, is_chunk_size};
 use crate::config::{Config, DuplicatePolicy, SeriesEncoding};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
-use crate::keyspace::modules::time_series::{
-    Grid, LABEL_BYTES_MAX, LABELS_MAX, Labels, Rule, Settings, TimeSeries, find_word, wrong_arity,
-};
+use crate::keyspace::modules::time_series::{Grid, Labels, Limits, Rule, Settings, TimeSeries, find_word, wrong_arity};
 use crate::keyspace::{Key, Lookup};
 use crate::resp::Args;
 
@@ -21,7 +19,7 @@ const fn error(text: &'static str) -> CommandError {
 
 /// TS.CREATE key [option ...].
 pub fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (settings, labels) = parse_options("ts.create", &args.skip(2), defaults(cx.config))?;
+    let (settings, labels) = parse_options(cx, "ts.create", &args.skip(2), defaults(cx.config))?;
     let key = cx.key(&args[1]);
     if cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_some() {
         return Err(error("ERR TSDB: key already exists"));
@@ -37,7 +35,7 @@ pub fn alter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let old = existing(cx, key).map(TimeSeries::settings);
     // Wrong options are reported before a missing key.
-    let (settings, labels) = parse_options("ts.alter", &args.skip(2), old.clone().unwrap_or(defaults(cx.config)))?;
+    let (settings, labels) = parse_options(cx, "ts.alter", &args.skip(2), old.clone().unwrap_or(defaults(cx.config)))?;
     let settings = Settings { encoding: old?.encoding, ..settings };
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.collection_mut::<TimeSeries>().ok().flatten().ok_or(OTHER_TYPE)?.set_settings(settings);
@@ -53,14 +51,14 @@ pub fn alter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// # Errors
 /// An option is wrong, or a destination would be in another slot of a cluster. Nothing has changed.
 pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, options: &Args<'_>) -> CommandResult {
-    let (settings, labels) = parse_options(command, options, defaults(cx.config))?;
+    let (settings, labels) = parse_options(cx, command, options, defaults(cx.config))?;
     let labels = labels.unwrap_or_default();
     let mut destinations = Vec::new();
     for rule in &cx.config.ts_compaction_policy.rules {
         let name = destination_name(key.bytes, rule);
         // Without cluster mode, a confined write has passed the gate before the policy was set.
         if !(cx.config.cluster_enabled || cx.is_confined()) || Key::new(&name).slot == key.slot {
-            destinations.push((name, destination_labels(&labels, rule)?, *rule));
+            destinations.push((name, destination_labels(cx, &labels, rule)?, *rule));
         } else if cx.config.cluster_enabled && !cx.obeys() {
             return Err(error("ERR TSDB: with ts-compaction-policy, the key of a new series needs a hash tag"));
         }
@@ -103,12 +101,13 @@ fn defaults(config: &Config) -> Settings {
 /// Applies the options among `words` to `settings`. As in Redis, an option is found even behind LABELS, where some clients put
 /// IGNORE, and all words behind LABELS are labels too.
 fn parse_options(
+    cx: &DataContext<'_>,
     command: &str,
     words: &Args<'_>,
     mut settings: Settings,
 ) -> Result<(Settings, Option<Labels>), CommandError> {
     let behind = |option| find_word(words, 0, option).map(|at| words.skip(at + 1));
-    let labels = behind("LABELS").map(|words| parse_labels(&words.iter().collect::<Vec<_>>())).transpose()?;
+    let labels = behind("LABELS").map(|words| parse_labels(cx, &words.iter().collect::<Vec<_>>())).transpose()?;
     if let Some(rest) = behind("RETENTION") {
         settings.retention_ms = rest.get(0).and_then(parse_i64).ok_or(error("ERR TSDB: Couldn't parse RETENTION"))?;
         if settings.retention_ms < 0 {
@@ -117,7 +116,7 @@ fn parse_options(
     }
     if let Some(rest) = behind("CHUNK_SIZE") {
         let bytes = rest.get(0).and_then(parse_i64).ok_or(error("ERR TSDB: Couldn't parse CHUNK_SIZE"))?;
-        if !is_chunk_size(bytes) {
+        if !(is_chunk_size(bytes) || cx.obeys() && u32::try_from(bytes).is_ok()) {
             return Err(error("ERR TSDB: CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]"));
         }
         settings.chunk_bytes = bytes as u32;
@@ -141,16 +140,17 @@ fn parse_options(
     Ok((settings, labels))
 }
 
-/// A value must not have the characters of a filter's list.
-fn parse_labels(words: &[&[u8]]) -> Result<Labels, CommandError> {
+/// A client's value must not have the characters of a filter's list.
+fn parse_labels(cx: &DataContext<'_>, words: &[&[u8]]) -> Result<Labels, CommandError> {
     let is_sound = |[name, value]: &[&[u8]; 2]| {
         !name.is_empty() && !value.is_empty() && memchr::memchr3(b'(', b')', b',', value).is_none()
     };
-    if !words.as_chunks().0.iter().all(is_sound) {
+    if !cx.obeys() && !words.as_chunks().0.iter().all(is_sound) {
         return Err(error("ERR TSDB: Couldn't parse LABELS"));
     }
-    Labels::new(words).ok_or_else(|| {
-        CommandError::formatted(format!("ERR TSDB: a series may have {LABELS_MAX} labels of {LABEL_BYTES_MAX} bytes"))
+    Labels::new(words, limits(cx)).ok_or_else(|| {
+        let Limits { labels_count, label_bytes, .. } = limits(cx);
+        CommandError::formatted(format!("ERR TSDB: a series may have {labels_count} labels of {label_bytes} bytes"))
     })
 }
 
@@ -179,10 +179,10 @@ fn destination_name(source: &[u8], rule: &DefaultRule) -> Vec<u8> {
     [source, suffix.as_bytes()].concat()
 }
 
-fn destination_labels(of_source: &Labels, rule: &DefaultRule) -> Result<Labels, CommandError> {
+fn destination_labels(cx: &DataContext<'_>, of_source: &Labels, rule: &DefaultRule) -> Result<Labels, CommandError> {
     let aggregator = rule.aggregator.name().to_uppercase();
     let bucket = rule.bucket_ms.to_string();
     let mut words: Vec<&[u8]> = of_source.iter().flat_map(|(name, value)| [name, value]).collect();
     words.extend(["aggregation", &aggregator, "time_bucket", &bucket].map(str::as_bytes));
-    parse_labels(&words)
+    parse_labels(cx, &words)
 }

@@ -4,16 +4,14 @@
 //! of a rule may arrive one by one, as in a slot migration. A destination is written like any key, so WATCH, client-side caches
 //! and snapshots see that. Only the command on the source is recorded: whoever replays it has the rule too.
 
-use super::{edit, existing, notify, refused};
+use super::{edit, existing, limits, notify, refused};
 use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::Key;
-use crate::keyspace::modules::time_series::{
-    Change, Grid, RULES_MAX, Rule, TimeSeries, Update, parse_aggregation, wrong_arity,
-};
+use crate::keyspace::modules::time_series::{Change, Grid, Rule, TimeSeries, Update, parse_aggregation, wrong_arity};
 use crate::resp::Args;
 
 /// TS.CREATERULE source destination AGGREGATION aggregator bucket [alignment].
@@ -43,8 +41,9 @@ pub fn create_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if source_in_force(cx, destination).is_some() {
         return refuse("the destination key already has a src rule");
     }
-    if rules_in_force(cx, source).len() >= RULES_MAX {
-        return refuse(&format!("too many rules: the limit is {RULES_MAX}"));
+    let rules_max = limits(cx).rules_count;
+    if rules_in_force(cx, source).len() >= rules_max {
+        return refuse(&format!("too many rules: the limit is {rules_max}"));
     }
     forget_ended_links(cx, source);
     forget_ended_links(cx, destination);
@@ -100,7 +99,7 @@ pub fn deliver(cx: &mut DataContext<'_>, source: Key<'_>, updates: Vec<Update>) 
         let destination = Key::new(&destination);
         if is_in_force(cx, source, destination)
             && edit(cx, destination, &mut |series| series.apply(change))
-            && matches!(change, Change::Put(_))
+            && !matches!(change, Change::Remove(..))
         {
             notify(cx, "ts.add:dest", destination.bytes);
         }

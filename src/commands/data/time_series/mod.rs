@@ -16,7 +16,7 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::modules::time_series::{Refusal, TimeSeries};
+use crate::keyspace::modules::time_series::{Limits, Refusal, TimeSeries};
 use crate::keyspace::{Key, Value};
 
 const NO_KEY: CommandError = CommandError::text_static("ERR TSDB: the key does not exist");
@@ -43,6 +43,11 @@ fn edit(cx: &mut DataContext<'_>, key: Key<'_>, change: &mut dyn FnMut(&mut Time
     let has_changed = entry.collection_mut().ok().flatten().is_some_and(change);
     entry.commit(has_changed.into());
     has_changed
+}
+
+/// A primary or a file may have more than a client may ask for.
+fn limits(cx: &DataContext<'_>) -> Limits {
+    if cx.obeys() { Limits::STORED } else { Limits::OF_CLIENTS }
 }
 
 fn notify(cx: &mut DataContext<'_>, event: &'static str, key: &[u8]) {

@@ -8,7 +8,9 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::Key;
-use crate::keyspace::modules::time_series::{Added, Sample, TimeSeries, find_word, parse_bounds, wrong_arity};
+use crate::keyspace::modules::time_series::{
+    Added, Sample, TimeSeries, accepted_value, find_word, parse_bounds, wrong_arity,
+};
 use crate::resp::Args;
 
 const NO_SERIES: CommandError = CommandError::text_static("ERR TSDB: the key is not a TSDB key");
@@ -94,8 +96,9 @@ pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     );
     let (from, to) = parse_bounds(&args[2], &args[3]).map_err(refused)?;
     let key = cx.key(&args[1]);
-    let floor = existing(cx, key)?.floor();
-    if links::rules_in_force(cx, key).iter().any(|rule| rule.grid.start_of(from).max(0) < floor) {
+    let checked_rules = if cx.obeys() { Vec::new() } else { links::rules_in_force(cx, key) };
+    let series = existing(cx, key)?;
+    if !checked_rules.iter().all(|rule| series.can_follow_removal(rule, from, to)) {
         return Err(UNKNOWN_BUCKET);
     }
     let mut updates = Vec::new();
@@ -120,12 +123,13 @@ fn add_to_newest(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static st
     let found = found.transpose().map_err(|_| OTHER_TYPE)?;
     let number = parse_f64(&args[2]).filter(|number| !number.is_nan()).ok_or(BAD_NUMBER)?;
     let time = find_word(args, 3, "TIMESTAMP").map_or(Some(&b"*"[..]), |at| args.get(at + 1)).ok_or(BAD_TIME)?;
-    let time = parse_time(cx, time)?;
     let newest = found.flatten().unwrap_or_default();
+    // Redis passes the command on without its time, and its clock may be ahead of this node's.
+    let time = if cx.obeys() { parse_time(cx, time).unwrap_or(0).max(newest.time) } else { parse_time(cx, time)? };
     if time < newest.time {
         return Err(TOO_EARLY);
     }
-    if newest.value.is_nan() {
+    if newest.value.is_nan() && !cx.obeys() {
         return Err(NOT_A_NUMBER);
     }
     if found.is_none() {
@@ -148,11 +152,18 @@ fn add_sample(
     sample: Sample,
     policy: Option<DuplicatePolicy>,
 ) -> Result<Option<Added>, CommandError> {
+    let is_replayed = cx.obeys();
     let mut entry = cx.keyspace.write(cx.db(), key);
     let Some(series) = entry.collection_mut::<TimeSeries>().map_err(|_| NO_SERIES)? else { return Ok(None) };
     let policy = policy.or(series.settings().duplicate_policy).unwrap_or(cx.config.ts_duplicate_policy);
     let mut updates = Vec::new();
-    let added = series.add(sample, policy, &mut updates).map_err(refused)?;
+    let added = match series.add(sample, policy, &mut updates) {
+        // The primary has other defaults, which Redis does not pass on. Its sample wins, unless the retention has ended it.
+        Err(_) if is_replayed => {
+            series.add(sample, DuplicatePolicy::Last, &mut updates).unwrap_or(Added::Ignored(sample.time))
+        }
+        result => result.map_err(refused)?,
+    };
     entry.commit((added == Added::Stored).into());
     links::deliver(cx, key, updates);
     Ok(Some(added))
@@ -163,7 +174,8 @@ fn reply_time(cx: &mut DataContext<'_>, added: Added, sample: Sample) {
 }
 
 fn parse_sample(cx: &DataContext<'_>, time: &[u8], value: &[u8]) -> Result<Sample, CommandError> {
-    let value = parse_value(value).ok_or(CommandError::text_static("ERR TSDB: invalid value"))?;
+    let value = parse_value(value).or_else(|| Some(accepted_value(value).filter(|_| cx.obeys())?.0));
+    let value = value.ok_or(CommandError::text_static("ERR TSDB: invalid value"))?;
     Ok(Sample { time: parse_time(cx, time)?, value })
 }
 

@@ -275,7 +275,7 @@ impl ModuleType for Box<Suggestions> {
         None
     }
 
-    fn record_loader() -> Option<Box<dyn RecordLoader>> {
+    fn record_loader(_: u16) -> Option<Box<dyn RecordLoader>> {
         Some(Box::<SuggestionsLoader>::default())
     }
 }

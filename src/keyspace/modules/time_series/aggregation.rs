@@ -88,6 +88,33 @@ impl Summary {
         self.squares_sum += offset * offset;
     }
 
+    /// Adds the samples of a later time. Both summaries must have the same origin.
+    pub fn append(&mut self, later: &Summary) {
+        self.nan_count += later.nan_count;
+        if later.count == 0 {
+            return;
+        }
+        if self.count == 0 {
+            self.first = later.first;
+        }
+        self.count += later.count;
+        self.sum += later.sum;
+        self.min = if later.min < self.min { later.min } else { self.min };
+        self.max = if later.max > self.max { later.max } else { self.max };
+        self.last = later.last;
+        self.offsets_sum += later.offsets_sum;
+        self.squares_sum += later.squares_sum;
+        if let Some(added) = later.area {
+            self.add_point(Sample { time: added.begin_time, value: later.first });
+            self.area = self.area.map(|own| Area { end: added.end, sum: own.sum + added.sum, ..own });
+        }
+    }
+
+    /// Whether one of its samples counts for the aggregator.
+    pub fn has_samples_for(&self, aggregator: Aggregator) -> bool {
+        self.count > 0 && aggregator.accepts(0.0) || self.nan_count > 0 && aggregator.accepts(f64::NAN)
+    }
+
     /// Extends the area to a point, in either direction of time. A point without a number is passed over.
     pub fn add_point(&mut self, point: Sample) {
         if !point.value.is_nan() {

@@ -168,9 +168,10 @@ impl LabelIndex {
         numbers.map(|number| (number, self.members[number as usize].terms_and_key().1))
     }
 
-    /// The number of series with a term, or `limit` if that is less.
-    pub fn count_up_to(&self, term: u32, limit: usize) -> usize {
-        self.postings.range((term, 0)..=(term, u32::MAX)).take(limit).count()
+    /// Counts up to `limit` series with a term, from the number `first` on. Also returns the number of the next, if there is one.
+    pub fn count_from(&self, term: u32, first: u32, limit: usize) -> (usize, Option<u32>) {
+        let mut postings = self.postings.range((term, first)..=(term, u32::MAX));
+        (postings.by_ref().take(limit).count(), postings.next().map(|(_, number)| *number))
     }
 
     fn term_of_key(&self, key: &[u8]) -> u32 {

@@ -1,9 +1,7 @@
 //! The labels of a series, in one allocation. Each name and each value is its length in two bytes, and its bytes.
+//! A length of 0 says that the real one follows in four bytes.
 
-/// The most labels of a series.
-pub const LABELS_MAX: usize = 1024;
-/// The most bytes of a label's name, and of its value.
-pub const LABEL_BYTES_MAX: usize = u16::MAX as usize;
+use super::Limits;
 
 /// Names with values, in the order in which they were given. As in Redis, a name may come twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,14 +9,18 @@ pub struct Labels(pub(super) Box<[u8]>);
 
 impl Labels {
     /// Takes names and values in turn. A last name without a value is left out. `None` if a limit is exceeded.
-    pub fn new(words: &[&[u8]]) -> Option<Labels> {
+    pub fn new(words: &[&[u8]], limits: Limits) -> Option<Labels> {
         let words = words.as_chunks::<2>().0.as_flattened();
-        if words.len() > 2 * LABELS_MAX || words.iter().any(|word| word.len() > LABEL_BYTES_MAX) {
+        if words.len() > 2 * limits.labels_count || words.iter().any(|word| word.len() > limits.label_bytes) {
             return None;
         }
         let mut bytes = Vec::with_capacity(words.iter().map(|word| size_of::<u16>() + word.len()).sum());
         for word in words {
-            bytes.extend_from_slice(&(word.len() as u16).to_le_bytes());
+            let short_length = u16::try_from(word.len()).unwrap_or(0);
+            bytes.extend_from_slice(&short_length.to_le_bytes());
+            if short_length == 0 {
+                bytes.extend_from_slice(&u32::try_from(word.len()).ok()?.to_le_bytes());
+            }
             bytes.extend_from_slice(word);
         }
         Some(Labels(bytes.into()))
@@ -42,7 +44,11 @@ impl<'a> Pairs<'a> {
     fn word(&mut self) -> Option<&'a [u8]> {
         let (length, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
-        self.0.split_off(..usize::from(u16::from_le_bytes(*length)))
+        let length = match u16::from_le_bytes(*length) {
+            0 => u32::from_le_bytes(*self.0.split_off(..size_of::<u32>())?.first_chunk()?),
+            length => length.into(),
+        };
+        self.0.split_off(..length as usize)
     }
 }
 

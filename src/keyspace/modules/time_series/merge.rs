@@ -9,13 +9,16 @@ use super::query::ShownLabels;
 use super::range::put_row;
 use super::replies::{write_labels, write_newest, write_rows};
 use super::{Direction, Query, QueryKind, RangeQuery, Refusal, Sample};
-use crate::base::sorting::CompactSort;
 use crate::base::steps::pause;
 use crate::config::time_series::Aggregator;
 use crate::resp::{Reply, RespVersion};
 
-/// A step handles so many series, or reduces so many times as many rows.
-const STEP_SERIES: usize = 32;
+/// The effort of one step. The unit is a comparison of two keys, or one row.
+const STEP_EFFORT: usize = 1024;
+/// The effort of writing a series, beside one unit for so many of its bytes.
+const SERIES_EFFORT: usize = 8;
+const EFFORT_BYTES: usize = 16;
+const BLOCK_SERIES: usize = 256;
 const DAMAGED: &str = "ERR TSDB: a shard has sent a damaged result";
 
 /// One series of a partial result.
@@ -23,6 +26,23 @@ struct Record<'a> {
     key: &'a [u8],
     labels: Pairs<'a>,
     rows: &'a [u8],
+    /// Its value of the label of GROUPBY.
+    group: &'a [u8],
+}
+
+/// The effort since the last pause.
+#[derive(Default)]
+struct Pace(usize);
+
+impl Pace {
+    #[inline]
+    async fn after(&mut self, effort: usize) {
+        self.0 += effort;
+        if self.0 >= STEP_EFFORT {
+            self.0 = 0;
+            pause().await;
+        }
+    }
 }
 
 /// Writes the reply, with the series in the order of their keys. A key that comes several times counts once. It pauses
@@ -31,22 +51,21 @@ struct Record<'a> {
 /// # Errors
 /// A partial result is damaged. Nothing has been written.
 pub async fn write_merged(query: &Query, partials: &[&[u8]], reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let mut records = Vec::new();
-    for mut rest in partials.iter().copied() {
-        while !rest.is_empty() {
-            records.push(read_record(&mut rest, query.range.row_bytes()).ok_or(DAMAGED)?);
-        }
-        pause().await;
+    let pace = &mut Pace::default();
+    let blocks = read_records(query, partials, pace).await?;
+    let mut records = Vec::with_capacity(blocks.len() * BLOCK_SERIES);
+    for block in &blocks {
+        records.extend(block);
+        pace.after(SERIES_EFFORT).await;
     }
-    records.compact_sort_by_key(|record| record.key);
-    records.dedup_by_key(|record| record.key);
+    let mut records = sorted(records, |record| record.key, pace).await;
+    remove_repeated(&mut records, pace).await;
     if let Some((label, reducer)) = &query.grouping {
-        records.retain(|record| record.labels.value_of(label).is_some());
-        records.compact_sort_by_key(|record| record.labels.value_of(label));
-        let groups = records.chunk_by(|one, other| one.labels.value_of(label) == other.labels.value_of(label));
-        begin_entries(groups.clone().count(), reply);
-        for members in groups.collect::<Vec<_>>() {
-            write_group(query, label, *reducer, members, reply).await;
+        let records = sorted(records, |record| record.group, pace).await;
+        let groups = groups_of(&records, pace).await;
+        begin_entries(groups.len(), reply);
+        for members in groups {
+            write_group(query, label, *reducer, members, reply, pace).await;
         }
         return Ok(());
     }
@@ -55,13 +74,36 @@ pub async fn write_merged(query: &Query, partials: &[&[u8]], reply: &mut Reply<'
     } else {
         begin_entries(records.len(), reply)
     }
-    for step in records.chunks(STEP_SERIES) {
-        for record in step {
-            write_series(query, record, reply).await;
-        }
-        pause().await;
+    for record in records {
+        write_series(query, record, reply).await;
+        pace.after(SERIES_EFFORT + (record.key.len() + record.labels.0.len() + record.rows.len()) / EFFORT_BYTES).await;
     }
     Ok(())
+}
+
+/// Returns the records in blocks, so that no step moves all of them. With GROUPBY, series without its label are left out.
+async fn read_records<'a>(
+    query: &Query,
+    partials: &[&'a [u8]],
+    pace: &mut Pace,
+) -> Result<Vec<Vec<Record<'a>>>, Refusal> {
+    let mut blocks = Vec::new();
+    let mut block = Vec::new();
+    for mut rest in partials.iter().copied() {
+        while !rest.is_empty() {
+            let record = read_record(&mut rest, query.range.row_bytes()).ok_or(DAMAGED)?;
+            pace.after(1 + record.labels.0.len() / EFFORT_BYTES).await;
+            block.extend(match &query.grouping {
+                Some((label, _)) => record.labels.value_of(label).map(|group| Record { group, ..record }),
+                None => Some(record),
+            });
+            if block.len() == BLOCK_SERIES {
+                blocks.push(std::mem::take(&mut block));
+            }
+        }
+    }
+    blocks.push(block);
+    Ok(blocks)
 }
 
 fn read_record<'a>(rest: &mut &'a [u8], row_bytes: usize) -> Option<Record<'a>> {
@@ -70,8 +112,60 @@ fn read_record<'a>(rest: &mut &'a [u8], row_bytes: usize) -> Option<Record<'a>> 
         *rest = behind;
         rest.split_off(..u32::from_le_bytes(*length) as usize)
     };
-    let record = Record { key: field()?, labels: Pairs(field()?), rows: field()? };
+    let record = Record { key: field()?, labels: Pairs(field()?), rows: field()?, group: &[] };
     record.rows.len().is_multiple_of(row_bytes).then_some(record)
+}
+
+/// A stable merge sort that can pause.
+async fn sorted<'a>(
+    mut records: Vec<&'a Record<'a>>,
+    key: fn(&Record<'a>) -> &'a [u8],
+    pace: &mut Pace,
+) -> Vec<&'a Record<'a>> {
+    let mut merged = Vec::with_capacity(records.len());
+    let mut run_length = 1;
+    while run_length < records.len() {
+        for pair in records.chunks(2 * run_length) {
+            let (mut left, mut right) = pair.split_at(run_length.min(pair.len()));
+            for _ in pair {
+                let takes_left =
+                    left.first().is_some_and(|own| right.first().is_none_or(|other| key(own) <= key(other)));
+                merged.extend(if takes_left { left.split_off_first() } else { right.split_off_first() }.copied());
+                pace.after(1).await;
+            }
+        }
+        std::mem::swap(&mut records, &mut merged);
+        merged.clear();
+        run_length *= 2;
+    }
+    records
+}
+
+/// Keeps the first of the neighbours that have one key.
+async fn remove_repeated(records: &mut Vec<&Record<'_>>, pace: &mut Pace) {
+    let mut last_kept = 0;
+    for at in 1..records.len() {
+        if records[at].key != records[last_kept].key {
+            last_kept += 1;
+            records[last_kept] = records[at];
+        }
+        pace.after(1).await;
+    }
+    records.truncate(last_kept + 1);
+}
+
+/// Divides records that are sorted by their groups.
+async fn groups_of<'a>(records: &'a [&'a Record<'a>], pace: &mut Pace) -> Vec<&'a [&'a Record<'a>]> {
+    let mut groups = Vec::new();
+    let mut first = 0;
+    for end in 1..=records.len() {
+        if records.get(end).is_none_or(|next| next.group != records[first].group) {
+            groups.push(&records[first..end]);
+            first = end;
+        }
+        pace.after(1).await;
+    }
+    groups
 }
 
 fn begin_entries(count: usize, reply: &mut Reply<'_>) {
@@ -92,11 +186,15 @@ fn begin_entry(name: &[u8], facts_count: usize, reply: &mut Reply<'_>) {
 /// Writes a map with one list, which only RESP3 has.
 fn write_fact(name: &str, words: &[&[u8]], reply: &mut Reply<'_>) {
     if reply.version() != RespVersion::V2 {
-        reply.map(1);
-        reply.bulk(name.as_bytes());
-        reply.array(words.len());
+        begin_fact(name, words.len(), reply);
         words.iter().for_each(|word| reply.bulk(word));
     }
+}
+
+fn begin_fact(name: &str, words_count: usize, reply: &mut Reply<'_>) {
+    reply.map(1);
+    reply.bulk(name.as_bytes());
+    reply.array(words_count);
 }
 
 fn write_shown_labels(shown: &ShownLabels, labels: &[(&[u8], &[u8])], reply: &mut Reply<'_>) {
@@ -125,32 +223,57 @@ async fn write_series(query: &Query, record: &Record<'_>, reply: &mut Reply<'_>)
 }
 
 /// Writes the entry for the series that have one value of `label`.
-async fn write_group(query: &Query, label: &[u8], reducer: Aggregator, members: &[Record<'_>], reply: &mut Reply<'_>) {
-    let value = members[0].labels.value_of(label).unwrap_or_default();
-    let keys: Vec<&[u8]> = members.iter().map(|member| member.key).collect();
-    let sources = keys.join(&b',');
+async fn write_group(
+    query: &Query,
+    label: &[u8],
+    reducer: Aggregator,
+    members: &[&Record<'_>],
+    reply: &mut Reply<'_>,
+    pace: &mut Pace,
+) {
+    let value = members[0].group;
+    let has_facts = reply.version() != RespVersion::V2;
+    let shows_only_own = has_facts && query.shown_labels == ShownLabels::All;
+    let mut sources = Vec::new();
+    if !shows_only_own && query.shown_labels != ShownLabels::None {
+        for member in members {
+            sources.extend_from_slice(member.key);
+            sources.push(b',');
+            pace.after(1 + member.key.len() / EFFORT_BYTES).await;
+        }
+        sources.pop();
+    }
     let labels = [(label, value), (b"__reducer__", reducer.name().as_bytes()), (b"__source__", &sources)];
-    let has_facts = reply.version() != RespVersion::V2 && query.shown_labels == ShownLabels::All;
     begin_entry(&[label, value].join(&b'='), 2, reply);
-    write_shown_labels(&query.shown_labels, if has_facts { &labels[..1] } else { &labels }, reply);
+    write_shown_labels(&query.shown_labels, if shows_only_own { &labels[..1] } else { &labels }, reply);
     write_fact("reducers", &[reducer.name().as_bytes()], reply);
-    write_fact("sources", &keys, reply);
-    let rows = reduce(&query.range, reducer, members).await;
+    if has_facts {
+        begin_fact("sources", members.len(), reply);
+        for member in members {
+            reply.bulk(member.key);
+            pace.after(1 + member.key.len() / EFFORT_BYTES).await;
+        }
+    }
+    let rows = reduce(&query.range, reducer, members, pace).await;
     reply.array(rows.len() / query.range.row_bytes());
     write_rows(&rows, query.range.row_bytes(), reply).await;
-    pause().await;
+    pace.after(SERIES_EFFORT + rows.len() / EFFORT_BYTES).await;
 }
 
 /// Makes one row of all rows with the same time. Each row has one value.
-async fn reduce(range: &RangeQuery, reducer: Aggregator, members: &[Record<'_>]) -> Vec<u8> {
+async fn reduce(range: &RangeQuery, reducer: Aggregator, members: &[&Record<'_>], pace: &mut Pace) -> Vec<u8> {
     let rank = |sample: Sample| if range.direction == Direction::Forward { sample.time } else { !sample.time };
-    let mut rests: Vec<&[u8]> = members.iter().map(|member| member.rows).collect();
     let head = |member: usize, rest: &[u8]| Some(Reverse((rank(first_row(rest)?), member)));
-    let mut heads: BinaryHeap<_> = rests.iter().enumerate().filter_map(|(member, rest)| head(member, rest)).collect();
+    let mut rests = Vec::with_capacity(members.len());
+    let mut heads = BinaryHeap::with_capacity(members.len());
+    for member in members {
+        heads.extend(head(rests.len(), member.rows));
+        rests.push(member.rows);
+        pace.after(1).await;
+    }
     let mut rows = Vec::new();
     let mut rows_left = range.rows_max;
     let mut summary = Summary::EMPTY;
-    let mut taken_count = 0usize;
     while let Some(Reverse((own_rank, member))) = heads.pop().filter(|_| rows_left > 0) {
         let sample = first_row(rests[member]).expect("a member with a head has a row");
         summary.add(sample.value);
@@ -163,10 +286,7 @@ async fn reduce(range: &RangeQuery, reducer: Aggregator, members: &[Record<'_>])
             rows_left -= 1;
             summary = Summary::EMPTY;
         }
-        taken_count += 1;
-        if taken_count.is_multiple_of(STEP_SERIES * STEP_SERIES) {
-            pause().await;
-        }
+        pace.after(1).await;
     }
     rows
 }

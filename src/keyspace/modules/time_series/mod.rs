@@ -3,15 +3,19 @@
 //! | Files | Subject |
 //! |---|---|
 //! | `samples`, `packing` | The samples in memory |
-//! | `stored`, `gorilla` | Redis's stored form |
-//! | `range`, `aggregation`, `rules` | Reading and summing up |
-//! | `labels`, `index` | Finding series by their labels |
+//! | `stored`, `loader`, `gorilla` | Redis's stored forms |
+//! | `range`, `aggregation` | Reading and summing up |
+//! | `rules`, `late`, `summaries` | Compaction rules, and how late samples correct their buckets |
+//! | `labels`, `index`, `candidates` | Finding series by their labels |
 //! | `query`, `selection`, `merge`, `replies` | A query of many series: its words, its run on one core, and its reply |
 
 mod aggregation;
+mod candidates;
 mod gorilla;
 mod index;
 mod labels;
+mod late;
+mod loader;
 mod merge;
 mod packing;
 mod query;
@@ -21,30 +25,35 @@ mod rules;
 mod samples;
 mod selection;
 mod stored;
+mod summaries;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 pub use aggregation::Grid;
 pub(in crate::keyspace) use index::{DiscardedIndex, IndexChange, LabelIndex};
-pub use labels::{LABEL_BYTES_MAX, LABELS_MAX, Labels};
+pub use labels::Labels;
+pub use loader::{has_unknown_rules, read_without_rules};
 pub use merge::write_merged;
-pub use query::{Query, QueryKind, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity};
+pub use query::{
+    Query, QueryKind, accepted_value, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity,
+};
 pub use range::{EMPTY_BUCKETS_MAX, RangeQuery};
 pub use replies::{write_labels, write_newest, write_range};
 pub use rules::{Change, Rule, Update};
-
-pub use crate::config::time_series::RULES_MAX;
 pub use samples::{Direction, PartInfo, Sample};
 pub use selection::Selection;
 
 use super::{BlobPlace, Field, ModuleType, RecordLoader, TypeInfo};
 use crate::base::sharing::Share;
+use crate::config::time_series::RULES_MAX;
 use crate::config::{DuplicatePolicy, SeriesEncoding};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::trail::{Ending, Inverse, Trailed, inverse};
+use late::Late;
 use rules::Links;
 use samples::Samples;
 
@@ -55,6 +64,23 @@ const TOO_OLD: &str = "ERR TSDB: Timestamp is older than retention";
 const BLOCKED: &str = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode";
 const NAN_CONFLICT: &str = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK \
     mode, or either current or new value is NaN and DUPLICATE_POLICY is MAX/MIN/SUM";
+
+/// The most that one series may have.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub labels_count: usize,
+    /// Of a label's name, and of its value.
+    pub label_bytes: usize,
+    pub rules_count: usize,
+}
+
+impl Limits {
+    pub const OF_CLIENTS: Limits =
+        Limits { labels_count: 1024, label_bytes: u16::MAX as usize, rules_count: RULES_MAX };
+    /// For files, payloads and the commands of a primary. Redis has no limits, but some steps here grow with the square of
+    /// these counts.
+    pub const STORED: Limits = Limits { labels_count: 8192, label_bytes: 512 << 20, rules_count: 8192 };
+}
 
 /// The options of a series.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -109,6 +135,7 @@ impl TimeSeries {
     /// Samples that the old retention has ended do not come back.
     pub fn set_settings(&mut self, settings: Settings) {
         self.samples.remove(0, self.floor() - 1);
+        self.forget_summaries();
         self.settings = settings;
         self.samples.remove_chunks_before(self.floor());
     }
@@ -163,12 +190,13 @@ impl TimeSeries {
             }
             Some(newest) if sample.time <= newest.time => {
                 let (old, value) = self.insert(sample, policy)?;
-                self.revise_rules(Sample { value, ..sample }, old, updates);
+                self.revise_rules(Late { time: sample.time, old, new: value }, updates);
             }
             _ => {
                 self.push(sample);
-                let rules = self.links.iter_mut().flat_map(|links| &mut links.rules);
-                rules.for_each(|rule| rule.append(sample, updates));
+                if let Some(links) = &mut self.links {
+                    links.append(sample, updates);
+                }
             }
         }
         Ok(Added::Stored)
@@ -185,9 +213,11 @@ impl TimeSeries {
             return 0;
         }
         // Without its newest samples, the retention would reach further back.
-        self.samples.remove(0, self.floor() - 1);
+        let floor = self.floor();
+        self.samples.remove(0, floor - 1);
         let count = self.samples.remove(from, to);
-        self.recompute_rules(from, to, updates);
+        self.forget_summaries();
+        self.recompute_rules(from, to, floor, updates);
         count
     }
 
@@ -199,19 +229,24 @@ impl TimeSeries {
                 true
             }
             Change::Put(sample) => self.insert(sample, DuplicatePolicy::Last).is_ok(),
+            Change::Amend(time, amendment) => {
+                let mut found = Vec::new();
+                self.samples.read(time, time, Direction::Forward, &mut found);
+                let value = amendment.applied_to(found.first().map(|sample| sample.value));
+                value.is_some_and(|value| self.apply(Change::Put(Sample { time, value })))
+            }
             Change::Remove(from, to) => self.remove(from, to, &mut Vec::new()) > 0,
         }
     }
 
     /// Allocated bytes, with the series's share of the label index.
     pub fn memory_bytes(&self) -> usize {
-        let of_links = |links: &Links| size_of::<Links>() + links.rules.capacity() * size_of::<Rule>();
         size_class(size_of::<TimeSeries>())
             + size_class(self.key.len())
             + size_class(self.labels.0.len())
             + index::member_bytes(&self.key, &self.labels)
             + self.samples.memory_bytes()
-            + self.links.as_deref().map_or(0, of_links)
+            + self.links.as_deref().map_or(0, Links::memory_bytes)
             + self.linked_keys().map(|key| size_class(key.len())).sum::<usize>()
     }
 
@@ -234,21 +269,16 @@ impl TimeSeries {
 
     /// Visits the samples from `from` to `to` in runs, the oldest first.
     fn for_each(&self, from: i64, to: i64, visit: &mut dyn FnMut(&[Sample])) {
-        let mut run = Vec::new();
-        let mut next = Some(from.max(self.floor()));
-        while let Some(from) = next {
-            self.samples.read(from, to, Direction::Forward, &mut run);
-            visit(&run);
-            next = run.last().and_then(|last| last.time.checked_add(1));
-        }
+        self.samples.for_each(from.max(self.floor()), to, visit);
     }
 
-    /// The nearest sample on one side of a time. Within its part, one with a number is preferred to NaN.
+    /// The nearest sample with a number on one side of a time.
     fn neighbour(&self, time: i64, side: Direction) -> Option<Sample> {
-        self.neighbour_where(time, side, &|_| true)
+        self.neighbour_where(time, side, &|sample| !sample.value.is_nan())
     }
 
-    /// Like [`TimeSeries::neighbour`], among the samples that pass. It gives up after a few parts, because it cannot pause.
+    /// The nearest sample that passes, on one side of a time. Within its part, one with a number is preferred to NaN. It gives
+    /// up after a few parts, because it cannot pause.
     fn neighbour_where(&self, mut time: i64, side: Direction, passes: &dyn Fn(Sample) -> bool) -> Option<Sample> {
         const SEARCHED_PARTS_MAX: usize = 64;
         let mut run = Vec::new();
@@ -299,6 +329,9 @@ impl TimeSeries {
         };
         let mut values = (None, new);
         self.samples.insert(sample, |old| resolve(old).inspect(|kept| values = (Some(old), *kept)))?;
+        if let Some(links) = &mut self.links {
+            links.summaries.note_change(sample.time);
+        }
         // The sample may have split a chunk, or sealed the tail.
         self.samples.remove_chunks_before(self.floor());
         Ok(values)
@@ -329,6 +362,7 @@ impl ModuleType for Box<TimeSeries> {
         own_command: "ts.add",
         category: "@timeseries",
     };
+    const VERSIONS: RangeInclusive<u16> = loader::VERSIONS;
 
     fn memory_bytes(&self) -> usize {
         TimeSeries::memory_bytes(self)
@@ -378,7 +412,7 @@ impl ModuleType for Box<TimeSeries> {
         None
     }
 
-    fn record_loader() -> Option<Box<dyn RecordLoader>> {
-        Some(Box::<stored::SeriesLoader>::default())
+    fn record_loader(version: u16) -> Option<Box<dyn RecordLoader>> {
+        Some(Box::new(loader::SeriesLoader::new(version)))
     }
 }

@@ -174,6 +174,19 @@ pub fn wrong_arity(command: &str) -> Refusal {
     format!("ERR wrong number of arguments for '{command}' command").into()
 }
 
+/// The number in the value of a sample that a primary has accepted, and its text. Redis Stack ignores all behind the number.
+pub fn accepted_value(word: &[u8]) -> Option<(f64, &[u8])> {
+    let up_to = |end: usize| Some((str::from_utf8(&word[..end]).ok()?.parse().ok()?, &word[..end]));
+    let behind = |at: usize, marks: &[u8]| word.get(at).is_some_and(|byte| marks.contains(byte)).then_some(at + 1);
+    let digits_end = |at: usize| at + word[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let integer_end = |at: usize| digits_end(behind(at, b"+-").unwrap_or(at));
+    up_to(word.len()).or_else(|| {
+        let end = integer_end(0);
+        let end = behind(end, b".").map_or(end, digits_end);
+        up_to(behind(end, b"eE").map_or(end, integer_end))
+    })
+}
+
 /// Reads the two ends of a range. `-` is the earliest time, and `+` the latest.
 ///
 /// # Errors

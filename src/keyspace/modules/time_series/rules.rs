@@ -3,10 +3,15 @@
 //! The bucket of the source's newest sample is *open*. It is written when a later one opens. Nothing here touches the
 //! destination: a change of the source returns [`Update`]s, which its command applies.
 //!
+//! A late sample or a removal has its buckets computed anew (`summaries`), but never one that begins before the retention
+//! (`late`).
+//!
 //! Source and destination name each other by their keys. A rule is in force only while both do, so removing or replacing
 //! either key ends it without a visit to the other.
 
 use super::aggregation::{Grid, Summary, interpolate};
+use super::late::{Amendment, Late};
+use super::summaries::Summaries;
 use super::{Direction, Sample, TimeSeries};
 use crate::config::time_series::Aggregator;
 
@@ -15,6 +20,15 @@ use crate::config::time_series::Aggregator;
 pub(super) struct Links {
     pub source: Option<Box<[u8]>>,
     pub rules: Vec<Rule>,
+    pub summaries: Summaries,
+}
+
+/// A source that has changed, as its rules see it.
+struct Source<'a> {
+    series: &'a TimeSeries,
+    summaries: &'a mut Summaries,
+    /// Samples before this time are gone.
+    floor: i64,
 }
 
 /// One rule, as its source has it.
@@ -40,10 +54,26 @@ pub enum Change {
     Put(Sample),
     /// Removes the samples between these times, both included.
     Remove(i64, i64),
+    /// Corrects the sample at this time.
+    Amend(i64, Amendment),
 }
 
 /// Redis's stored form has plain sums of squares, and a rule must go on from it to the bit.
 pub(super) const NEW_SUMMARY: Summary = Summary { origin: Some(0.0), ..Summary::EMPTY };
+
+impl Links {
+    /// Tells each rule of the newest sample.
+    #[inline]
+    pub fn append(&mut self, sample: Sample, updates: &mut Vec<Update>) {
+        self.rules.iter_mut().for_each(|rule| rule.append(sample, updates));
+        self.summaries.note_newest(sample.time);
+    }
+
+    /// Allocated bytes, without the keys.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Links>() + self.rules.capacity() * size_of::<Rule>() + self.summaries.memory_bytes()
+    }
+}
 
 impl Rule {
     pub fn new(destination: &[u8], aggregator: Aggregator, grid: Grid) -> Rule {
@@ -56,7 +86,7 @@ impl Rule {
     }
 
     /// Takes in the newest sample of the source.
-    pub(super) fn append(&mut self, sample: Sample, updates: &mut Vec<Update>) {
+    fn append(&mut self, sample: Sample, updates: &mut Vec<Update>) {
         let before = self.open.as_ref().and_then(|(_, summary)| summary.area).map(|area| area.end);
         let grid = self.grid;
         if let Some((start, mut summary)) = self.open.take_if(|(start, _)| sample.time > grid.last_of(*start)) {
@@ -70,42 +100,36 @@ impl Rule {
         }
     }
 
-    /// Takes in a sample that is not after the `newest`, and has replaced the value `old`, if the summary of the open bucket
-    /// is enough for that. This takes constant time, and keeps the samples that the retention has removed. Returns false if
-    /// the bucket must be computed anew.
-    fn revise(&mut self, sample: Sample, old: Option<f64>, newest: Sample) -> bool {
-        use Aggregator::{Average, Count, CountAll, First, Last, Max, Min, Sum, TimeWeightedAverage};
-        let new = sample.value;
-        let Some((_, summary)) = self.open.as_mut().filter(|(start, _)| sample.time >= *start) else { return false };
-        if !(new.is_finite() && old.is_none_or(f64::is_finite)) {
-            return false;
+    /// Takes in a late sample, which the source has stored.
+    fn take_late(&mut self, source: &mut Source<'_>, late: Late, updates: &mut Vec<Update>) {
+        let newest = source.series.newest().expect("the source has the late sample");
+        if self.revise(late, newest) {
+            return;
         }
-        match (self.aggregator, old) {
-            (First | TimeWeightedAverage, _) => return false,
-            (Last, _) if newest.value.is_nan() => return false,
-            (Last, _) => summary.last = newest.value,
-            (aggregator, None) if aggregator.accepts(new) => summary.add(new),
-            (Count | CountAll, Some(_)) => {}
-            // A sum has lost the small values beside a large one, so it cannot give that back.
-            (Sum | Average, Some(old)) if new.abs() >= old.abs() && (new - old).is_finite() => {
-                summary.sum += new - old;
-                summary.offsets_sum += new - old;
+        let start = self.grid.start_of(late.time);
+        if self.is_trimmed(late.time, source.floor) {
+            if newest.time <= self.grid.last_of(start) {
+                return self.amend_open(source.series, start, late);
             }
-            (Min, Some(old)) if new <= old || old > summary.min => summary.min = summary.min.min(new),
-            (Max, Some(old)) if new >= old || old < summary.max => summary.max = summary.max.max(new),
-            _ => return false,
+            updates.push(self.update(Change::Amend(start.max(0), self.amendment(source.series, start, late))));
         }
-        true
+        self.recompute(source, late.time, late.time, updates);
+    }
+
+    /// Whether the bucket of a time begins before `floor`, so that the source may lack some of its samples.
+    fn is_trimmed(&self, time: i64, floor: i64) -> bool {
+        self.grid.start_of(time).max(0) < floor
     }
 
     /// Computes the buckets anew that a change of the source between `from` and `to` concerns. Buckets that lie wholly
-    /// between those of the two times must have no samples.
-    pub(super) fn recompute(&mut self, source: &TimeSeries, from: i64, to: i64, updates: &mut Vec<Update>) {
-        let newest = source.newest().map(|newest| newest.time);
+    /// between those of the two times must have no samples. Trimmed buckets stay as they are.
+    fn recompute(&mut self, source: &mut Source<'_>, from: i64, to: i64, updates: &mut Vec<Update>) {
+        let newest = source.series.newest().map(|newest| newest.time);
         let mut times = vec![from, to];
         if self.is_weighted() {
             let neighbours = [(from, Direction::Backward), (to, Direction::Forward)];
-            times.extend(neighbours.iter().filter_map(|(time, side)| Some(source.neighbour(*time, *side)?.time)));
+            times
+                .extend(neighbours.iter().filter_map(|(time, side)| Some(source.series.neighbour(*time, *side)?.time)));
         }
         let open_start = newest.map(|time| self.grid.start_of(time));
         let [first, last] = [from, to].map(|time| self.grid.start_of(time));
@@ -118,6 +142,7 @@ impl Rule {
         if first != last {
             updates.push(self.update(Change::Remove(self.grid.last_of(first) + 1, last - 1)));
         }
+        times.retain(|time| !self.is_trimmed(*time, source.floor));
         let mut done = Vec::new();
         for start in times.into_iter().map(|time| self.grid.start_of(time)).collect::<Vec<_>>() {
             if !done.contains(&start) {
@@ -130,23 +155,32 @@ impl Rule {
     }
 
     /// Returns what a closed bucket changes in the destination.
-    fn recompute_bucket(&mut self, source: &TimeSeries, start: i64, is_open: bool) -> Option<Change> {
+    fn recompute_bucket(&mut self, source: &mut Source<'_>, start: i64, is_open: bool) -> Option<Change> {
         let last = self.grid.last_of(start);
-        let before = self.is_weighted().then(|| source.neighbour(start, Direction::Backward)).flatten();
-        let mut bucket = None;
-        source.for_each(start, last, &mut |samples| {
-            let accepted = samples.iter().filter(|sample| self.aggregator.accepts(sample.value));
-            accepted.for_each(|sample| self.add(&mut bucket, before, *sample));
-        });
+        let bucket =
+            self.bucket_of(source.series, start, source.summaries.of_bucket(&source.series.samples, self.grid, start));
         if is_open {
             self.open = bucket;
             return None;
         }
         let Some((_, mut summary)) = bucket else { return Some(Change::Remove(start.max(0), start.max(0))) };
-        if let Some(after) = self.is_weighted().then(|| source.neighbour(last, Direction::Forward)).flatten() {
+        if let Some(after) = self.is_weighted().then(|| source.series.neighbour(last, Direction::Forward)).flatten() {
             self.close_area(start, &mut summary, after);
         }
         Some(Change::Put(self.result(start, &summary)))
+    }
+
+    /// The bucket at `start` whose own samples have the summary `inner`. `None` if none of them counts.
+    fn bucket_of(&self, source: &TimeSeries, start: i64, mut inner: Summary) -> Option<(i64, Summary)> {
+        inner.area.take_if(|_| !self.is_weighted());
+        let mut summary = NEW_SUMMARY;
+        if let Some(area) = inner.area
+            && let Some(before) = source.neighbour(start, Direction::Backward)
+        {
+            summary.add_point(interpolate(before, Sample { time: area.begin_time, value: inner.first }, start.max(0)));
+        }
+        summary.append(&inner);
+        summary.has_samples_for(self.aggregator).then_some((start, summary))
     }
 
     /// Adds a sample to a bucket, which it begins if there is none. `before` is the last sample before that bucket.
@@ -213,6 +247,31 @@ impl TimeSeries {
         rules.push(rule);
     }
 
+    /// Adds a rule that another server has run so far. Its open bucket gets the samples that the series has. Returns false if the
+    /// retention may have removed others.
+    pub fn continue_rule(&mut self, mut rule: Rule) -> bool {
+        let newest_time = self.newest().unwrap_or_default().time;
+        let start = rule.grid.start_of(newest_time);
+        let before = rule.is_weighted().then(|| self.neighbour(start, Direction::Backward)).flatten();
+        let mut open = None;
+        self.for_each(start, newest_time, &mut |samples| {
+            let accepted = samples.iter().filter(|sample| rule.aggregator.accepts(sample.value));
+            accepted.for_each(|sample| rule.add(&mut open, before, *sample));
+        });
+        rule.open = open;
+        let is_whole = !rule.is_trimmed(newest_time, self.floor());
+        self.add_rule(rule);
+        is_whole
+    }
+
+    /// Whether a rule can follow the removal of the samples from `from` to `to`. It cannot if that changes a trimmed bucket, or
+    /// opens one again.
+    pub fn can_follow_removal(&self, rule: &Rule, from: i64, to: i64) -> bool {
+        let removes_newest = self.newest().is_some_and(|newest| (from..=to).contains(&newest.time));
+        let next_newest = removes_newest.then(|| self.neighbour_where(from, Direction::Backward, &|_| true)).flatten();
+        !rule.is_trimmed(next_newest.map_or(from, |sample| sample.time), self.floor())
+    }
+
     /// Forgets the source or the destination with this key.
     pub fn unlink(&mut self, key: &[u8]) {
         if let Some(links) = &mut self.links {
@@ -235,23 +294,24 @@ impl TimeSeries {
         }
     }
 
-    /// Tells each rule of a stored sample that was late, or has replaced the value `old`.
-    pub(super) fn revise_rules(&mut self, sample: Sample, old: Option<f64>, updates: &mut Vec<Update>) {
-        let Some(mut links) = self.links.take() else { return };
-        let newest = self.newest().unwrap_or(sample);
-        for rule in &mut links.rules {
-            if !rule.revise(sample, old, newest) {
-                rule.recompute(self, sample.time, sample.time, updates);
-            }
-        }
-        self.links = Some(links);
+    /// Tells each rule of a late sample.
+    pub(super) fn revise_rules(&mut self, late: Late, updates: &mut Vec<Update>) {
+        self.for_each_rule(self.floor(), &mut |rule, source| rule.take_late(source, late, updates));
     }
 
-    /// Lets each rule compute its buckets between two times anew.
-    pub(super) fn recompute_rules(&mut self, from: i64, to: i64, updates: &mut Vec<Update>) {
-        if let Some(mut links) = self.links.take() {
-            links.rules.iter_mut().for_each(|rule| rule.recompute(self, from, to, updates));
-            self.links = Some(links);
-        }
+    /// Lets each rule compute its buckets between two times anew. Samples before `floor` are gone.
+    pub(super) fn recompute_rules(&mut self, from: i64, to: i64, floor: i64, updates: &mut Vec<Update>) {
+        self.for_each_rule(floor, &mut |rule, source| rule.recompute(source, from, to, updates));
+    }
+
+    pub(super) fn forget_summaries(&mut self) {
+        self.links.iter_mut().for_each(|links| links.summaries = Summaries::default());
+    }
+
+    fn for_each_rule(&mut self, floor: i64, visit: &mut dyn FnMut(&mut Rule, &mut Source<'_>)) {
+        let Some(mut links) = self.links.take() else { return };
+        let mut source = Source { series: self, summaries: &mut links.summaries, floor };
+        links.rules.iter_mut().for_each(|rule| visit(rule, &mut source));
+        self.links = Some(links);
     }
 }

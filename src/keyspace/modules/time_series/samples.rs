@@ -127,6 +127,36 @@ impl Samples {
         }
     }
 
+    /// Visits the samples from `from` to `to` in runs, the oldest first.
+    pub fn for_each(&self, from: i64, to: i64, visit: &mut dyn FnMut(&[Sample])) {
+        let mut run = Vec::new();
+        for part in self.parts_between(from, to) {
+            self.read(from.max(part.first_time), to, Direction::Forward, &mut run);
+            visit(&run);
+        }
+    }
+
+    /// Whether more than `count` samples lie from `from` to `to`. It unpacks chunks only if their sizes do not tell.
+    pub fn has_more_than(&self, count: usize, from: i64, to: i64) -> bool {
+        let mut inner_count = 0;
+        let mut edges_count = 0;
+        for part in self.parts_between(from, to) {
+            if from <= part.first_time && part.last_time <= to {
+                inner_count += part.count
+            } else {
+                edges_count += part.count
+            }
+            if inner_count > count {
+                return true;
+            }
+        }
+        let mut exact_count = 0;
+        if inner_count + edges_count > count {
+            self.for_each(from, to, &mut |run| exact_count += run.len());
+        }
+        exact_count > count
+    }
+
     /// Appends a sample that is newer than all others.
     #[inline]
     pub fn push(&mut self, sample: Sample) {
@@ -255,6 +285,12 @@ impl Samples {
     /// The first part that does not end before `time`, or else the tail.
     fn part_for(&self, time: i64) -> usize {
         self.chunks().partition_point(|chunk| chunk.last_time < time)
+    }
+
+    /// The parts that may have samples from `from` to `to`.
+    fn parts_between(&self, from: i64, to: i64) -> impl Iterator<Item = PartInfo> {
+        let parts = (self.part_for(from)..self.parts_count()).map(|part| self.part_info(part));
+        parts.take_while(move |part| part.first_time <= to)
     }
 
     fn remove_from_part(&mut self, part: usize, from: i64, to: i64) {

@@ -6,11 +6,14 @@
 //! record   key, labels, rows: each its length in 4 bytes (the lowest first), and its bytes
 //! ```
 
+use std::ops::Range;
+
+use super::candidates::{Candidates, Step};
 use super::query::ShownLabels;
 use super::range::{RangeReader, put_row};
-use super::{LabelIndex, Query, QueryKind, Refusal, Sample, TimeSeries};
+use super::{Query, QueryKind, Refusal, Sample, TimeSeries};
 use crate::base::slot::SlotSet;
-use crate::keyspace::{Key, Keyspace};
+use crate::keyspace::{Key, Keyspace, Lookup};
 
 /// The largest partial result.
 const PARTIAL_BYTES_MAX: usize = 1 << 30;
@@ -18,8 +21,6 @@ const PARTIAL_BYTES_MAX: usize = 1 << 30;
 const STEP_UNITS: usize = 16;
 /// A step also ends when it has written so much.
 const STEP_BYTES: usize = 256 << 10;
-/// The filters are compared by the number of their series up to this.
-const COUNTED_SERIES_MAX: usize = 1024;
 
 const NOT_READABLE: &str =
     "ERR TSDB: current user doesn't have read permission to one or more keys that match the specified filter";
@@ -31,16 +32,9 @@ pub struct Selection {
     /// Whose index is being walked: 0 for the keyspace itself, then each that it has borrowed.
     holder: usize,
     /// `None` before the walk of an index.
-    place: Option<Place>,
+    candidates: Option<Candidates>,
     reading: Option<Reading>,
     partial: Vec<u8>,
-}
-
-/// Where the walk of an index goes on: at a series of one value of the filter that has the fewest.
-struct Place {
-    filter: usize,
-    value: usize,
-    member: u32,
 }
 
 /// The series whose record is being written.
@@ -55,7 +49,7 @@ struct Reading {
 impl Selection {
     /// Selects among the series of one database, in these slots or in all. Slots that are being imported never count.
     pub fn new(db: usize, slots: Option<SlotSet>) -> Selection {
-        Selection { db, slots: slots.map(Box::new), holder: 0, place: None, reading: None, partial: Vec::new() }
+        Selection { db, slots: slots.map(Box::new), holder: 0, candidates: None, reading: None, partial: Vec::new() }
     }
 
     /// The bytes of the result so far.
@@ -64,14 +58,14 @@ impl Selection {
     }
 
     /// Runs one short step. Returns the partial result after the last, and must not be called after that. `may_read` tells
-    /// whether the user may read a key.
+    /// whether the user may read a key. A series whose samples are read counts as used.
     ///
     /// # Errors
     /// The user may not read a series that the query selects, or the result exceeds a limit.
     pub fn step(
         &mut self,
         query: &Query,
-        keyspace: &Keyspace,
+        keyspace: &mut Keyspace,
         may_read: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let end_bytes = self.partial.len() + STEP_BYTES;
@@ -81,8 +75,10 @@ impl Selection {
             }
             if let Some(reading) = self.reading.take() {
                 self.read_on(query, keyspace, reading)?;
-            } else if let Some(holder) = [keyspace].into_iter().chain(keyspace.borrowed()).nth(self.holder) {
-                self.look_at_next(query, keyspace, holder, may_read)?;
+            } else if let Some(holder) = self.holder_in(keyspace) {
+                if let Some(key) = self.look_at_next(query, keyspace, holder, may_read)? {
+                    keyspace.inspect(self.db, Key::new(&self.partial[key]), Lookup::Touching);
+                }
             } else {
                 return Ok(Some(std::mem::take(&mut self.partial)));
             }
@@ -93,26 +89,37 @@ impl Selection {
         Ok(None)
     }
 
+    fn holder_in<'k>(&self, keyspace: &'k Keyspace) -> Option<&'k Keyspace> {
+        [keyspace].into_iter().chain(keyspace.borrowed()).nth(self.holder)
+    }
+
     /// Begins the record of the next series in the index of `holder` if the query selects it, or goes to the next holder.
+    /// If its samples are read, returns where the partial result has its key.
     fn look_at_next(
         &mut self,
         query: &Query,
         keyspace: &Keyspace,
         holder: &Keyspace,
         may_read: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Range<usize>>, Refusal> {
         let database = holder.databases.get(self.db);
-        let found = database.and_then(|database| Some((database, self.next_key(query, database.label_index()?)?)));
-        let Some((database, key)) = found else {
-            self.holder += 1;
-            self.place = None;
-            return Ok(());
+        let found = database.and_then(|database| {
+            let index = database.label_index()?;
+            Some((database, self.candidates.get_or_insert_with(|| Candidates::new(query)).step(query, index)))
+        });
+        let (database, key) = match found {
+            Some((database, Step::Found(key))) => (database, Key::new(key)),
+            Some((_, Step::Working)) => return Ok(None),
+            Some((_, Step::Ended)) | None => {
+                self.holder += 1;
+                self.candidates = None;
+                return Ok(None);
+            }
         };
-        let key = Key::new(key);
         let is_in_scope = database.shown_table(key.slot.index()).is_some()
             && self.slots.as_ref().is_none_or(|slots| slots.contains(key.slot));
         let passes = |series: &&TimeSeries| is_in_scope && query.filters.iter().all(|one| one.passes(&series.labels));
-        let Some(series) = series_at(keyspace, self.db, key).filter(passes) else { return Ok(()) };
+        let Some(series) = series_at(keyspace, self.db, key).filter(passes) else { return Ok(None) };
         if query.kind != QueryKind::Keys && !may_read(key.bytes) {
             return Err(NOT_READABLE.into());
         }
@@ -128,7 +135,7 @@ impl Selection {
         let wants_latest = query.range.wants_latest && series.source().is_some_and(may_follow);
         let latest = wants_latest.then(|| series.latest(keyspace, self.db)).flatten();
         match query.kind {
-            QueryKind::Keys => {}
+            QueryKind::Keys => return Ok(None),
             QueryKind::Newest => {
                 latest.or(series.newest()).into_iter().for_each(|sample| put_row(sample, &mut self.partial));
                 self.end_rows(rows_at);
@@ -138,21 +145,8 @@ impl Selection {
                 self.reading = Some(Reading { key: key.bytes.into(), reader, record_at, rows_at });
             }
         }
-        Ok(())
-    }
-
-    fn next_key<'i>(&mut self, query: &Query, index: &'i LabelIndex) -> Option<&'i [u8]> {
-        let place = self.place.get_or_insert_with(|| Place { filter: narrowest(query, index), value: 0, member: 0 });
-        let filter = &query.filters[place.filter];
-        loop {
-            let term = index.term_of(&filter.name, filter.values.as_ref()?.get(place.value)?);
-            if let Some((member, key)) = index.members_from(term, place.member).next() {
-                place.member = member + 1;
-                return Some(key);
-            }
-            place.value += 1;
-            place.member = 0;
-        }
+        let key_at = record_at + size_of::<u32>();
+        Ok(Some(key_at..key_at + key.bytes.len()))
     }
 
     /// Reads one more part of a series. If the series has gone meanwhile, its record goes too.
@@ -172,22 +166,6 @@ impl Selection {
         let length = (self.partial.len() - rows_at) as u32;
         self.partial[rows_at - size_of::<u32>()..rows_at].copy_from_slice(&length.to_le_bytes());
     }
-}
-
-/// The number of the positive filter that the fewest series pass, as far as a short count tells.
-fn narrowest(query: &Query, index: &LabelIndex) -> usize {
-    let positive = || query.filters.iter().enumerate().filter(|(_, filter)| filter.is_positive());
-    let mut best = positive().next().map_or(0, |(number, _)| number);
-    let mut best_count = COUNTED_SERIES_MAX;
-    for (number, filter) in positive().filter(|_| positive().nth(1).is_some()) {
-        let terms = filter.values.iter().flatten().map(|value| index.term_of(&filter.name, value));
-        let count = terms.fold(0, |count, term| count + index.count_up_to(term, best_count - count));
-        if count < best_count {
-            best = number;
-            best_count = count;
-        }
-    }
-    best
 }
 
 fn series_at<'k>(keyspace: &'k Keyspace, db: usize, key: Key<'_>) -> Option<&'k TimeSeries> {

@@ -1,4 +1,4 @@
-//! The stored form of a series, which is version 8 of Redis's.
+//! Writes the stored form of a series, which is version 8 of Redis's. `loader` reads it, and the other versions.
 //!
 //! ```text
 //! head         key, retention, chunk size, encoding, newest time, newest value, samples, duplicate policy,
@@ -10,36 +10,27 @@
 //!
 //! Each part of the samples is one record, and becomes one chunk. Values in a chunk's header are their bits.
 
-use super::aggregation::{Area, Grid, Summary};
-use super::gorilla::{self, Decoder};
-use super::packing::{plain_bytes, plain_samples};
+use super::aggregation::Area;
+use super::gorilla;
+use super::packing::plain_bytes;
 use super::rules::NEW_SUMMARY;
-use super::samples::CHUNK_SAMPLES;
-use super::{LABELS_MAX, Labels, RULES_MAX, Rule, Sample, Settings, TimeSeries};
+use super::{Rule, Sample, TimeSeries};
 use crate::config::time_series::Aggregator;
 use crate::config::{DuplicatePolicy, SeriesEncoding};
-use crate::keyspace::modules::{BlobPlace, Damage, Field, FieldSource, RecordLoader};
-use crate::keyspace::{Collection, Object};
+use crate::keyspace::modules::{BlobPlace, Field};
 
-const PLAIN: u64 = 1;
+pub const PLAIN: u64 = 1;
 const COMPRESSED: u64 = 2;
 /// In the order of their numbers, from 1.
-const POLICIES: [DuplicatePolicy; 6] = {
+pub const POLICIES: [DuplicatePolicy; 6] = {
     use DuplicatePolicy::{Block, First, Last, Max, Min, Sum};
     [Block, Last, First, Min, Max, Sum]
 };
 const NO_OPEN_BUCKET: u64 = u64::MAX;
 
-const PLAIN_SAMPLE_BYTES: usize = 16;
+pub const PLAIN_SAMPLE_BYTES: usize = 16;
 /// The smallest chunk that Redis makes.
 const CHUNK_BYTES_MIN: usize = 48;
-/// A chunk is loaded at once. Those of Redis are not much larger than 1 MiB.
-const CHUNK_BYTES_MAX: usize = 4 << 20;
-/// Loading a sample takes as long as copying so many bytes.
-const SAMPLE_EFFORT_BYTES: usize = 64;
-
-const UNSOUND: Damage = "the numbers of a time series do not fit together";
-const TOO_MANY: Damage = "a time series has too many or too long labels, or too many rules";
 
 /// The size in bytes, about.
 pub fn bytes(series: &TimeSeries) -> usize {
@@ -98,7 +89,7 @@ impl TimeSeries {
     }
 }
 
-fn is_compressed(series: &TimeSeries) -> bool {
+pub fn is_compressed(series: &TimeSeries) -> bool {
     series.settings.encoding == SeriesEncoding::Compressed
 }
 
@@ -180,161 +171,4 @@ fn chunk(series: &TimeSeries, part: usize) -> (Vec<u64>, Vec<u8>) {
     numbers.extend([state.previous.time as u64, state.step as u64, state.previous.value.to_bits()]);
     numbers.extend([state.leading, state.trailing].map(u64::from));
     (numbers, bytes)
-}
-
-/// Builds a series chunk by chunk.
-#[derive(Debug, Default)]
-pub struct SeriesLoader {
-    /// `None` before the head.
-    series: Option<TimeSeries>,
-    chunks_left: u64,
-    /// The newest samples, which are not in the series yet. There is one from the first sample on.
-    pending: Vec<Sample>,
-}
-
-impl RecordLoader for SeriesLoader {
-    fn go_on(&mut self, source: &mut dyn FieldSource, mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
-        let mut series = self.series.take().map_or_else(|| self.read_head(source), Ok)?;
-        while self.chunks_left > 0 {
-            if budget_bytes == 0 {
-                self.series = Some(series);
-                return Ok(None);
-            }
-            self.chunks_left -= 1;
-            budget_bytes = budget_bytes.saturating_sub(self.read_chunk(&mut series, source)?);
-        }
-        source.end()?;
-        if let Some((newest, others)) = self.pending.split_last() {
-            if !others.is_empty() {
-                series.samples.push_chunk(others);
-            }
-            series.push(*newest);
-        }
-        Ok(Some(series.into_object()))
-    }
-}
-
-impl SeriesLoader {
-    fn read_head(&mut self, source: &mut dyn FieldSource) -> Result<TimeSeries, Damage> {
-        source.blob()?;
-        let retention_ms = read_time(source)?;
-        let chunk_bytes = u32::try_from(source.unsigned()?).map_err(|_| UNSOUND)?;
-        let encoding = if source.unsigned()? & PLAIN == 0 { SeriesEncoding::Compressed } else { SeriesEncoding::Plain };
-        // The newest sample and the count follow from the chunks.
-        source.unsigned()?;
-        source.double()?;
-        source.unsigned()?;
-        let duplicate_policy = match source.unsigned()? {
-            0 => None,
-            number => Some(*POLICIES.get(number as usize - 1).ok_or(UNSOUND)?),
-        };
-        let source_key = if source.unsigned()? == 0 { None } else { Some(source.blob()?.into_owned()) };
-        let ignored_ms = read_time(source)?;
-        let ignored_difference = source.double()?;
-        let settings =
-            Settings { retention_ms, chunk_bytes, encoding, duplicate_policy, ignored_ms, ignored_difference };
-        let mut series = TimeSeries::new(settings, read_labels(source)?);
-        source_key.iter().for_each(|key| series.set_source(key));
-        for _ in 0..read_count(source, RULES_MAX)? {
-            series.add_rule(read_rule(source)?);
-        }
-        self.chunks_left = source.unsigned()?;
-        Ok(series)
-    }
-
-    /// Returns the effort, as a number of bytes.
-    fn read_chunk(&mut self, series: &mut TimeSeries, source: &mut dyn FieldSource) -> Result<usize, Damage> {
-        let mut numbers = [0; 10];
-        for number in &mut numbers[..if is_compressed(series) { 10 } else { 3 }] {
-            *number = source.unsigned()?;
-        }
-        let bytes = Some(source.blob()?).filter(|bytes| bytes.len() <= CHUNK_BYTES_MAX).ok_or(UNSOUND)?;
-        let samples: &mut dyn Iterator<Item = Sample> = if is_compressed(series) {
-            let first = Sample { time: numbers[4] as i64, value: f64::from_bits(numbers[3]) };
-            &mut [first].into_iter().chain(Decoder::new(first, &bytes))
-        } else {
-            &mut plain_samples(&bytes)
-        };
-        let count = numbers[1];
-        for _ in 0..count {
-            let newest_time = self.pending.last().map_or(-1, |newest| newest.time);
-            let sample = samples.next().filter(|sample| sample.time > newest_time);
-            let sample =
-                sample.ok_or("the samples of a time series are damaged, or not in the order of their times")?;
-            if self.pending.len() == CHUNK_SAMPLES {
-                series.samples.push_chunk(&self.pending);
-                self.pending.clear();
-            }
-            self.pending.push(sample);
-        }
-        Ok(bytes.len() + (count as usize + 1) * SAMPLE_EFFORT_BYTES)
-    }
-}
-
-fn read_time(source: &mut dyn FieldSource) -> Result<i64, Damage> {
-    i64::try_from(source.unsigned()?).map_err(|_| UNSOUND)
-}
-
-fn read_count(source: &mut dyn FieldSource, count_max: usize) -> Result<usize, Damage> {
-    usize::try_from(source.unsigned()?).ok().filter(|count| *count <= count_max).ok_or(TOO_MANY)
-}
-
-fn read_labels(source: &mut dyn FieldSource) -> Result<Labels, Damage> {
-    let count = read_count(source, LABELS_MAX)?;
-    let words = (0..2 * count).map(|_| Ok(source.blob()?.into_owned())).collect::<Result<Vec<_>, Damage>>()?;
-    Labels::new(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok_or(TOO_MANY)
-}
-
-fn read_rule(source: &mut dyn FieldSource) -> Result<Rule, Damage> {
-    let destination = source.blob()?.into_owned();
-    let bucket_ms = Some(read_time(source)?).filter(|ms| *ms > 0).ok_or(UNSOUND)?;
-    let grid = Grid { bucket_ms, alignment_ms: read_time(source)? };
-    let (aggregator, _) = *Aggregator::ALL.get(source.unsigned()?.wrapping_sub(1) as usize).ok_or(UNSOUND)?;
-    let start = i64::try_from(source.unsigned()?).ok();
-    let summary = read_summary(source, aggregator)?;
-    Ok(Rule { open: start.map(|start| grid.start_of(start)).zip(summary), ..Rule::new(&destination, aggregator, grid) })
-}
-
-/// Reads the state of a rule's open bucket. `None` if the state shows that the bucket has no samples.
-fn read_summary(source: &mut dyn FieldSource, aggregator: Aggregator) -> Result<Option<Summary>, Damage> {
-    let mut summary = Summary { count: 1, ..NEW_SUMMARY };
-    let number = source.double()?;
-    match aggregator {
-        Aggregator::Min | Aggregator::Max | Aggregator::Range => {
-            summary.max = number;
-            summary.min = source.double()?;
-            summary.count = ([summary.max, summary.min] != [f64::MIN, f64::MAX]).into();
-        }
-        Aggregator::Sum => summary.sum = number,
-        Aggregator::Count | Aggregator::CountNan | Aggregator::CountAll if number < 1.0 => return Ok(None),
-        Aggregator::CountNan => return Ok(Some(Summary { nan_count: number as u64, ..NEW_SUMMARY })),
-        Aggregator::Count | Aggregator::CountAll => summary.count = number as u64,
-        Aggregator::Average => {
-            let count = source.double()?;
-            summary.count = count as u64;
-            summary.sum = if source.unsigned()? == 0 { number } else { number * count };
-            summary.offsets_sum = summary.sum;
-        }
-        Aggregator::First => {
-            summary.first = number;
-            summary.count = (source.unsigned()? == 0).into();
-        }
-        Aggregator::Last => summary.last = number,
-        Aggregator::TimeWeightedAverage => {
-            let end = Sample { time: read_time(source)?, value: source.double()? };
-            let mut numbers = [0; 7];
-            for number in &mut numbers {
-                *number = source.unsigned()?;
-            }
-            let [_, _, begin_time, _, _, count, _] = numbers;
-            summary.area = Some(Area { begin_time: i64::try_from(begin_time).map_err(|_| UNSOUND)?, end, sum: number });
-            summary.count = count;
-        }
-        _ => {
-            summary.offsets_sum = number;
-            summary.squares_sum = source.double()?;
-            summary.count = source.unsigned()?;
-        }
-    }
-    Ok((summary.count > 0).then_some(summary))
 }

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use super::candidates::{Candidates, Step};
 use super::range::{Aggregation, RangeReader};
 use super::replies::format_value;
 use super::*;
 use crate::base::random::Random;
+use crate::base::steps;
 use crate::config::time_series::Aggregator;
 use crate::keyspace::{AccessPolicy, Disposal, Key, Keyspace, KeyspaceOptions};
+use crate::resp::{ArgsBuf, Reply, ReplyBuffer, RespVersion};
 
 type Model = BTreeMap<i64, f64>;
 
@@ -172,6 +175,156 @@ fn a_destination_equals_the_aggregated_range_of_its_source() {
     }
 }
 
+/// A source with one rule, and its destination.
+#[derive(Clone)]
+struct Compaction {
+    source: TimeSeries,
+    destination: TimeSeries,
+}
+
+impl Compaction {
+    fn new(retention_ms: i64, aggregator: Aggregator, bucket_ms: i64) -> Compaction {
+        let mut source = series(retention_ms);
+        source.add_rule(Rule::new(b"destination", aggregator, Grid { bucket_ms, alignment_ms: 0 }));
+        Compaction { source, destination: series(0) }
+    }
+
+    fn add(&mut self, time: i64, value: f64) {
+        let mut updates = Vec::new();
+        self.source.add(Sample { time, value }, DuplicatePolicy::Last, &mut updates).unwrap();
+        updates.into_iter().for_each(|update| _ = self.destination.apply(update.change));
+    }
+
+    /// With the open one.
+    fn buckets(&self) -> Vec<Sample> {
+        all_of(&self.destination).into_iter().chain(self.source.rules()[0].latest()).collect()
+    }
+}
+
+#[test]
+fn long_buckets_are_corrected_to_the_same_bits_whatever_is_remembered() {
+    for (seed, (aggregator, name)) in (0..).zip(Aggregator::ALL) {
+        let random = &mut Random::new(seed);
+        let mut own = Compaction::new(0, aggregator, 4000);
+        (0..2000).for_each(|number| own.add(3 * number, below(random, 500) as f64 / 7.0));
+        for step in 0..80 {
+            let time = if step % 4 == 0 { 6000 + step } else { below(random, 6000 + step) };
+            let value = if step % 9 == 1 { f64::NAN } else { below(random, 900) as f64 / 7.0 };
+            let mut forgetful = own.clone();
+            [&mut own, &mut forgetful].into_iter().for_each(|each| each.add(time, value));
+            assert_eq!(bits(&own.buckets()), bits(&forgetful.buckets()), "{name}, step {step}");
+            if step == 40 {
+                let mut updates = Vec::new();
+                own.source.remove(1000, 1500, &mut updates);
+                updates.into_iter().for_each(|update| _ = own.destination.apply(update.change));
+            }
+        }
+        let aggregation = by_bucket(aggregator, own.source.rules()[0].grid, false);
+        assert_close(&own.buckets(), &rows_of(&own.source, &range(0, i64::MAX, Direction::Forward, aggregation)), name);
+    }
+}
+
+#[test]
+fn an_open_trimmed_bucket_equals_one_that_has_all_its_samples() {
+    for seed in 0..150 {
+        let random = &mut Random::new(seed);
+        let (aggregator, name) = Aggregator::ALL[seed as usize % Aggregator::ALL.len()];
+        let mut both = [100, 0].map(|retention_ms| Compaction::new(retention_ms, aggregator, 10_000));
+        // The first two are swapped. The next two are the extremes, which a summary cannot give back.
+        let mut samples = vec![(505, 7.0), (500, 8.0), (510, -1.0), (515, 99.0)];
+        for time in (520..1000).step_by(5) {
+            samples.push((time, below(random, 50) as f64));
+            let value = if random.below(8) == 0 { f64::NAN } else { below(random, 50) as f64 };
+            samples.push(((time - below(random, 40)).max(520), value));
+        }
+        for (time, value) in samples {
+            both.iter_mut().for_each(|each| each.add(time, value));
+            assert_close(&both[0].buckets(), &both[1].buckets(), &format!("{name}, seed {seed}, time {time}"));
+        }
+    }
+}
+
+#[test]
+fn a_closed_trimmed_bucket_is_corrected_exactly_or_stays() {
+    for (aggregator, name) in Aggregator::ALL {
+        let mut both = [100, 0].map(|retention_ms| Compaction::new(retention_ms, aggregator, 1000));
+        for time in (0..1000).step_by(10).chain([1010]) {
+            both.iter_mut().for_each(|each| each.add(time, if time < 500 { 1000.0 } else { 10.0 }));
+        }
+        let closed = all_of(&both[0].destination);
+        let is_exact = ["min", "max", "sum", "count", "first", "last", "countnan", "countall"].contains(&name);
+        for (time, value) in [(1000, 20.0), (955, 3.0), (995, 2000.0), (980, 11.0), (970, f64::NAN), (975, f64::NAN)] {
+            both.iter_mut().for_each(|each| each.add(time, value));
+            let expected = if is_exact { all_of(&both[1].destination) } else { closed.clone() };
+            assert_close(&all_of(&both[0].destination), &expected, &format!("{name}, time {time}"));
+        }
+        let [Compaction { mut source, mut destination }, _] = both;
+        let can_remove = [(1000, 1000), (1010, 1010), (990, 990), (1000, 1010)]
+            .map(|(from, to)| source.can_follow_removal(&source.rules()[0], from, to));
+        assert_eq!(can_remove, [true, true, false, false]);
+        // A primary may have accepted it all the same.
+        let mut updates = Vec::new();
+        source.remove(990, 1010, &mut updates);
+        assert!(!updates.into_iter().any(|update| destination.apply(update.change)), "{name}");
+    }
+}
+
+fn query_of(kind: QueryKind, line: &str) -> Query {
+    Query::parse(kind, &line.split(' ').map(str::as_bytes).collect::<ArgsBuf>().as_args()).unwrap()
+}
+
+#[test]
+fn the_narrowest_filter_is_walked_wherever_it_stands() {
+    let mut index = LabelIndex::default();
+    for number in 0..12_000 {
+        let words = ["env", "prod", "job", &(number % 10).to_string()].map(|word| word.as_bytes().to_vec());
+        let labels = Labels::new(&words.each_ref().map(Vec::as_slice), Limits::OF_CLIENTS).unwrap();
+        index.add(0, number.to_string().as_bytes(), &labels);
+    }
+    for (filters, expected) in [
+        ("env=prod job=1", 1200),
+        ("job=1 env=prod", 1200),
+        ("env=prod job=(1,2,x) job!=2", 2400),
+        ("env=prod job=x", 0),
+    ] {
+        let query = query_of(QueryKind::Keys, &format!("TS.QUERYINDEX {filters}"));
+        let mut candidates = Candidates::new(&query);
+        let steps =
+            std::iter::repeat_with(|| candidates.step(&query, &index)).take_while(|step| !matches!(step, Step::Ended));
+        let (found, others): (Vec<_>, Vec<_>) = steps.partition(|step| matches!(step, Step::Found(_)));
+        assert!(found.len() == expected && others.len() < 50, "{filters}: {} and {}", found.len(), others.len());
+    }
+}
+
+#[test]
+fn many_series_are_sorted_and_grouped_in_short_steps() {
+    const COUNT: usize = 5000;
+    let mut partial = Vec::new();
+    for number in (0..COUNT).map(|number| number * 7919 % COUNT) {
+        let labels = Labels::new(&[b"half", [b"0", b"1"][number % 2]], Limits::OF_CLIENTS).unwrap();
+        for field in
+            [format!("{number:04}").as_bytes(), &labels.0, &packing::plain_bytes(&[Sample { time: 1, value: 1.0 }])]
+        {
+            partial.extend((field.len() as u32).to_le_bytes().iter().chain(field));
+        }
+    }
+    let query = query_of(QueryKind::Range, "TS.MRANGE - + WITHLABELS FILTER a=b GROUPBY half REDUCE sum");
+    let mut buffer = ReplyBuffer::new();
+    let mut merge = Box::pin(async {
+        write_merged(&query, &[&partial, &partial], &mut Reply::new(&mut buffer, RespVersion::V2)).await
+    });
+    let steps_count = std::iter::repeat_with(|| steps::resume(merge.as_mut())).take_while(Option::is_none).count();
+    drop(merge);
+    // The two sorts alone compare so often.
+    assert!(steps_count * 1024 > 3 * COUNT * COUNT.ilog2() as usize, "{steps_count}");
+    let text = String::from_utf8(buffer.into_vec()).unwrap();
+    let places = [0, 1].map(|half| {
+        let keys = Vec::from_iter((half..COUNT).step_by(2).map(|number| format!("{number:04}")));
+        text.find(&format!("\n{}\r\n*1\r\n*2\r\n:1\r\n+2500\r\n", keys.join(","))).expect("the group")
+    });
+    assert!(places.is_sorted());
+}
+
 #[test]
 fn a_reverse_range_has_the_buckets_of_the_forward_one() {
     for seed in 0..300 {
@@ -232,7 +385,7 @@ fn values_are_written_as_redis_writes_them_and_read_back() {
 #[test]
 fn the_index_forgets_keys_and_slots() {
     let mut index = LabelIndex::default();
-    let labels = |value: &str| Labels::new(&[b"room", value.as_bytes()]).unwrap();
+    let labels = |value: &str| Labels::new(&[b"room", value.as_bytes()], Limits::OF_CLIENTS).unwrap();
     for (slot, key, room) in [(1, "a", "hall"), (1, "b", "attic"), (2, "c", "hall"), (3, "d", "hall")] {
         index.add(slot, key.as_bytes(), &labels(room));
     }
@@ -269,7 +422,7 @@ fn moved_slots_are_indexed_in_short_steps_beside_writes() {
                 1..30 => _ = cores[random.below(2) as usize].update_labels(),
                 30..50 => _ = cores[owner].write(0, key).remove(),
                 _ => {
-                    let labels = Labels::new(&[b"room", b"hall"]).unwrap();
+                    let labels = Labels::new(&[b"room", b"hall"], Limits::OF_CLIENTS).unwrap();
                     cores[owner].write(0, key).set_collection(TimeSeries { labels, ..series(0) });
                 }
             }
@@ -291,7 +444,7 @@ fn a_flush_and_a_swap_free_the_index_in_steps() {
     let steps_count = |keyspace: &mut Keyspace| (0..1000).take_while(|_| keyspace.free_slice(100)).count();
     let mut staging = empty();
     for name in (0..1000).map(|number| format!("series{number}")) {
-        let labels = Labels::new(&[b"room", b"hall"]).unwrap();
+        let labels = Labels::new(&[b"room", b"hall"], Limits::OF_CLIENTS).unwrap();
         staging.write(0, Key::new(name.as_bytes())).set_collection(TimeSeries { labels, ..series(0) });
     }
     let mut served = empty();

@@ -363,7 +363,7 @@ impl ModuleType for Box<VectorSet> {
         None
     }
 
-    fn record_loader() -> Option<Box<dyn RecordLoader>> {
+    fn record_loader(_: u16) -> Option<Box<dyn RecordLoader>> {
         Some(Box::new(stored::SetLoader::default()))
     }
 }

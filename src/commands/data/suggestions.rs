@@ -24,16 +24,18 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             _ => return Err(CommandError::quoting("Unknown argument `", option, "`")),
         }
     }
-    let score = parse_f64(&args[3]).map(|score| score as f32).filter(|score| score.is_finite());
+    let score = parse_f64(&args[3]).map(|score| score as f32).filter(|score| score.is_finite() || cx.obeys());
     let score = score.ok_or(CommandError::text_static("ERR invalid score"))?;
     let text = &args[2];
-    if text.len() > TEXT_BYTES_MAX {
+    // Redis adds nothing for such a text, but passes the command on.
+    let is_too_long = text.len() > TEXT_BYTES_MAX;
+    if is_too_long && !cx.obeys() {
         return Err(too_many("bytes in a suggestion", TEXT_BYTES_MAX));
     }
     let db = cx.db();
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(db, key);
-    let count = if text.is_empty() || score == 0.0 {
+    let count = if text.is_empty() || is_too_long || score == 0.0 {
         entry.collection::<Suggestions>()?.map_or(0, Suggestions::count)
     } else if let Some(all) = entry.collection_mut::<Suggestions>()? {
         let count = all.add(text, score, increments, payload);

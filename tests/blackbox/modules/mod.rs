@@ -1,5 +1,6 @@
 //! JSON documents, filters and vector sets. No peer has the first two, so what Redis answers and stores is recorded in files.
 
+mod accepted;
 mod arrays;
 mod as_keys;
 mod limits;

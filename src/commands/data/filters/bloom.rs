@@ -130,7 +130,7 @@ fn insert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         match args.get(at).ok_or_else(|| wrong_arity(args))?.to_ascii_uppercase()[..] {
             [b'I', ..] => break,
             [b'N', b'O', b'C', ..] => creates = false,
-            [b'N', b'O', b'N', ..] => scales = false,
+            [b'N', ..] => scales = false,
             [b'C', ..] => {
                 at += 1;
                 shape.capacity = u64::try_from(integer_at(args, at, "Bad capacity")?).map_err(|_| BAD_ARGUMENT)?;
@@ -140,7 +140,7 @@ fn insert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
                 shape.error_rate =
                     parse_f64(args.get(at).ok_or_else(|| wrong_arity(args))?).ok_or(error("Bad error rate"))?;
             }
-            [b'E', b'X', ..] => {
+            [b'E', ..] => {
                 at += 1;
                 let factor = u32::try_from(integer_at(args, at, "Bad expansion")?).map_err(|_| BAD_ARGUMENT)?;
                 shape.expansion = Some(factor).filter(|factor| *factor > 0);

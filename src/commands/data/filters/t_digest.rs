@@ -28,10 +28,10 @@ fn numbers(args: &Args<'_>, parse: fn(&[u8]) -> Result<f64, CommandError>) -> Re
     args.iter().skip(2).map(parse).collect()
 }
 
-fn compression_at(args: &Args<'_>, index: usize) -> Result<u32, CommandError> {
+fn compression_at(cx: &DataContext<'_>, args: &Args<'_>, index: usize) -> Result<u32, CommandError> {
     match integer_at(args, index, "ERR T-Digest: error parsing compression parameter")? {
         ..=0 => Err(error("ERR T-Digest: compression parameter needs to be a positive integer")),
-        given => u32::try_from(given).ok().filter(|given| *given <= COMPRESSION_MAX).ok_or_else(|| {
+        given => u32::try_from(given).ok().filter(|given| *given <= COMPRESSION_MAX || cx.obeys()).ok_or_else(|| {
             CommandError::formatted(format!("ERR T-Digest: compression parameter must be at most {COMPRESSION_MAX}"))
         }),
     }
@@ -58,7 +58,7 @@ fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let compression = match args.get(2) {
         None => DEFAULT_COMPRESSION,
-        Some(word) if is_word(word, "COMPRESSION") => compression_at(args, 3)?,
+        Some(word) if is_word(word, "COMPRESSION") => compression_at(cx, args, 3)?,
         Some(_) => return Err(WRONG_KEYWORD),
     };
     store(cx, args, "tdigest.create", TDigest::new(compression))
@@ -103,7 +103,7 @@ fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(wrong_arity(args));
     }
     let options_at = 3 + count;
-    let given = position(args, options_at, "COMPRESSION").map(|at| compression_at(args, at + 1)).transpose()?;
+    let given = position(args, options_at, "COMPRESSION").map(|at| compression_at(cx, args, at + 1)).transpose()?;
     let overrides = position(args, options_at, "OVERRIDE").is_some();
     if options_at < args.len() && given.is_none() && !overrides {
         return Err(WRONG_KEYWORD);

@@ -24,14 +24,15 @@ fn up_to(max: u32, word: &[u8]) -> Option<u32> {
     u32::try_from(parse_i64(word)?).ok().filter(|number| *number <= max)
 }
 
-fn shape(args: &Args<'_>) -> Result<Shape, CommandError> {
+fn shape(cx: &DataContext<'_>, args: &Args<'_>) -> Result<Shape, CommandError> {
     let positive = |at: usize, max, invalid| up_to(max, &args[at]).filter(|number| *number > 0).ok_or(error(invalid));
-    let k = positive(2, LEADERS_MAX, "TopK: invalid k")?;
+    let limit = |of_clients| if cx.obeys() { u32::MAX } else { of_clients };
+    let k = positive(2, limit(LEADERS_MAX), "TopK: invalid k")?;
     if args.len() == 3 {
         return Ok(Shape { k, width: 8, depth: 7, decay: 0.9 });
     }
     let width = positive(3, u32::MAX, "TopK: invalid width")?;
-    let depth = positive(4, DEPTH_MAX, "TopK: invalid depth")?;
+    let depth = positive(4, limit(DEPTH_MAX), "TopK: invalid depth")?;
     let decay = parse_f64(&args[5]).filter(|decay| *decay > 0.0 && *decay <= 1.0);
     Ok(Shape { k, width, depth, decay: decay.ok_or(error("TopK: invalid decay value. must be '<= 1' & '> 0'"))? })
 }
@@ -44,7 +45,7 @@ fn reserve(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if is_taken::<TopK>(cx, args) != Ok(false) {
         return Err(error("TopK: key already exists"));
     }
-    let shape = shape(args)?;
+    let shape = shape(cx, args)?;
     create(cx, args, |has_room| TopK::new(shape, has_room))
         .map_err(|_| error("TopK: Insufficient memory to create topk data structure"))?;
     cx.notify(NotifyFlags::MODULE, "topk.reserve", &args[1]);

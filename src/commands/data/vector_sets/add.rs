@@ -29,6 +29,7 @@ pub fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let addition = Addition::parse(args)?;
     let db = cx.db();
     let key = cx.key(&args[1]);
+    let is_replayed = cx.obeys();
     let (keyspace, mut room) = cx.keyspace_with_room();
     let mut entry = keyspace.write(db, key);
     let is_new = if let Some(set) = entry.collection_mut::<VectorSet>()? {
@@ -39,7 +40,7 @@ pub fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     } else {
         let input_dimensions = addition.is_reduced.then_some(addition.numbers.len());
         let entries_count = input_dimensions.unwrap_or(0) * addition.shape.dimensions;
-        if entries_count > PROJECTION_ENTRIES_MAX {
+        if entries_count > PROJECTION_ENTRIES_MAX && !is_replayed {
             return Err(error("ERR the dimensions before and after REDUCE may have a product of at most 16777216"));
         }
         if addition.is_reduced && !room.has(entries_count * size_of::<f32>()) {

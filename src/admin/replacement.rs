@@ -3,12 +3,16 @@
 //! It looks at each node's version and modules, at the commands in its statistics, and at the type of every key of the
 //! primaries. Of each module type it reads one value, whose stored form may be newer than this release. Of a server that is
 //! newer than the tested ones, it reads one value of each type and encoding. The statistics do not tell which options a command had.
+//!
+//! Neither DUMP nor FT.INFO shows how the rules of time series and search indexes are stored. So a server with those is asked for
+//! a snapshot, and the node's own reader judges that.
 
 use std::collections::BTreeMap;
 
 use super::Failure;
 use super::arguments::Settings;
-use super::client::{Client, HostPort, Trouble};
+use super::backup::trial::refusal_of_snapshot;
+use super::client::{Client, Credentials, HostPort, Trouble};
 use super::databases;
 use super::indexes::peer::{self, Listing};
 use super::members::Cluster;
@@ -81,7 +85,7 @@ pub fn check(entry: &HostPort, commands: &[&str], settings: &Settings, output: &
         report.verdict(false, &format!("{} was not checked: {}", node.name(), node.why));
     }
     for mut client in clients {
-        check_node(&mut client, commands, &mut report)?;
+        check_node(&mut client, commands, &settings.credentials, &mut report)?;
     }
     match report.errors_count {
         0 => {
@@ -98,7 +102,12 @@ fn info(client: &mut Client, section: &str) -> Result<Info, Trouble> {
     client.ask(&["INFO", section]).map(|reply| Info::parse(reply.bytes()))
 }
 
-fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -> Result<(), Trouble> {
+fn check_node(
+    client: &mut Client,
+    commands: &[&str],
+    credentials: &Credentials,
+    report: &mut Report<'_>,
+) -> Result<(), Trouble> {
     let (name, facts) = (client.name().to_owned(), info(client, "all")?);
     let (program, version) = facts.server();
     let release = Release::of(program, version);
@@ -112,7 +121,7 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
         &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())),
     );
 
-    check_modules(client, &facts, report)?;
+    let indexes_count = check_modules(client, &facts, report)?;
 
     // Modules may spell their commands in upper case.
     let is_lacking = |command: &str| !commands.contains(&command) && !is_not_of_clients(command);
@@ -131,8 +140,13 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
         report.output.warning(&format!("{name} has several databases; start slotcore with cluster-databases {count}"));
     }
 
-    if !facts.is_replica() {
-        check_types(client, &facts, release, report)?;
+    let series_count = if facts.is_replica() { 0 } else { check_types(client, &facts, release, report)? };
+    let counts = [("search indexes", indexes_count), ("time series", series_count)].into_iter();
+    let contents: Vec<_> =
+        counts.filter(|(_, count)| *count > 0).map(|(noun, count)| format!("{noun} ({count})")).collect();
+    let has_checked_primary = facts.is_replica() && facts.is_set("cluster_enabled");
+    if !contents.is_empty() && program != "slotcore" && !has_checked_primary {
+        check_snapshot(client, &contents.join(" and "), credentials, report)?;
     }
     Ok(())
 }
@@ -145,8 +159,8 @@ fn is_not_of_clients(command: &str) -> bool {
 }
 
 /// Looks for data that modules keep beside the keys. A server that refuses MODULE shows its modules only through their
-/// commands and types.
-fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
+/// commands and types. Returns the number of search indexes.
+fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<usize, Trouble> {
     let (name, modules) = (client.name().to_owned(), client.raw(&[b"MODULE", b"LIST"])?);
     let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
     let program = facts.server().0;
@@ -155,6 +169,7 @@ fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> 
             && MODULE_RECORDS.iter().all(|record| record.module != module)
     };
     let is_covered = |module: &str| program == "slotcore" || VALKEY_MODULES.contains(&module) || has_only_types(module);
+    let mut indexes_count = 0;
     for module in modules.filter(|module| !is_covered(module)) {
         let Some(record) = MODULE_RECORDS.iter().find(|record| record.module == module) else {
             report.output.warning(&format!(
@@ -166,26 +181,42 @@ fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> 
         let (noun, found_count) = (record.noun, client.ask(record.listing)?.items().len());
         match found_count {
             0 => report.verdict(true, &format!("{name} has loaded the module {module}, and has no {noun}.")),
-            _ if module == "search" => check_indexes(client, report)?,
+            _ if module == "search" => indexes_count = found_count,
             _ => report.verdict(false, &format!("{name} has {noun} ({found_count}), which slotcore does not support")),
         }
     }
-    Ok(())
+    Ok(indexes_count)
 }
 
-/// Says how search indexes come over, and names those that cannot.
+/// Names the search indexes that not even an import can create.
 fn check_indexes(client: &mut Client, report: &mut Report<'_>) -> Result<(), Trouble> {
     let mut listing = Listing::default();
     listing.add_indexes(client)?;
-    let name = client.name();
-    let verdict = format!(
-        "{name} has search indexes ({}), so a node refuses its files and cannot be its replica; 'slotcore cluster \
-         import' copies the keys with the indexes",
-        listing.names.len()
-    );
-    report.verdict(false, &verdict);
-    listing.problems.iter().for_each(|problem| report.verdict(false, &format!("On {name}, {problem}")));
+    listing.problems.iter().for_each(|problem| report.verdict(false, &format!("On {}, {problem}", client.name())));
     Ok(())
+}
+
+/// Says whether a node loads the snapshot of a server with these `contents`. If not, also what stands against an import.
+fn check_snapshot(
+    client: &mut Client,
+    contents: &str,
+    credentials: &Credentials,
+    report: &mut Report<'_>,
+) -> Result<(), Trouble> {
+    let subject = format!("{} has {contents}", client.name());
+    // A certificate may name only the host.
+    let host = client.name().rsplit_once(':').map_or("", |(host, _)| host);
+    let node = HostPort { host: host.to_owned(), port: client.address().port() };
+    let fault = match refusal_of_snapshot(&node, credentials) {
+        Ok(None) => {
+            report.verdict(true, &format!("{subject}, and a node loads its snapshot."));
+            return Ok(());
+        }
+        Ok(Some(refusal)) => format!("and a node refuses {refusal}"),
+        Err(failure) => format!("which can only be judged by its snapshot: {}", failure.text()),
+    };
+    report.verdict(false, &format!("{subject}, {fault}"));
+    check_indexes(client, report)
 }
 
 /// Whether a DUMP of the key is too short to hold its server up.
@@ -250,8 +281,8 @@ fn ask_each(client: &mut Client, command: &[&[u8]], keys: &[Reply]) -> Result<Ve
     client.pipeline(&Vec::from_iter(keys.iter().map(|key| [command, &[key.bytes()]].concat())))
 }
 
-/// Asks for the type of every key, and names one key of each type that is not supported.
-fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut Report<'_>) -> Result<(), Trouble> {
+/// Asks for the type of every key, and names one key of each type that is not supported. Returns the number of time series.
+fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut Report<'_>) -> Result<usize, Trouble> {
     // For each type: the number of keys, and the first of them.
     let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
     let mut samples = Samples::default();
@@ -280,6 +311,7 @@ fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut
     }
     // These keys have gone since SCAN named them.
     types.remove("none");
+    let series_count = types.get(ModuleKind::TimeSeries.info().name).map_or(0, |(count, _)| *count);
     let (name, mut supported) = (client.name(), Vec::new());
     for (kind, (keys_count, example)) in types {
         if is_supported(&kind) {
@@ -304,7 +336,7 @@ fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut
             .output
             .warning(&format!("{name} writes a later RDB version; start slotcore with rdb-version-check relaxed"));
     }
-    Ok(())
+    Ok(series_count)
 }
 
 #[cfg(test)]

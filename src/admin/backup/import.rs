@@ -14,8 +14,9 @@ use super::indexes::Indexes;
 use super::layout::{Layout, Shard, read_info};
 use super::loader::{Loader, count_keys};
 use super::pipeline::Pipeline;
+use super::series::Rules;
 use super::source::{ACK_INTERVAL, Link, request_snapshot};
-use super::splitter::Splitter;
+use super::splitter::{Item, Splitter};
 use super::writes::{Applier, Origin};
 use super::{expiries, keys};
 use crate::admin::arguments::Settings;
@@ -23,6 +24,8 @@ use crate::admin::arguments::copy::{LoadOptions, SourceOptions, TlsSide};
 use crate::admin::client::{Client, Credentials, HostPort};
 use crate::admin::output::{Output, count};
 use crate::admin::{Failure, threads};
+use crate::base::slot::key_slot;
+use crate::persistence::rdb::series::has_unknown_rules;
 
 /// Events that wait for the main thread. Each has about `CHUNK_BYTES` at most, or one transaction.
 const EVENTS_MAX: usize = 16;
@@ -57,6 +60,7 @@ pub struct Feed {
     /// False while the link is broken.
     pub is_linked: bool,
     origin: Origin,
+    rules: Rules,
     /// `None` once the snapshot is loaded.
     splitter: Option<Splitter>,
     /// The thread reads no writes until this is dropped.
@@ -177,6 +181,24 @@ fn check_source(source: &Layout, credentials: &Credentials, loader: &mut Loader)
     Ok(())
 }
 
+impl Feed {
+    /// Loads the items that these bytes of the snapshot complete.
+    fn load(&mut self, bytes: &[u8], credentials: &Credentials, loader: &mut Loader) -> Result<(), Failure> {
+        let slots = &self.origin.slots;
+        let splitter = self.splitter.as_mut().expect("a snapshot's bytes come before its end");
+        splitter.take(bytes, |item| match item {
+            Item::Key(record, format)
+                if has_unknown_rules(record.kind, &record.value)
+                    && loader.options.target_db(record.db).is_some()
+                    && slots.contains(key_slot(&record.key)) =>
+            {
+                loader.load(&Item::Key(&self.rules.complete(record, &self.node, credentials)?, format), slots)
+            }
+            item => loader.load(&item, slots),
+        })
+    }
+}
+
 impl Import {
     /// Starts the threads. They follow the writes if `reconnect_limit` says how long a link may be broken.
     fn start(
@@ -194,7 +216,10 @@ impl Import {
                 offset: 0,
                 is_linked: true,
                 origin: Origin { slots: shard.slots.clone(), db: 0 },
-                splitter: Some(Splitter::new(format!("the snapshot of {}", shard.primary), None)),
+                splitter: Some(
+                    Splitter::new(format!("the snapshot of {}", shard.primary), None).passing_unknown_rules(),
+                ),
+                rules: Rules::default(),
                 // Writes could overwrite keys that the target had before, so they wait until those are counted.
                 gate: (loader.keys_before() > 0).then_some(gate),
             });
@@ -271,14 +296,12 @@ impl Import {
         };
         let (feed, loader) = (&mut self.feeds[index], &mut self.loader);
         match event {
-            Event::Snapshot(bytes) => {
-                let splitter = feed.splitter.as_mut().expect("a snapshot's bytes come before its end");
-                splitter.take(&bytes, |item| loader.load(&item, &feed.origin.slots))?;
-            }
+            Event::Snapshot(bytes) => feed.load(&bytes, &self.credentials, loader)?,
             Event::SnapshotEnd { offset } => {
                 let splitter = feed.splitter.take().expect("a snapshot ends once");
                 splitter.finish().and_then(|()| splitter.verify_count())?;
                 (feed.offset, feed.origin.db) = (offset, splitter.stream_db());
+                feed.rules.warning().iter().for_each(|line| output.warning(line));
                 // A key that must be sent again has to arrive before the writes to it.
                 loader.settle()?;
             }

@@ -19,6 +19,8 @@
 //! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
 //! | `values` | the two cases in which a value is decoded |
 //! | `fields` | hashes whose fields expire |
+//! | `series` | time series whose rules come from TS.INFO |
+//! | `trial` | whether a node can load a server's snapshot |
 //! | `manifest`, `json` | the files of a backup folder, and the reader of those in JSON |
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
@@ -43,10 +45,12 @@ mod pipeline;
 mod probe;
 mod restore;
 mod save;
+mod series;
 mod source;
 mod splitter;
 mod streams;
 mod target;
+pub mod trial;
 mod values;
 mod writes;
 

@@ -43,11 +43,21 @@ pub struct Splitter {
 impl Splitter {
     /// `total_bytes` is the size of the snapshot, if that is known.
     pub fn new(name: String, total_bytes: Option<u64>) -> Splitter {
+        let splitter = Splitter::like_node(name, total_bytes);
+        Splitter { reader: splitter.reader.passing_peer_indexes(), ..splitter }
+    }
+
+    /// Also gives the time series whose rules cannot be read.
+    pub fn passing_unknown_rules(self) -> Splitter {
+        Splitter { reader: self.reader.passing_unknown_rules(), ..self }
+    }
+
+    /// Refuses the records that a node with `rdb-version-check relaxed` refuses.
+    pub fn like_node(name: String, total_bytes: Option<u64>) -> Splitter {
         Splitter {
             name,
             reader: RecordReader::new(ReaderOptions { checksum: true, total_bytes })
-                .with_version_check(RdbVersionCheck::Relaxed)
-                .passing_peer_indexes(),
+                .with_version_check(RdbVersionCheck::Relaxed),
             format: Format::Redis(0),
             window: Vec::new(),
             wanted_bytes: 0,

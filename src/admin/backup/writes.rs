@@ -6,7 +6,7 @@ use super::indexes::Indexes;
 use super::key_positions::KeyPositions;
 use super::loader::{Loader, count_keys, show_command};
 use super::pipeline::{Pipeline, Purpose};
-use super::{expiries, fields, streams};
+use super::{expiries, fields, series, streams};
 use crate::admin::Failure;
 use crate::admin::reply::Reply;
 use crate::base::number::parse_u64;
@@ -76,6 +76,10 @@ impl Applier {
                         for request in streams::requests_for(words) {
                             self.forward(&request, origin, &mut loader.pipeline)?;
                         }
+                    }
+                    b"TS.ADD" | b"TS.MADD" => {
+                        series::trim_values(&name, &mut words);
+                        self.forward(&words, origin, &mut loader.pipeline)?;
                     }
                     b"FLUSHDB" => flush(db, &origin.slots, loader)?,
                     b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,

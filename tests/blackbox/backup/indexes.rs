@@ -200,6 +200,17 @@ fn indexes_that_cannot_be_created_are_named_before_anything_is_copied() {
 }
 
 #[test]
+fn indexes_that_a_node_loads_pass_the_check() {
+    let peer = Peer::start(REDIS, fs::read("tests/fixtures/redis-stack-7.4-indexes/dump.rdb").expect("the fixture"));
+    peer.answers("MODULE LIST", "[[name search ver :21005]]");
+    peer.answers("FT._LIST", "[all]");
+    peer.answers("SCAN 0 COUNT 1000", "[0 []]");
+    cluster(&["check", "--for-replacement", &peer.address]).must(0, &["search indexes (1), and a node loads"]);
+    peer.answers("PSYNC ? -1", "no");
+    cluster(&["check", "--for-replacement", &peer.address]).must(1, &["can only be judged by its snapshot"]);
+}
+
+#[test]
 fn synonyms_and_dictionaries_are_imported() {
     let peer = redis_with_index();
     peer.answers("FT.SYNDUMP all", "[boy [one] kid [one two]]");

@@ -6,6 +6,7 @@ mod follow;
 mod indexes;
 mod newer_servers;
 mod peer;
+mod series;
 mod targets;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use super::peer::Peer;
 use crate::admin::cluster;
 
 /// A payload of DUMP with this RDB version.
-fn payload(value: &[u8], version: u16) -> Vec<u8> {
+pub fn payload(value: &[u8], version: u16) -> Vec<u8> {
     let mut payload = [value, &version.to_le_bytes()].concat();
     payload.extend(Checksum::of(&payload).to_le_bytes());
     payload

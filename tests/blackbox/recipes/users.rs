@@ -73,3 +73,12 @@ fn the_manual_describes_each_shipped_user() {
         assert!(section.quotes(name).contains(&name), "{name}");
     }
 }
+
+#[test]
+fn the_administrator_checks_for_replacement() {
+    let mut site = Site::secured("");
+    site.start_cluster_of_one("127.0.0.1:7000", "");
+    site.connect("127.0.0.1:7000", "application").must("TS.ADD app:series 1 1");
+    site.run("administrator", "slotcore cluster check --for-replacement 127.0.0.1:7000").must(0, &["TSDB-TYPE (1)"]);
+    site.assert_nothing_was_refused();
+}

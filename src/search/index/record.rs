@@ -23,7 +23,7 @@ pub enum Piece {
     /// A text, tags or a vector, at this place of `Record::bytes`.
     Bytes(Range<usize>),
     Number(f64),
-    /// The field is there, and has no value: it is an empty array.
+    /// The field is there, and has no value: it is null, or an empty array.
     Nothing,
 }
 
@@ -105,6 +105,7 @@ impl Record {
     ) -> Result<(), String> {
         let is_hash = key_type == KeyType::Hash;
         let piece = match (kind, item) {
+            (_, Item::Null) if may_be_array => Piece::Nothing,
             (_, Item::Null) => return Ok(()),
             (FieldKind::Text { .. } | FieldKind::Tag { .. }, Item::Text(text)) => self.copy(text)?,
             (FieldKind::Tag { .. }, Item::Bool(flag)) => self.copy(if flag { b"true" } else { b"false" })?,

@@ -283,9 +283,11 @@ impl<'a> Parser<'a> {
             indexed.map(|word| self.text_leaf(Pattern::Exact(word.clone()))).collect::<SearchResult<Vec<_>>>()?;
         let has_stop_words = nodes.len() < words.len();
         let proximity = Proximity { slop: Some(0), is_ordered: true, is_phrase: true };
-        Ok(match join(nodes, |nodes| Node::And(nodes, proximity)) {
+        // Any document may have a phrase of several stop words.
+        Ok(match join(nodes, |nodes| Node::And(nodes, proximity)).or((words.len() > 1).then_some(Node::All)) {
             Some(node) if has_stop_words => {
-                self.query.phrases.push(Phrase { fields: self.text_fields.clone(), words });
+                let fields = self.text_fields.iter().copied().filter(|field| definition.fields[*field].is_indexed);
+                self.query.phrases.push(Phrase { fields: fields.collect(), words });
                 Node::Checked(self.query.phrases.len() - 1, Box::new(node))
             }
             node => node.unwrap_or_default(),

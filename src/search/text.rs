@@ -9,8 +9,8 @@ use rphonetic::{DoubleMetaphone, Encoder};
 use super::error::{SearchError, SearchResult};
 use crate::base::hash::HashSet;
 
-/// Only words with so many bytes have a stem.
-const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 3..=64;
+/// Longer words have no stem.
+const STEMMED_BYTES_MAX: usize = 64;
 
 /// Only words with so many bytes have a sound.
 const SOUNDED_BYTES: std::ops::RangeInclusive<usize> = 3..=64;
@@ -128,9 +128,21 @@ impl Language {
 
     /// The stem of a word in lower case. `None` if the word is its own stem.
     pub fn stem(self, word: &[u8]) -> Option<Vec<u8>> {
-        let text = str::from_utf8(word).ok().filter(|_| STEMMED_BYTES.contains(&word.len()))?;
+        let text = str::from_utf8(word).ok().filter(|_| word.len() <= STEMMED_BYTES_MAX)?;
         let stem: Cow<'_, str> = Stemmer::new(self.0).stem(text);
         (stem != text && !stem.is_empty()).then(|| stem.into_owned().into_bytes())
+    }
+
+    /// How each word with this stem begins, if it begins with ASCII and has no escape. `None` if that is not known.
+    pub fn beginning_of_forms(self, stem: &[u8]) -> Option<&[u8]> {
+        use frostem::Algorithm::{Danish, English, French, German, Italian, Norwegian, Portuguese, Spanish, Swedish};
+        match self.0 {
+            // A new ending differs in two letters at most, as in "dying" and "die".
+            English => stem.get(..stem.len().saturating_sub(2).max(1)),
+            // These remove no prefix, but some change letters within the word.
+            Danish | French | German | Italian | Norwegian | Portuguese | Spanish | Swedish => stem.get(..1),
+            _ => None,
+        }
     }
 }
 
@@ -175,6 +187,23 @@ mod tests {
         for number in (0..100_000usize).step_by(7) {
             let word: String = (0..5).filter_map(|at| letters.chars().nth(number / 10usize.pow(at) % 10)).collect();
             assert!(term(&word).is_none_or(|term| is_derived(&term)));
+        }
+    }
+
+    #[test]
+    fn a_word_has_the_beginning_that_its_stem_tells() {
+        let letters = || ('a'..='z').map(String::from);
+        let middles = ["", "e", "u", "y", "ä", "é", "k", "at", "ossi"];
+        let endings =
+            " s y ies ied ying ing ingly eed bility bilities ational izer ency ably ogist aux ement ungen ción";
+        for name in "english danish french german italian norwegian portuguese spanish swedish".split(' ') {
+            let language = Language::named(name.as_bytes()).unwrap();
+            for start in letters().flat_map(|letter| middles.map(|middle| format!("{letter}{middle}"))) {
+                for word in endings.split(' ').map(|ending| format!("{start}{ending}")) {
+                    let Some(stem) = language.stem(word.as_bytes()) else { continue };
+                    assert!(word.as_bytes().starts_with(language.beginning_of_forms(&stem).unwrap()), "{name}: {word}");
+                }
+            }
         }
     }
 

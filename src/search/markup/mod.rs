@@ -1,21 +1,20 @@
 //! HIGHLIGHT and SUMMARIZE: marks the words of a query in a text, and cuts the text down to the fragments around them.
 
+mod matches;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use matches::{Match, Wanted};
+
 use super::error::{Quoted, SearchError, SearchResult, refuse};
 use super::query::{Leaf, Pattern, Query};
 use super::schema::{Definition, FieldKind};
-use super::text::{Language, for_each_word, is_in_word, sound_term};
+use super::text::{Language, is_in_word};
 use super::words::Words;
-use crate::base::hash::HashMap;
 use crate::base::sorting::CompactSort;
 
-/// One document is marked without a pause, so its cost is limited. Each word costs 1. The first of equal words costs
-/// [`NEW_WORD_EFFORT`] more, and 1 for each word of the query.
-const EFFORT_MAX: usize = 1 << 20;
-const NEW_WORD_EFFORT: usize = 8;
 /// Each different word of a text is compared with all words of the query.
 const WORDS_MAX: usize = 256;
 const TAG_BYTES_MAX: usize = 1024;
@@ -51,15 +50,6 @@ struct Summary {
     /// The words of a fragment, about.
     words_count: usize,
     separator: Vec<u8>,
-}
-
-/// A word of a text that the query searches for.
-struct Match {
-    bytes: Range<usize>,
-    /// How many words stand before it.
-    position: usize,
-    /// The index of the query's word.
-    wanted: usize,
 }
 
 impl Markup {
@@ -116,7 +106,7 @@ impl Markup {
     }
 
     /// What the reply shows for the text at a path. `None` if that is the text itself. `language` is the document's own.
-    /// `effort` is what the document's other texts have cost. Words beyond [`EFFORT_MAX`] are not marked.
+    /// `effort` is what the document's other texts have cost. Words beyond a limit of that are not marked.
     pub fn apply(
         &self,
         definition: &Definition,
@@ -133,7 +123,14 @@ impl Markup {
         if tags.is_none() && summary.is_none() {
             return None;
         }
-        let matches = self.find_matches(definition, field, text, language.unwrap_or(definition.language), effort);
+        let FieldKind::Text { has_stems, has_sounds, .. } = definition.fields[field].kind else { return None };
+        let wanted = Wanted {
+            patterns: self.wanted.iter().filter(|(fields, _)| fields.contains(&field)).map(|(_, it)| it).collect(),
+            language: has_stems.then(|| language.unwrap_or(definition.language)),
+            has_sounds,
+            stop_words: &definition.stop_words,
+        };
+        let matches = wanted.find_in(text, effort);
         let mut out = Vec::new();
         match summary {
             None => write_marked(text, 0..text.len(), &matches, tags, &mut out),
@@ -146,49 +143,6 @@ impl Markup {
             }
         }
         Some(out)
-    }
-
-    fn find_matches(
-        &self,
-        definition: &Definition,
-        field: usize,
-        text: &[u8],
-        language: Language,
-        effort: &mut usize,
-    ) -> Vec<Match> {
-        let FieldKind::Text { has_stems, has_sounds, .. } = definition.fields[field].kind else { return Vec::new() };
-        let patterns: Vec<(usize, &Pattern)> = (0..)
-            .zip(&self.wanted)
-            .filter(|(_, (fields, _))| fields.contains(&field))
-            .map(|(at, it)| (at, &it.1))
-            .collect();
-        let find_wanted = |word: &[u8]| {
-            let stem = has_stems.then(|| language.stem(word)).flatten();
-            let sound = has_sounds.then(|| sound_term(word)).flatten();
-            let is_related = |pattern: &Pattern| {
-                let Pattern::Expanded(wanted) = pattern else { return false };
-                has_stems && (wanted.stem == word || stem.as_ref() == Some(&wanted.stem))
-                    || sound.is_some() && sound == wanted.sound
-                    || wanted.synonyms.binary_search_by(|synonym| synonym[..].cmp(word)).is_ok()
-            };
-            let found = patterns.iter().find(|(_, pattern)| pattern.matches(word) || is_related(pattern));
-            found.filter(|_| !definition.stop_words.contain(word)).map(|(wanted, _)| *wanted)
-        };
-        let mut known: HashMap<Box<[u8]>, Option<usize>> = HashMap::default();
-        let mut matches = Vec::new();
-        let mut position = 0;
-        let bytes_max = if patterns.is_empty() { 0 } else { EFFORT_MAX.saturating_sub(*effort) * WORD_BYTES };
-        let end = if text.len() > bytes_max { end_of_context(text, 0..bytes_max) } else { text.len() };
-        for_each_word(&text[..end], &mut Vec::new(), &mut |word, bytes| {
-            *effort += 1;
-            let wanted = known.get(word).copied().unwrap_or_else(|| {
-                *effort += NEW_WORD_EFFORT + patterns.len();
-                (*effort < EFFORT_MAX).then(|| *known.entry(word.into()).or_insert(find_wanted(word))).flatten()
-            });
-            matches.extend(wanted.map(|wanted| Match { bytes, position, wanted }));
-            position += 1;
-        });
-        matches
     }
 }
 
@@ -205,14 +159,13 @@ impl Summary {
 
     /// The fragments with the most different words of the query, in the order of the text, each with its matches.
     fn fragments_of<'m>(&self, text: &[u8], matches: &'m [Match]) -> Vec<(Range<usize>, &'m [Match])> {
-        let mut groups: Vec<&[Match]> =
-            matches.chunk_by(|one, next| next.position - one.position <= GAP_WORDS_MAX + 1).collect();
+        let mut groups: Vec<&[Match]> = matches.chunk_by(|_, next| next.gap_words <= GAP_WORDS_MAX).collect();
         groups.compact_sort_by_key(|group| Reverse(group.iter().map(|one| one.wanted).collect::<BTreeSet<_>>().len()));
         groups.truncate(self.fragments_count);
-        groups.compact_sort_by_key(|group| group[0].position);
+        groups.compact_sort_by_key(|group| group[0].bytes.start);
         let core_of = |group: &[Match]| group[0].bytes.start..group[group.len() - 1].bytes.end;
         let with_context = |(at, group): (usize, &&'m [Match])| {
-            let others_count = group[group.len() - 1].position - group[0].position + 1 - group.len();
+            let others_count = group[1..].iter().map(|one| one.gap_words).sum();
             let context_bytes = self.words_count.saturating_sub(others_count) / 2 * WORD_BYTES;
             let floor = at.checked_sub(1).map_or(0, |before| core_of(groups[before]).end);
             let ceiling = groups.get(at + 1).map_or(text.len(), |next| core_of(next).start);

@@ -25,7 +25,7 @@ impl SearchError {
     /// depends on the command.
     pub fn unknown_index(command: &str, name: &[u8]) -> SearchError {
         SearchError(match command {
-            "ft.search" | "ft.aggregate" | "ft.hybrid" | "ft.explain" | "ft.explaincli" => {
+            "ft.search" | "ft.aggregate" | "ft.hybrid" | "ft.profile" | "ft.explain" | "ft.explaincli" => {
                 format!("{}: no such index", Quoted(name))
             }
             "ft.dropindex" | "ft.tagvals" | "ft.spellcheck" => "Unknown Index name".to_owned(),

@@ -16,7 +16,7 @@ const PAGE: &str = "docs/reference/commands.md";
 /// The last rows of the page. The peers run without modules, so they cannot be asked for these.
 const MISSING_OF_MODULES: &str = "\
 | Redis 8.8 with its modules | Those of search that are not listed above, such as \
-    `FT.PROFILE` and `FT.GET` | [Search](../guides/search.md) lacks them |
+    `FT.DROP` and `FT.GET` | [Search](../guides/search.md) lacks them |
 ";
 const PAGE_HEAD: &str = "# Commands
 

@@ -92,6 +92,14 @@ async function checkCursor(client) {
   assert.deepEqual(rows.map(({ genre, books }) => `${genre} ${books}`), ["nature 2", "novel 1"]);
 }
 
+async function checkProfile(client) {
+  const search = await client.ft.profileSearch(INDEX, "*");
+  assert.deepEqual(search.results, await client.ft.search(INDEX, "*"));
+  const aggregate = await client.ft.profileAggregate(INDEX, "*", { LIMITED: true, LOAD: "@year" });
+  assert.equal(aggregate.results.results.length, BOOKS.length);
+  for (const { profile } of [search, aggregate]) assert.deepEqual([profile[0], profile[2]], ["Shards", "Coordinator"]);
+}
+
 async function checkSpelling(client) {
   const mistakes = await client.ft.spellCheck(INDEX, "quiat");
   assert.deepEqual(mistakes.map(({ term }) => term), ["quiat"]);
@@ -125,7 +133,7 @@ async function checkDrop(client) {
 }
 
 async function work(port) {
-  const steps = [create, checkInfo, checkSearch, checkNearest, checkCursor, checkSpelling, checkSynonyms, checkSuggestions, checkDrop];
+  const steps = [create, checkInfo, checkSearch, checkNearest, checkCursor, checkProfile, checkSpelling, checkSynonyms, checkSuggestions, checkDrop];
   for (const RESP of [2, 3]) {
     const client = createClient({ RESP, socket: { host: "127.0.0.1", port, reconnectStrategy: false } });
     await client.connect();

@@ -166,6 +166,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..READ
     },
     CommandSpec {
+        name: "ft.profile",
+        arity: Arity::AtLeast(5),
+        summary: "Runs a query, and also returns its times and how many documents each clause matches.",
+        syntax: "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option [option ...]]",
+        ..READ
+    },
+    CommandSpec {
         name: "ft.cursor",
         arity: Arity::AtLeast(4),
         summary: "Reads or deletes the cursor of an aggregation.",

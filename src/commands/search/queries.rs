@@ -5,6 +5,7 @@
 
 use super::{SearchCall, default_timeout_ms};
 use crate::acl::KeyUse;
+use crate::base::clock::monotonic_us;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
@@ -38,6 +39,7 @@ impl Kind {
             "ft.search" => Kind::Query(QueryCommand::Search),
             "ft.aggregate" => Kind::Query(QueryCommand::Aggregate),
             "ft.hybrid" => Kind::Query(QueryCommand::Hybrid),
+            "ft.profile" => Kind::Query(QueryCommand::Profile),
             "ft.tagvals" => Kind::Query(QueryCommand::TagValues),
             "ft.spellcheck" => Kind::Query(QueryCommand::SpellCheck),
             name @ ("ft.explain" | "ft.explaincli") => Kind::Explain { has_lines: name == "ft.explaincli" },
@@ -130,7 +132,11 @@ pub(super) fn parse(
     catalog: &Catalog,
     index: Listed<'_>,
 ) -> SearchResult<Request> {
-    Request::parse(command, Words(call.args.skip(2)), index.definition, call.defaults, catalog.vocabulary(index.name))
+    let begun_us = (command == QueryCommand::Profile).then(monotonic_us);
+    let words = Words(call.args.skip(2));
+    let mut request = Request::parse(command, words, index.definition, call.defaults, catalog.vocabulary(index.name))?;
+    request.profile.iter_mut().zip(begun_us).for_each(|(profile, begun_us)| profile.start(monotonic_us, begun_us));
+    Ok(request)
 }
 
 fn explanation(text: &str, has_lines: bool, call: &SearchCall<'_>) -> ReplyBuffer {

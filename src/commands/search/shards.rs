@@ -64,7 +64,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
             let Some(Kind::Query(kind)) = Kind::of(&command[0]) else { return Err(CommandError::Syntax) };
             let request = queries::parse(&call, kind, catalog, listed)?;
             timeout_ms = request.timeout_ms.or(timeout_ms);
-            request.plans.into_iter().nth(index).ok_or(CommandError::Syntax)
+            request.plans.into_iter().nth(index).or_else(|| request.profile?.plan(index)).ok_or(CommandError::Syntax)
         };
         let work = match part {
             Part::Count(index) => Work::Count(plan(index)?.query),

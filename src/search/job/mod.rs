@@ -179,9 +179,11 @@ impl Job {
     pub fn query(subject: Subject, mut request: Request, cursor_id: u64) -> Job {
         Job::new(async move |port| {
             let (mut table, unloaded) = subject.first_table(&port, &mut request).await?;
-            let Request { fusion, stages, output, .. } = request;
+            let Request { fusion, stages, output, mut profile, .. } = request;
+            profile.iter_mut().for_each(|profile| profile.note_stage(table.0.len()));
             for stage in &stages {
                 table = run_stage(&port, stage, table.0).await?;
+                profile.iter_mut().for_each(|profile| profile.note_stage(table.0.len()));
             }
             let (mut rows, mut total) = table;
             if let Output::Aggregate { cursor: Some(options), .. } = output {
@@ -201,6 +203,10 @@ impl Job {
                 Output::TagValues => spelling::write_tag_values(&port, reply, rows).await,
                 Output::Spelling(spelling) => spelling::write_spelling(&port, reply, spelling, rows).await,
                 _ => replies::write_rows(&port, reply, &output, total, &mut rows).await,
+            }
+            if let Some(mut profile) = profile {
+                let count = async |index, plan| subject.table(&port, index, plan, true).await.map(|(_, total)| total);
+                buffer = profile.finish(buffer, subject.resp, count).await?;
             }
             Ok(if fusion.is_some() { Outcome::TimedReply(buffer) } else { Outcome::Reply(buffer) })
         })

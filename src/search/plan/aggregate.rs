@@ -66,6 +66,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         output: Output::Aggregate { layout, cursor },
         timeout_ms: options.timeout_ms,
         dialect: options.query.dialect,
+        profile: None,
     })
 }
 

@@ -118,6 +118,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         output: Output::Hybrid { layout },
         timeout_ms: options.timeout_ms,
         dialect: options.query.dialect,
+        profile: None,
     })
 }
 

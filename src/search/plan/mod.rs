@@ -1,18 +1,20 @@
 //! What a command asks for: the [`Plan`] that each core runs, and what becomes of the rows then.
 //!
 //! `search`, `aggregate` and `hybrid` read the three commands with rows. They share `options`, and the last two the
-//! `pipeline`. `terms` reads the commands that list the terms of an index.
+//! `pipeline`. `terms` reads the commands that list the terms of an index, and `profile` has FT.PROFILE.
 
 mod aggregate;
 mod hybrid;
 mod options;
 mod pipeline;
+mod profile;
 mod search;
 mod terms;
 
 pub use hybrid::Fusion;
 pub use options::Defaults;
 use options::Options;
+pub use profile::Profile;
 pub use search::SEARCH_COLUMNS;
 pub use terms::{Spelling, TERM_COLUMNS, term_row};
 
@@ -33,6 +35,7 @@ pub enum QueryCommand {
     Search,
     Aggregate,
     Hybrid,
+    Profile,
     TagValues,
     SpellCheck,
 }
@@ -50,6 +53,7 @@ pub struct Request {
     pub timeout_ms: Option<u64>,
     /// That of its query, 1 to 4.
     pub dialect: usize,
+    pub profile: Option<Box<Profile>>,
 }
 
 /// What a core does with its documents.
@@ -168,6 +172,7 @@ impl Request {
             QueryCommand::Search => search::parse(words, definition, options),
             QueryCommand::Aggregate => aggregate::parse(words, definition, options),
             QueryCommand::Hybrid => hybrid::parse(words, definition, options),
+            QueryCommand::Profile => profile::parse(words, definition, options),
             QueryCommand::TagValues => terms::parse_tag_values(words, definition, options),
             QueryCommand::SpellCheck => terms::parse_spell_check(words, definition, options),
         }

@@ -158,6 +158,7 @@ impl<'a> Search<'a> {
             output: Output::Search { layout, with_scores, with_payloads, with_sort_keys },
             timeout_ms: options.timeout_ms,
             dialect: options.query.dialect,
+            profile: None,
         })
     }
 

@@ -123,5 +123,6 @@ fn request(leaves: Vec<Leaf>, output: Output, options: &Options<'_>) -> Request 
         output,
         timeout_ms: options.timeout_ms,
         dialect: options.query.dialect,
+        profile: None,
     }
 }

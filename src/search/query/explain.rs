@@ -32,6 +32,13 @@ pub fn explain(query: &Query, definition: &Definition) -> String {
     out.text
 }
 
+/// The same for one of the query's nodes, in one line.
+pub fn explain_in_line(node: &Node, query: &Query, definition: &Definition) -> String {
+    let mut out = Explanation { query, definition, text: String::new(), depth: 0 };
+    out.node(node);
+    Vec::from_iter(out.text.lines().map(str::trim_start)).join(" ")
+}
+
 impl Explanation<'_> {
     fn node(&mut self, node: &Node) {
         match node {

@@ -8,7 +8,7 @@ mod pattern;
 mod phrase;
 mod vectors;
 
-pub use explain::explain;
+pub use explain::{explain, explain_in_line};
 pub use fields::{read_area, read_range};
 pub use parser::parse;
 pub use pattern::{FUZZY_CHARACTERS_MAX, Pattern, Word};

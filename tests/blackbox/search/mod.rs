@@ -4,6 +4,7 @@ mod cluster;
 mod copies;
 mod graph_files;
 mod keys;
+mod profiles;
 mod replies;
 mod rights;
 mod series;

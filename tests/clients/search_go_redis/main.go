@@ -151,6 +151,17 @@ func checkCursor(client *redis.Client) {
 	equal(page[1], any(int64(0)))
 }
 
+// go-redis has no method for this command.
+func checkProfile(client *redis.Client) {
+	reply := must(client.Do(ctx, "FT.PROFILE", index, "AGGREGATE", "QUERY", "*", "SORTBY", 1, "@year").Result())
+	parts, _ := reply.([]any)
+	if named, isMap := reply.(map[any]any); isMap {
+		parts = []any{named["Results"], named["Profile"]}
+	}
+	equal(valuesOf(parts[0], "year"), []any{"1990", "2005", "2020"})
+	equal(valuesOf(valuesOf(valuesOf(parts[1], "Shards"), "Iterators profile"), "Counter"), []any{int64(3)})
+}
+
 func checkSpelling(client *redis.Client) {
 	mistakes := must(client.FTSpellCheck(ctx, index, "quiat").Result())
 	equal(len(mistakes), 1)
@@ -192,7 +203,7 @@ func main() {
 		log.Fatal("the only argument is the server's port")
 	}
 	steps := []func(*redis.Client){
-		create, checkInfo, checkSearch, checkNearest, checkAggregate, checkCursor, checkSpelling, checkSynonyms, checkSuggestions, checkDrop,
+		create, checkInfo, checkSearch, checkNearest, checkAggregate, checkCursor, checkProfile, checkSpelling, checkSynonyms, checkSuggestions, checkDrop,
 	}
 	for _, protocol := range []int{2, 3} {
 		client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + os.Args[1], Protocol: protocol, ReadTimeout: patience, MaxRetries: -1})

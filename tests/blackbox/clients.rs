@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::cluster_one_node::own_all_slots;
-use crate::support::{Kind, Server, on_both, on_both_with};
+use crate::support::{Kind, Server, on_both, on_both_with, skip};
 
 /// Runs a program with `input` on its stdin; panics unless it ends with status 0.
 fn run(program: &str, args: &[&str], input: &str) -> String {
@@ -129,18 +129,18 @@ fn redis_py(server: &Server, mode: &str) {
 }
 
 /// A file or folder that tools/test installs if it can. Without it the test is skipped.
-fn installed(path: &str, test: &str) -> Option<String> {
-    let path = format!("{}/target/{path}", env!("CARGO_MANIFEST_DIR"));
+fn installed(client: &str, path: &str, installer: &str) -> Option<String> {
+    let path = format!("{}/target/{client}/{path}", env!("CARGO_MANIFEST_DIR"));
     let exists = Path::new(&path).exists();
     if !exists {
-        println!("SKIPPED {test}: tools/test could not install it");
+        skip("search", &format!("{client} is not installed (tools/test does that with {installer})"));
     }
     exists.then_some(path)
 }
 
 #[test]
 fn node_redis_can_search() {
-    let Some(modules) = installed("node-redis/node_modules", "search with node-redis") else { return };
+    let Some(modules) = installed("node-redis", "node_modules", "npm") else { return };
     let server = Server::slotcore(&[]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/search_node_redis.js");
     run("env", &[&format!("NODE_PATH={modules}"), "node", script, &server.port.to_string()], "");
@@ -148,7 +148,7 @@ fn node_redis_can_search() {
 
 #[test]
 fn go_redis_can_search() {
-    let Some(program) = installed("go-redis/search", "search with go-redis") else { return };
+    let Some(program) = installed("go-redis", "search", "Go") else { return };
     run(&program, &[&Server::slotcore(&[]).port.to_string()], "");
 }
 
@@ -171,8 +171,8 @@ fn real_clients_work_with_tls_and_a_user_for_each_job() {
     let output =
         Command::new(python()).arg(script).args(Kind::Slotcore.command_line()).output().expect("python starts");
     let text = String::from_utf8_lossy(&output.stdout);
-    for line in text.lines().filter(|line| line.starts_with("SKIPPED")) {
-        writeln!(std::io::stderr(), "{line}").expect("stderr");
+    for (what, why) in text.lines().filter_map(|line| line.strip_prefix("SKIPPED ")?.split_once(": ")) {
+        skip(what, why);
     }
     assert!(text.trim_end().ends_with("all passed"), "{}{text}", String::from_utf8_lossy(&output.stderr));
 }

@@ -10,11 +10,10 @@ mod requests;
 mod stalls;
 
 use std::fs;
-use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Client, Server};
+use crate::support::{Client, Server, skip};
 
 const FILE: &str = "counts";
 /// Callgrind slows the server down some fifty times.
@@ -24,11 +23,6 @@ const LIMIT: Duration = Duration::from_secs(120);
 struct Counted {
     server: Server,
     client: Client,
-}
-
-/// Says past the capture of the test's output that a test is left out.
-fn skip(test: &str, why: &str) {
-    std::io::stderr().write_all(format!("SKIPPED {test}: {why}\n").as_bytes()).expect("stderr");
 }
 
 impl Counted {

@@ -12,6 +12,7 @@ pub mod reply;
 mod retry;
 pub mod saturation;
 pub mod server;
+mod skips;
 pub mod small_disk;
 pub mod table;
 
@@ -20,6 +21,7 @@ pub use events::check_published;
 pub use reply::{Reply, Value};
 pub use saturation::Saturation;
 pub use server::{Kind, Server};
+pub use skips::skip;
 pub use table::{check, on_both, on_both_with};
 
 use std::ops::Deref;

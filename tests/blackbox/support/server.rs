@@ -8,7 +8,6 @@
 //! a run with [saturated nodes](super::saturation).
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -60,8 +59,7 @@ impl Kind {
         let answer = Command::new(program).arg("--version").output();
         let is_there = answer.as_ref().is_ok_and(|output| output.status.success());
         if !is_there {
-            let line = format!("SKIPPED {test}: {self:?} is not installed (tools/test does that with micromamba)\n");
-            std::io::stderr().write_all(line.as_bytes()).expect("stderr");
+            super::skip(test, &format!("{self:?} is not installed (tools/test does that with micromamba)"));
         }
         is_there
     }

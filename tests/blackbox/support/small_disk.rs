@@ -3,7 +3,6 @@
 //! Root may make the namespace; others may where the kernel lets them have user namespaces. It ends with the server, and
 //! the test reaches into it through the server's entry in /proc.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -36,8 +35,7 @@ pub fn can_be_mounted(test: &str) -> bool {
         }
     });
     if let Some(reason) = refusal {
-        let line = format!("SKIPPED {test}: no file system can be mounted here: {reason}\n");
-        std::io::stderr().write_all(line.as_bytes()).expect("stderr");
+        super::skip(test, &format!("no file system can be mounted here: {reason}"));
     }
     refusal.is_none()
 }

@@ -1,4 +1,4 @@
-"""The options of `tools/bench --only search`, and the order of its three parts."""
+"""The options of `tools/bench --only search`, and the order of its parts."""
 
 import argparse
 import pathlib
@@ -6,11 +6,11 @@ import pathlib
 from benchmark import programs, summary
 from benchmark.rounds import Report
 from benchmark.run import Run
-from benchmark.search import documents, images, vectors, waits
+from benchmark.search import cores, documents, images, vectors, waits
 from benchmark.search.servers import REFERENCE, templates
 from benchmark.server import Failure
 
-PARTS = {"documents": documents.table, "vectors": vectors.table, "waits": waits.table}
+PARTS = {"documents": documents.table, "vectors": vectors.table, "cores": cores.table, "waits": waits.table}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,6 +29,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search-vectors", type=int, default=20_000, help="of the part vectors (default 20,000, at most 60,000)"
     )
     group.add_argument(
+        "--search-sizes", type=sizes, default=[10_000, 100_000], help="of the part cores (default 10000,100000)"
+    )
+    group.add_argument(
         "--search-wait-documents", type=int, default=1_000_000, help="of the part waits (default 1,000,000)"
     )
     group.add_argument(
@@ -45,6 +48,13 @@ def part_names(text: str) -> list[str]:
     if unknown := set(names) - set(PARTS):
         raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))} is not one of {', '.join(PARTS)}")
     return names
+
+
+def sizes(text: str) -> list[int]:
+    counts = [int(word) for word in text.split(",")]
+    if min(counts) < vectors.NEAREST_COUNT:
+        raise argparse.ArgumentTypeError(f"each size must be at least {vectors.NEAREST_COUNT}")
+    return counts
 
 
 def tables(run: Run) -> Report:

@@ -1,5 +1,7 @@
 """What the parts of `--only search` share: their servers, the wait for an index, and the CPU time of queries."""
 
+import contextlib
+import itertools
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -76,15 +78,18 @@ def replies(server: Server, queries: Sequence[bytes]) -> list[Any]:
     return found
 
 
-def query_cpu_us(server: Server, queries: Sequence[bytes]) -> float:
+def query_cpu_us(server: Server, queries: Sequence[bytes], connections_count: int = 1) -> float:
     """The mean CPU time of a query. It sends only whole passes, so a faster server gets the same mix."""
     batches = in_batches(queries, QUERIES_PIPELINE)
     sent_count = 0
-    with server.explained(), server.connect(INDEXING_LIMIT_S) as connection:
+    with server.explained(), contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(server.connect(INDEXING_LIMIT_S)) for _ in range(connections_count)]
+        for connection in connections:
+            connection.call("PING")
         before_ns = server.cpu_ns()
         deadline = time.monotonic() + SPAN_S
         while not sent_count or time.monotonic() < deadline:
-            for batch in batches:
+            for batch, connection in zip(batches, itertools.cycle(connections)):
                 connection.exchange(batch)
             sent_count += len(queries)
         return (server.cpu_ns() - before_ns) / sent_count / 1000

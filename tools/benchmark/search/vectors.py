@@ -22,6 +22,7 @@ from benchmark.search import images, servers
 from benchmark.search.servers import INDEX, REFERENCE, WRITES_PIPELINE, in_batches
 from benchmark.server import Failure, Server
 
+FLOAT_BYTES = 4
 M = 16
 EF_CONSTRUCTION = 200
 EF_MAX = 2560
@@ -51,14 +52,15 @@ class Graph(abc.ABC):
 class Field(Graph):
     """A vector field of an index. A FLAT field is exact and has no EF."""
 
-    def __init__(self, server: Server, is_flat: bool = False) -> None:
+    def __init__(self, server: Server, is_flat: bool = False, ef_construction: int = EF_CONSTRUCTION) -> None:
         self.name = server.name
         self.server = server
         self.is_flat = is_flat
+        self.ef_construction = ef_construction
 
     def add(self, vectors: Sequence[bytes]) -> int:
-        settings = ["TYPE", "FLOAT32", "DIM", images.DIMENSIONS, "DISTANCE_METRIC", "COSINE"]
-        settings += [] if self.is_flat else ["M", M, "EF_CONSTRUCTION", EF_CONSTRUCTION]
+        settings = ["TYPE", "FLOAT32", "DIM", len(vectors[0]) // FLOAT_BYTES, "DISTANCE_METRIC", "COSINE"]
+        settings += [] if self.is_flat else ["M", M, "EF_CONSTRUCTION", self.ef_construction]
         algorithm = "FLAT" if self.is_flat else "HNSW"
         self.server.call("FT.CREATE", INDEX, "SCHEMA", "image", "VECTOR", algorithm, len(settings), *settings)
         writes = [request("HSET", number, "image", vector) for number, vector in enumerate(vectors)]
@@ -145,14 +147,22 @@ class Faiss(Graph):
         return (time.thread_time_ns() - before_ns) / sent_count / 1000
 
 
+def true_neighbors(run: Run, vectors: Sequence[bytes], queries: Sequence[bytes]) -> Neighbors:
+    with servers.start_slotcore(run) as server:
+        exact = Field(server, is_flat=True)
+        exact.add(vectors)
+        return exact.nearest(queries, 0)
+
+
+def recall_of(graph: Graph, queries: Sequence[bytes], truth: Neighbors, ef: int) -> float:
+    """The share of the true neighbors that the graph finds."""
+    pairs = zip(graph.nearest(queries, ef), truth, strict=True)
+    return sum(len(found & true) for found, true in pairs) / (NEAREST_COUNT * len(truth))
+
+
 def smallest_ef(graph: Graph, queries: Sequence[bytes], truth: Neighbors) -> tuple[int, float]:
     """The EF and its recall. It doubles the EF and then bisects, because the recall grows with it."""
-
-    @functools.cache
-    def recall(ef: int) -> float:
-        pairs = zip(graph.nearest(queries, ef), truth, strict=True)
-        return sum(len(found & true) for found, true in pairs) / (NEAREST_COUNT * len(truth))
-
+    recall = functools.cache(functools.partial(recall_of, graph, queries, truth))
     low = high = NEAREST_COUNT
     while recall(high) < RECALL_MIN:
         if high >= EF_MAX:
@@ -184,10 +194,7 @@ def table(run: Run) -> Report:
     count = run.options.search_vectors
     vectors = images.read(run.options.search_images / images.TRAINING_FILE, count)
     queries = images.read(run.options.search_images / images.TEST_FILE, min(QUERIES_MAX, count // NEAREST_COUNT))
-    with servers.start_slotcore(run) as server:
-        exact = Field(server, is_flat=True)
-        exact.add(vectors)
-        truth = exact.nearest(queries, 0)
+    truth = true_neighbors(run, vectors, queries)
 
     add_us: dict[str, float] = {}
     efs: dict[str, int] = {}

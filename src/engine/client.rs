@@ -120,6 +120,8 @@ pub struct Caller {
     pub no_touch: bool,
     /// CLIENT NO-EVICT: `maxmemory-clients` does not close the client.
     pub no_evict: bool,
+    /// CLIENT REPLY BOUNDED: a read with a long reply fails.
+    pub bounds_replies: bool,
     /// ASKING came before this command.
     pub asking: bool,
     pub routing: RoutingOptions,
@@ -162,6 +164,7 @@ impl Caller {
             resp: RespVersion::V2,
             no_touch: false,
             no_evict: true,
+            bounds_replies: false,
             asking: false,
             routing: RoutingOptions::default(),
             is_slot_open: false,
@@ -285,6 +288,7 @@ pub struct Client {
     pub asking: bool,
     pub no_evict: bool,
     pub no_touch: bool,
+    pub bounds_replies: bool,
     pub is_import_source: bool,
     pub monitor: bool,
     pub reply_mode: ReplyMode,
@@ -415,6 +419,7 @@ impl Client {
             is_tls: false,
             asking: false,
             no_evict: false,
+            bounds_replies: false,
             no_touch: false,
             is_import_source: false,
             monitor: false,
@@ -493,6 +498,7 @@ impl Client {
             resp: self.resp,
             no_touch: self.no_touch,
             no_evict: self.no_evict,
+            bounds_replies: self.bounds_replies,
             asking: self.asking,
             routing: self.routing,
             is_slot_open: false,
@@ -560,6 +566,7 @@ impl Client {
         (self.db, self.resp, self.authenticated, self.routing) = (db, resp, authenticated, routing);
         (self.user, self.is_import_source) = (copy.user, copy.is_import_source);
         (self.no_evict, self.no_touch, self.reply_mode) = (copy.no_evict, copy.no_touch, copy.reply_mode);
+        self.bounds_replies = copy.bounds_replies;
         self.fieldsets = copy.fieldsets;
     }
 
@@ -626,6 +633,7 @@ impl Client {
         self.routing.set_readonly(false);
         self.asking = false;
         self.no_evict = false;
+        self.bounds_replies = false;
         self.no_touch = false;
         self.monitor = false;
         self.transaction = None;

@@ -340,7 +340,7 @@ fn timed_with(
     core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
-    let is_limited = core.limits_replies;
+    let is_limited = core.limits_replies | call.caller.bounds_replies;
     if is_limited {
         output.allow(memory_limit::allowance_of(core, call));
     }
@@ -352,7 +352,7 @@ fn timed_with(
         && let Some(overrun) = output.end_allowance()
         && outcome.is_ok()
     {
-        outcome = memory_limit::handle_overrun(core, &call.caller, overrun);
+        outcome = memory_limit::handle_overrun(core, &call.caller, call.command, overrun);
     }
     let failed = outcome.is_err();
     if let Err(error) = outcome {

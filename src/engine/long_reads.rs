@@ -190,7 +190,7 @@ pub fn run_slice(core: &mut Core) {
     let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
     reads.discard(running.read);
     let result = result.and_then(|mut reply| match reply.end_allowance() {
-        Some(overrun) => memory_limit::handle_overrun(core, &running.caller, overrun).map(|()| reply),
+        Some(overrun) => memory_limit::handle_overrun(core, &running.caller, running.command, overrun).map(|()| reply),
         None => Ok(reply),
     });
     let reply = Box::new(result.unwrap_or_else(|error| {

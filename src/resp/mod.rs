@@ -16,3 +16,7 @@ pub use lookahead::{LOOKAHEAD_MAX, Lookahead, Stopped, small_number};
 pub use reply::{Deferred, Reply, RespVersion};
 pub use request::{LARGE_BYTES_MIN, Parse, ProtocolError, REQUEST_BYTES_MAX, RequestLimits, RequestParser};
 pub use write::{write_head, write_request, write_word};
+
+/// After CLIENT REPLY BOUNDED, a read whose reply grows beyond about so many bytes gets [`REPLY_TOO_LONG`].
+pub const BOUNDED_REPLY_BYTES: usize = 1 << 20;
+pub const REPLY_TOO_LONG: &str = "ERR the reply is too long for CLIENT REPLY BOUNDED";

@@ -55,11 +55,14 @@ pub(super) fn set_info(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// CLIENT REPLY <ON | OFF | SKIP>: only ON answers; the runtime drops what others answer meanwhile.
+/// CLIENT REPLY <ON | OFF | SKIP | BOUNDED>. The runtime drops the replies after OFF and SKIP. BOUNDED is like ON, but
+/// reads with long replies fail.
 pub(super) fn reply(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let mode = &args[2];
     let client = cx.client();
-    if mode.eq_ignore_ascii_case(b"on") {
+    let is_bounded = mode.eq_ignore_ascii_case(b"bounded");
+    if is_bounded || mode.eq_ignore_ascii_case(b"on") {
+        client.bounds_replies = is_bounded;
         client.reply_mode = ReplyMode::On;
         cx.reply.ok();
     } else if mode.eq_ignore_ascii_case(b"off") {

@@ -1,4 +1,5 @@
-//! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients` and `maxmemory-work`.
+//! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients`, `maxmemory-work`, and
+//! CLIENT REPLY BOUNDED.
 
 use super::clients::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, keeps_reply};
 use super::work::{pipeline_limit_bytes, update_budget};
@@ -7,7 +8,8 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::spec::Flags;
-use crate::resp::{Allowance, Overrun, ReplyBuffer};
+use crate::engine::table::CommandId;
+use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Overrun, REPLY_TOO_LONG, ReplyBuffer};
 
 /// The client is closed before it gets this, but every request needs a reply.
 const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds maxmemory-clients");
@@ -17,7 +19,20 @@ const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds m
 pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
     let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
     let memory_bytes = if may_refuse(core, call) { core.memory.work.limit_bytes() } else { usize::MAX };
-    Allowance { length_bytes: output_bytes.min(client_bytes_max(core, &call.caller)), memory_bytes }
+    let mut length_bytes = output_bytes.min(client_bytes_max(core, &call.caller));
+    if is_bounded(core, &call.caller, call.command) {
+        length_bytes = length_bytes.min(BOUNDED_REPLY_BYTES);
+    }
+    Allowance { length_bytes, memory_bytes }
+}
+
+/// Whether CLIENT REPLY BOUNDED applies. It does not within a transaction or a script, or to the parts of a split request.
+#[inline]
+fn is_bounded(core: &Core, caller: &Caller, command: CommandId) -> bool {
+    caller.bounds_replies
+        && command.spec().flags.has(Flags::READONLY)
+        && !(caller.must_not_wait || core.running.in_script)
+        && !core.journal.ordering.is_in_part()
 }
 
 /// Handles a reply that has outgrown [`allowance_of`]. For a limit of clients, its client is closed.
@@ -25,9 +40,17 @@ pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
 /// # Errors
 /// What replaces the reply.
 #[cold]
-pub fn handle_overrun(core: &mut Core, caller: &Caller, overrun: Overrun) -> Result<(), CommandError> {
+pub fn handle_overrun(
+    core: &mut Core,
+    caller: &Caller,
+    command: CommandId,
+    overrun: Overrun,
+) -> Result<(), CommandError> {
     if overrun == Overrun::Memory {
         return Err(core.memory.work.refusal());
+    }
+    if is_bounded(core, caller, command) {
+        return Err(CommandError::text_static(REPLY_TOO_LONG));
     }
     if execute::reply_bytes_max(core, caller).is_some_and(|bytes| bytes <= client_bytes_max(core, caller)) {
         return execute::note_cut_reply(core, caller);
@@ -55,7 +78,7 @@ pub fn charge_reply(
     }
     let client_id = call.caller.client.id;
     if is_overrun_by(core, &call.caller) && may_refuse(core, call) {
-        return handle_overrun(core, &call.caller, Overrun::Memory);
+        return handle_overrun(core, &call.caller, call.command, Overrun::Memory);
     }
     if core.memory.work.is_on() && core.memory.work.note_reply(client_id, output.own_bytes_of_last(reply_bytes)) {
         update_budget(core);

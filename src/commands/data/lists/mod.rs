@@ -136,6 +136,7 @@ fn lindex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// LRANGE key start stop.
 fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    const FIRST_RUN_COUNT: usize = 1024;
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let Some(list) = cx.keyspace.read_as::<List>(db, key)? else {
@@ -144,7 +145,13 @@ fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (first, count) = span(start, stop, list.len());
     cx.reply.array(count);
-    list.for_each(first, count, End::Front, |item| write_item(&mut cx.reply, item));
+    // A reply that is cut off ends after its run. The runs double, since each seeks its first element.
+    let mut done_count = 0;
+    while done_count < count && !cx.reply.is_cut_off() {
+        let run_count = done_count.max(FIRST_RUN_COUNT).min(count - done_count);
+        list.for_each(first + done_count, run_count, End::Front, |item| write_item(&mut cx.reply, item));
+        done_count += run_count;
+    }
     Ok(())
 }
 

@@ -66,6 +66,9 @@ fn reply_entries<'a>(reply: &mut Reply<'_>, entries: impl Iterator<Item = Entry<
     for entry in entries.take(at_most(count)) {
         reply_entry(reply, &entry);
         replied += 1;
+        if reply.is_cut_off() {
+            break;
+        }
     }
     reply.finish(array, replied);
     replied

@@ -21,6 +21,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/charts.js", SCRIPT, include_str!("page/charts.js")),
     ("/compression.js", SCRIPT, include_str!("page/compression.js")),
     ("/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/details.js", SCRIPT, include_str!("page/details.js")),
     ("/dialog.js", SCRIPT, include_str!("page/dialog.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/format.js", SCRIPT, include_str!("page/format.js")),

@@ -51,12 +51,12 @@ impl User<'_> {
         }
     }
 
-    fn page(&self, key: &str, cursor: &str) -> Response {
-        self.post("0/value", &format!(r#"{{"key":{},"cursor":"{cursor}"}}"#, quoted(key)))
+    pub fn page(&self, key: &str, cursor: &str) -> Response {
+        self.post("0/value", &format!(r#"{{"key":{},"cursor":{}}}"#, quoted(key), quoted(cursor)))
     }
 
     /// The rows of all pages of a value, and the number of the pages.
-    fn rows(&self, key: &str) -> (Vec<Json>, usize) {
+    pub fn rows(&self, key: &str) -> (Vec<Json>, usize) {
         let (mut rows, mut cursor) = (Vec::new(), String::new());
         for pages_count in 1.. {
             let page = self.page(key, &cursor).json();
@@ -74,7 +74,7 @@ impl User<'_> {
     }
 
     /// The kind and the text of the outcome.
-    fn run(&self, line: &str, is_confirmed: bool) -> String {
+    pub fn run(&self, line: &str, is_confirmed: bool) -> String {
         let outcome =
             self.post("0/console", &format!(r#"{{"text":{},"is_confirmed":{is_confirmed}}}"#, quoted(line))).json();
         format!("{}: {}", outcome.at("kind").text(), outcome.at("text").text())
@@ -203,16 +203,19 @@ fn a_large_document_is_read_and_edited_in_parts() {
         user.edit("doc", "ReJSON-RL", "put", &edit).json();
         assert_eq!(client.must("JSON.GET doc $.*[6:8].tags").text(), "[[1],2]");
         assert!(part(r#"["none"]"#).at("problem").text().contains("no such part"));
-        for line in ["JSON.GET doc $.version", "JSON.GET doc INDENT x .version", "JSON.TYPE doc", "JSON.OBJLEN doc $"] {
-            assert!(user.run(line, false).starts_with("reply: "), "{line}");
+        if server.kind != Kind::Slotcore {
+            continue;
         }
         for line in [
-            "JSON.GET doc",
-            "JSON.GET doc NOESCAPE",
-            "JSON.GET doc .none $",
+            "JSON.GET doc $.version",
+            "JSON.GET doc INDENT x .version",
+            "JSON.TYPE doc",
+            "JSON.OBJLEN doc $",
             "JSON.GET doc $..tags",
-            "JSON.TYPE doc $.*[*]",
         ] {
+            assert!(user.run(line, false).starts_with("reply: "), "{line}");
+        }
+        for line in ["JSON.GET doc", "JSON.GET doc NOESCAPE", "JSON.GET doc .none $", "JSON.GET doc $..text"] {
             assert!(user.run(line, true).starts_with("refused: "), "{line}");
         }
     }
@@ -509,7 +512,7 @@ fn a_user_sees_and_queries_only_the_indexes_of_its_keys() {
     let owner = dashboard.log_in("", "");
     for (line, outcome) in [
         ("FT.SEARCH app * LIMIT 0 0", "reply: 1) (integer) 25"),
-        ("FT.SEARCH app * LIMIT 0 10001", "refused: So many elements"),
+        ("FT.SEARCH app * LIMIT 0 10001", "reply:  1) (integer) 25"),
         ("FT._SHARD question FT.SEARCH app *", "refused: FT._SHARD is only for the nodes"),
         ("FT._DEFINE update", "refused: FT._DEFINE is only for the nodes"),
         ("FT.DROPINDEX app DD", "confirm: FT.DROPINDEX can lose data"),

@@ -4,9 +4,11 @@
 mod api;
 pub mod browser;
 mod compression;
+mod console;
 mod data;
 pub mod http;
 mod page;
+mod values;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};

@@ -5,13 +5,14 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::keys::memory_usage;
-use super::limits::{self, Permission, Sizes, Spec};
+use super::limits::{self, Facts, Permission, Spec};
 use super::{Error, Nodes, accepted};
 use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::text::{escaped, plain, printable};
 use crate::admin::reply::Reply;
 use crate::base::slot::key_slot;
 use crate::base::words::split_words;
+use crate::resp::{BOUNDED_REPLY_BYTES, REPLY_TOO_LONG};
 
 /// A reply is cut after so many bytes of text.
 const OUTPUT_BYTES_MAX: usize = 128 << 10;
@@ -52,7 +53,7 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
         None => nodes.first_answering()?,
     };
     let client = nodes.client(member)?;
-    let Some(spec) = spec_of(client, &words)? else {
+    let Some(mut spec) = spec_of(client, &words)? else {
         return Ok(Outcome {
             kind: "error",
             text: format!("ERR unknown command '{}'", printable(&words[0])),
@@ -60,26 +61,34 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
         });
     };
     let keys = if spec.has_keys { keys_of(client, &spec, &request)? } else { Reply::Nil };
-    let mut sizes = Sizes::default();
-    if spec.name == "keys" || spec.name == "ft.aggregate" {
-        sizes.keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
+    spec.complexity = complexity_of(client, &spec.name)?;
+    let mut facts = Facts { keys_count: keys.items().len(), ..Facts::default() };
+    if spec.may_walk_keys() {
+        facts.all_keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
     }
     if let Some(key) = keys.items().first() {
         member = nodes.owner(key_slot(key.bytes()))?;
-        let whole = |key| (key, memory_usage(key));
-        let requests = match limits::measures(&spec, &request) {
-            Some(parts) => parts.into_iter().map(|request| (key.bytes(), request)).collect(),
-            None => keys.items().iter().map(Reply::bytes).map(whole).collect(),
-        };
-        sizes.keys_bytes = size_of(nodes, requests)?;
+        facts.keys_bytes = size_of(nodes, keys.items())?;
     }
-    let not_run = |kind, text| Ok(Outcome { kind, text, node: Some(nodes.members[member].id.clone()) });
-    match limits::judge(&spec, &words, sizes, allows_changes) {
-        Permission::Refuse(reason) => return not_run("refused", reason),
-        Permission::Confirm(warning) if !line.is_confirmed => return not_run("confirm", warning),
+    facts.bounds_replies = nodes.bound_replies(member)?;
+    let node = Some(nodes.members[member].id.clone());
+    let without_reply = |kind, text| Ok(Outcome { kind, text, node });
+    match limits::judge(&spec, &words, facts, allows_changes) {
+        Permission::Refuse(reason) => return without_reply("refused", reason),
+        Permission::Confirm(warning) if !line.is_confirmed => return without_reply("confirm", warning),
         Permission::Run | Permission::Confirm(_) => {}
     }
-    let (member, reply) = nodes.send(member, &request)?;
+    let (member, reply) = match nodes.send(member, &request) {
+        Ok((_, Reply::Error(text))) if text == REPLY_TOO_LONG.as_bytes() => {
+            let limit_mib = BOUNDED_REPLY_BYTES >> 20;
+            let advice = "Ask for a part, or use the key browser.";
+            return without_reply("refused", format!("The reply has more than {limit_mib} MiB. {advice}"));
+        }
+        Err(trouble) if trouble.is_too_long() => {
+            return without_reply("error", "The command has run, but its reply is too long to show.".to_owned());
+        }
+        answer => answer?,
+    };
     let mut text = String::new();
     show(&reply, 0, &mut text);
     if text.len() > OUTPUT_BYTES_MAX {
@@ -123,20 +132,23 @@ fn keys_of(client: &mut Client, spec: &Spec, request: &[&[u8]]) -> Result<Reply,
     if keys.bytes().starts_with(b"NOPERM ") { Err(lacks_command()) } else { Ok(keys) }
 }
 
-/// The sum of the sizes that these requests about keys return, as far as it matters to `limits`.
-fn size_of(nodes: &mut Nodes, requests: Vec<(&[u8], Vec<&[u8]>)>) -> Result<u64, Error> {
-    let mut sum_bytes = if requests.len() > MEASURED_KEYS_MAX { u64::MAX } else { 0 };
-    for (key, request) in requests {
+/// What COMMAND DOCS says of the time of a command. Empty if it says nothing.
+fn complexity_of(client: &mut Client, name: &str) -> Result<String, Error> {
+    let docs = client.raw(&[b"COMMAND", b"DOCS", name.as_bytes()])?;
+    Ok(docs.items().get(1).and_then(|docs| docs.field("complexity")).map(Reply::text).unwrap_or_default())
+}
+
+/// The memory of these keys together, as far as it matters to `limits`.
+fn size_of(nodes: &mut Nodes, keys: &[Reply]) -> Result<u64, Error> {
+    let mut sum_bytes = if keys.len() > MEASURED_KEYS_MAX { u64::MAX } else { 0 };
+    for key in keys.iter().map(Reply::bytes) {
         if sum_bytes > limits::LARGE_BYTES {
             break;
         }
-        sum_bytes = match nodes.send(nodes.owner(key_slot(key))?, &request)?.1 {
+        sum_bytes = match nodes.send(nodes.owner(key_slot(key))?, &memory_usage(key))?.1 {
             Reply::Error(text) if text.starts_with(b"NOPERM ") && text.ends_with(b"command") => u64::MAX,
             // The node refuses the line too, and says why.
-            Reply::Error(text) if text.starts_with(b"NOPERM ") || text.starts_with(b"WRONGTYPE ") => 0,
-            // A wrong path, or a legacy one without a match. Other paths of the line still count.
-            Reply::Error(_) if request[0] == b"JSON.DEBUG" => sum_bytes,
-            Reply::Array(matches) => matches.iter().filter_map(Reply::count).fold(sum_bytes, u64::saturating_add),
+            Reply::Error(text) if text.starts_with(b"NOPERM ") => 0,
             reply => sum_bytes.saturating_add(accepted(reply)?.count().unwrap_or(0)),
         };
     }
@@ -242,6 +254,14 @@ fn syntax(parent: &Reply, separator: &str) -> String {
 }
 
 impl Nodes {
+    /// Lets the nodes stop long replies: this member, and those to which its keys have led. Returns whether all do.
+    fn bound_replies(&mut self, member: usize) -> Result<bool, Trouble> {
+        self.client(member)?;
+        self.clients.values_mut().try_fold(true, |do_all, client| {
+            Ok(client.raw(&[b"CLIENT", b"REPLY", b"BOUNDED"])?.status() == b"OK" && do_all)
+        })
+    }
+
     /// The first primary with keys that takes the connection, or else any node.
     pub(super) fn first_answering(&mut self) -> Result<usize, Error> {
         let mut last: Option<Trouble> = None;

@@ -9,6 +9,7 @@
 //! | `keys` | The search for keys, and the deletion of what it finds |
 //! | `values`, `edits` | A page of a value, and changes to it |
 //! | `modules`, `series` | The same for the types of modules, and the plot of a time series |
+//! | `details`, `streams` | The tables beside the elements of a value, and those of a stream |
 //! | `memory`, `families` | Memory by prefix and type |
 //! | `compression` | What `value-compression` would save |
 //! | `indexes` | Search indexes, and queries on them |
@@ -16,6 +17,7 @@
 
 pub mod compression;
 pub mod console;
+mod details;
 pub mod edits;
 mod families;
 pub mod indexes;
@@ -24,6 +26,7 @@ mod limits;
 pub mod memory;
 mod modules;
 mod series;
+mod streams;
 pub mod values;
 
 use std::collections::BTreeMap;

@@ -1,15 +1,21 @@
-//! One page of a JSON document, a filter, a vector set, suggestions or an array.
+//! One page of a JSON document, a filter, a sketch, a vector set, suggestions or an array.
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{ELEMENT_BYTES, ELEMENTS_MAX, PAGE_BYTES, Row, STRING_BYTES, Text, Value};
+use super::details::{Details, field};
+use super::values::{ELEMENT_BYTES, ELEMENTS_MAX, PAGE_BYTES, Row, STRING_BYTES, Text, Value, number};
 use super::{Error, Nodes, REPLY_BYTES_MAX, series};
+use crate::admin::monitor::text::{escaped, unescaped};
 use crate::admin::reply::Reply;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::array::INDEX_MAX;
 
-/// No command lists only some names of an object, so a larger one would block its node.
+/// No command lists only some names of an object or some items of a top-k sketch, so a larger one would block its node.
 const MEMBERS_MAX: u64 = 10_000;
+/// So many numbers of a vector are shown.
+const VECTOR_NUMBERS_MAX: usize = 6;
+/// What a number of a vector takes in a reply, about.
+const NUMBER_BYTES: u64 = 24;
 
 /// One step from an array or an object to a value in it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,9 +52,9 @@ pub fn read(
         ModuleKind::Bloom => ("BF.INFO", "Number of items inserted"),
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
-        ModuleKind::TopK => ("TOPK.INFO", "k"),
+        ModuleKind::TopK => return top_items(nodes, key, cursor.parse().unwrap_or(0), value),
         ModuleKind::TDigest => ("TDIGEST.INFO", "Observations"),
-        ModuleKind::VectorSet => ("VINFO", "size"),
+        ModuleKind::VectorSet => return vectors(nodes, key, cursor, value),
         ModuleKind::TimeSeries => return series::read(nodes, key, cursor, value),
         ModuleKind::Suggestions => return suggestions(nodes, key, value),
     };
@@ -60,6 +66,45 @@ pub fn read(
         let word = Some(number.bytes()).filter(|word| !word.is_empty()).unwrap_or(b"none");
         let shown = number.count().map_or_else(|| word.to_vec(), |number| number.to_string().into_bytes());
         value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(&shown)]));
+    }
+    Ok(())
+}
+
+/// Shows the items of a top-k sketch from the rank `first` on, with their counts.
+fn top_items(nodes: &mut Nodes, key: &[u8], first: usize, value: &mut Value) -> Result<(), Error> {
+    let info = nodes.ask(key, &[b"TOPK.INFO", key])?;
+    value.details.extend(Details::properties(&info));
+    if field(&info, "k").count() > Some(MEMBERS_MAX) {
+        return Err("The sketch may have too many items to list. Ask for one in the console.".into());
+    }
+    let reply = nodes.ask(key, &[b"TOPK.LIST", key, b"WITHCOUNT"])?;
+    let items = reply.items().as_chunks().0;
+    let end = first.saturating_add(ELEMENTS_MAX as usize);
+    let row = |[item, count]: &[Reply; 2]| Row::new(Text::of(item), vec![number(count.count().unwrap_or(0))]);
+    value.rows.extend(items.iter().take(end).skip(first).map(row));
+    value.length = Some(items.len() as u64);
+    value.next = (end < items.len()).then(|| end.to_string());
+    Ok(())
+}
+
+/// Shows the elements of a vector set by name, from the escaped name `first` on. The longer the vectors, the fewer.
+fn vectors(nodes: &mut Nodes, key: &[u8], first: &str, value: &mut Value) -> Result<(), Error> {
+    let info = nodes.ask(key, &[b"VINFO", key])?;
+    value.length = field(&info, "size").count();
+    value.details.extend(Details::properties(&info));
+    let dimensions = field(&info, "vector-dim").count().unwrap_or(0);
+    let count = (PAGE_BYTES / NUMBER_BYTES / dimensions.max(1)).clamp(1, ELEMENTS_MAX) as usize;
+    let start = if first.is_empty() { b"-".to_vec() } else { [b"[", &unescaped(first)[..]].concat() };
+    let names = nodes.ask(key, &[b"VRANGE", key, &start, b"+", (count + 1).to_string().as_bytes()])?;
+    value.next = names.items().get(count).map(|name| escaped(name.bytes(), usize::MAX));
+    for name in names.items().iter().take(count) {
+        let Reply::Array(numbers) = nodes.ask(key, &[b"VEMB", key, name.bytes()])? else { continue };
+        // The node writes a number of 32 bits with the digits of a double.
+        let short = |number: &Reply| number.text().parse::<f32>().unwrap_or(f32::NAN).to_string();
+        let rest = (numbers.len() > VECTOR_NUMBERS_MAX).then(|| "…".to_owned());
+        let vector = Vec::from_iter(numbers.iter().take(VECTOR_NUMBERS_MAX).map(short).chain(rest)).join(", ");
+        let attributes = nodes.ask(key, &[b"VGETATTR", key, name.bytes()])?;
+        value.rows.push(Row::new(Text::of(name), vec![Text::whole(vector.as_bytes()), Text::of(&attributes)]));
     }
     Ok(())
 }

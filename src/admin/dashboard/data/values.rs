@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::details::Details;
 use super::keys::KeyFacts;
 use super::modules::Step;
-use super::{Error, Nodes, REPLY_BYTES_MAX, TOO_LONG, modules};
+use super::{Error, Nodes, REPLY_BYTES_MAX, TOO_LONG, modules, streams};
 use crate::admin::monitor::text::{escaped, plain, unescaped};
 use crate::admin::reply::Reply;
 use crate::keyspace::modules::ModuleKind;
@@ -94,7 +95,8 @@ pub struct Value {
     pub(super) next: Option<String>,
     /// Of a time series, the oldest bucket first.
     pub(super) plot: Vec<super::series::Bucket>,
-    /// Why the rows are missing.
+    pub(super) details: Vec<Details>,
+    /// Why rows or details are missing.
     problem: Option<String>,
 }
 
@@ -103,7 +105,8 @@ pub struct Value {
 pub(super) struct Row {
     /// The field, the member, the index in a list, the id of an entry, or the offset in a string.
     pub name: Text,
-    /// The value or the score. None for a set. Fields and values in turn for a stream.
+    /// The value or the score. None for a set. Fields and values in turn for a stream. The first numbers and the
+    /// attributes for a vector.
     pub values: Vec<Text>,
     /// Leads to this part of a JSON document.
     pub step: Option<Step>,
@@ -147,8 +150,16 @@ pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
     let key = &unescaped(&wanted.key);
     let facts = KeyFacts::of(nodes, key)?;
     let (is_text, module_kind) = (facts.kind == "string", ModuleKind::named(facts.kind.as_bytes()));
-    let mut value =
-        Value { key: facts, length: None, is_text, rows: Vec::new(), next: None, plot: Vec::new(), problem: None };
+    let mut value = Value {
+        key: facts,
+        length: None,
+        is_text,
+        rows: Vec::new(),
+        next: None,
+        plot: Vec::new(),
+        details: Vec::new(),
+        problem: None,
+    };
     if let Some(kind) = module_kind {
         value.problem = modules::read(nodes, kind, key, &wanted.path, &wanted.cursor, &mut value)
             .err()
@@ -173,6 +184,11 @@ pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
             read_singly(nodes, *reader, window, &mut value)?;
         }
         Err(Error(problem)) => value.problem = Some(problem),
+    }
+    if *kind == "stream"
+        && let Err(Error(problem)) = streams::read_groups(nodes, key, &mut value)
+    {
+        value.problem.get_or_insert(problem);
     }
     Ok(value)
 }
@@ -228,7 +244,7 @@ impl Window<'_> {
     }
 }
 
-fn number(number: u64) -> Text {
+pub(super) fn number(number: u64) -> Text {
     Text::whole(number.to_string().as_bytes())
 }
 

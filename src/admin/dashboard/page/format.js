@@ -1,7 +1,7 @@
 // Numbers, sizes and times as short text. A missing value is a dash.
 
 export const SLOTS_COUNT = 16384;
-const DASH = "–";
+export const DASH = "–";
 /** Without a limit, deeply nested JSON would grow with the square of its depth. */
 const INDENTS_MAX = 32;
 
@@ -41,6 +41,29 @@ export const percent = (share) =>
 export const exact = (value) => value.toLocaleString("en-US");
 
 /**
+ * A double in its shortest exact form, so "5E-2" is "0.05". Only extreme ones get an exponent. Other texts stay.
+ * @param {string} text
+ */
+export function decimal(text) {
+  if (!/^-?\d+(\.\d+|(\.\d+)?e[-+]?\d+)$/i.test(text)) return text;
+  const [, sign, first, rest = "", exponent] = /^(-?)(\d)\.?(\d+)?e-(\d)$/.exec(`${Number(text)}`) ?? [];
+  return exponent ? `${sign}0.${"0".repeat(Number(exponent) - 1)}${first}${rest}` : `${Number(text)}`;
+}
+
+/** @param {string} text Like `decimal`, and a whole number gets commas. */
+export const grouped = (text) => (/^-?\d+$/.test(text) ? BigInt(text).toLocaleString("en-US") : decimal(text));
+
+/** @param {number} milliseconds Returns it exactly, as in "1 d 12 h". */
+export function period(milliseconds) {
+  const parts = [];
+  for (const [unit, length] of Object.entries({ d: 86400000, h: 3600000, min: 60000, s: 1000, ms: 1 })) {
+    if (milliseconds >= length) parts.push(`${exact(Math.floor(milliseconds / length))} ${unit}`);
+    milliseconds %= length;
+  }
+  return parts.join(" ") || "0 ms";
+}
+
+/**
  * @param {number} value
  * @param {string} noun Gets an "s" unless `value` is 1.
  */
@@ -55,6 +78,9 @@ export function duration(seconds) {
 
 /** @param {number} seconds Unix time. */
 export const localTime = (seconds) => new Date(seconds * 1000).toLocaleString("sv");
+
+/** @param {number} time Returns its date, or `null` if it does not look like Unix milliseconds. */
+export const dateOf = (time) => (time > 1e11 && time < 1e14 ? localTime(time / 1000) : null);
 
 /** @param {string} text Returns a pattern of SCAN that matches only this part of a key's name. */
 export const literal = (text) => text.replace(/[*?[\]]/g, "\\$&");

@@ -1,19 +1,19 @@
 // The plot of a time series: the mean of each bucket as a line, and its lowest to its highest sample as a band.
 
 import { h } from "./dom.js";
-import { count, localTime } from "./format.js";
+import { count, dateOf, grouped } from "./format.js";
 
 const WIDTH = 1000;
 const HEIGHT = 100;
 
 /** @param {number} value */
-const number = (value) => `${Number(value.toPrecision(6))}`;
+const number = (value) => grouped(`${Math.abs(value) < 1e5 ? Number(value.toPrecision(6)) : Math.round(value)}`);
 
 /**
  * A date, or the plain number if the series does not count in Unix milliseconds.
  * @param {number} time
  */
-const moment = (time) => (time > 1e11 && time < 1e14 ? localTime(time / 1000) : `${time}`);
+const moment = (time) => dateOf(time) ?? `${time}`;
 
 /** @param {PlotBucket[]} buckets The oldest first. */
 export function seriesPlot(buckets) {

@@ -244,8 +244,22 @@ interface KeyValue {
   rows: ValueRow[];
   next: string | null;
   plot: PlotBucket[];
+  details: Details[];
   problem: string | null;
 }
+
+interface Details {
+  title: string;
+  heads: string[];
+  rows: DetailsCell[][];
+  total: number;
+}
+
+type DetailsCell =
+  | { kind: "text"; value: ValueText }
+  | { kind: "key" | "number"; value: string }
+  | { kind: "milliseconds"; value: number }
+  | { kind: "missing" };
 
 interface PlotBucket {
   time: number;

@@ -1,35 +1,53 @@
 // One key with a page of its value, and the dialogs that change it.
 
 import { dataQuery } from "./account.js";
+import { detailsView, shown } from "./details.js";
 import { confirm } from "./dialog.js";
 import { h, redraw } from "./dom.js";
-import { bytes, count, duration, exact, indentedJson } from "./format.js";
+import { bytes, count, dateOf, decimal, duration, exact, grouped, indentedJson } from "./format.js";
 import { button, field, hint, kindBadge, linkById, panel, problem, table } from "./parts.js";
 import { seriesPlot } from "./plot.js";
 
 /** A filter cannot list its items, so it shows its properties. */
-const FILTER = { noun: "item", name: "Property", value: "Value", isReadOnly: true };
+const FILTER = { noun: "item", name: "Property", value: "Value", number: grouped, isReadOnly: true };
 
 /**
- * By type: what an element is called, and what its name and its value are.
- * @type {Record<string, { noun: string, name: string, value?: string, isReadOnly?: boolean } | undefined>}
+ * @typedef {object} ElementKind
+ * @property {string} noun What an element is called.
+ * @property {string} name What its name is.
+ * @property {string} [value] What its value is.
+ * @property {string} [second] What its second value is.
+ * @property {(text: string) => string} [number] Formats its value, which is a number and no text of a user.
+ * @property {boolean} [hasTime] Its name may begin with Unix milliseconds.
+ * @property {boolean} [isReadOnly]
+ */
+
+/**
+ * By type.
+ * @type {Record<string, ElementKind | undefined>}
  */
 const ELEMENTS = {
   hash: { noun: "field", name: "Field", value: "Value" },
   list: { noun: "element", name: "Index", value: "Value" },
   set: { noun: "member", name: "Member" },
-  zset: { noun: "member", name: "Member", value: "Score" },
-  stream: { noun: "record", name: "Id", value: "Fields" },
+  zset: { noun: "member", name: "Member", value: "Score", number: decimal },
+  stream: { noun: "record", name: "Id", value: "Fields", hasTime: true },
   array: { noun: "element", name: "Index", value: "Value", isReadOnly: true },
   "ReJSON-RL": { noun: "value", name: "Name or index", value: "Value", isReadOnly: true },
   "MBbloom--": FILTER,
   MBbloomCF: FILTER,
-  "CMSk-TYPE": FILTER,
-  "TSDB-TYPE": { noun: "sample", name: "Timestamp", value: "Value", isReadOnly: true },
-  "TopK-TYPE": FILTER,
-  "TDIS-TYPE": FILTER,
-  vectorset: { ...FILTER, noun: "element" },
-  trietype0: { noun: "suggestion", name: "Best suggestions", value: "Rank", isReadOnly: true },
+  "CMSk-TYPE": { ...FILTER, noun: "occurrence" },
+  "TSDB-TYPE": { noun: "sample", name: "Timestamp", value: "Value", number: decimal, hasTime: true, isReadOnly: true },
+  "TopK-TYPE": { noun: "item", name: "Item", value: "Estimated count", number: grouped, isReadOnly: true },
+  "TDIS-TYPE": { ...FILTER, noun: "observation" },
+  vectorset: { noun: "element", name: "Element", value: "Vector", second: "Attributes", isReadOnly: true },
+  trietype0: {
+    noun: "suggestion",
+    name: "Best suggestions",
+    value: "Rank",
+    number: (text) => decimal(Number(text).toPrecision(6)),
+    isReadOnly: true,
+  },
 };
 
 /** Whether values that are JSON are indented. */
@@ -55,14 +73,6 @@ function formatButton(rows) {
   };
   const changes = (/** @type {ValueText} */ { text }) => (indentedJson(text) ?? text) !== text;
   return rows.some((row) => row.values.some(changes)) && button(formatsJson ? "Raw" : "Format", toggle, { id: "raw" });
-}
-
-/** @param {ValueText} value */
-function shown({ text, is_escaped, cut_from }) {
-  const title = is_escaped && "Not plain text: \\xNN is a byte, and a backslash is doubled.";
-  const rest =
-    cut_from !== null && h("span.role", {}, `${text ? "… of " : "Too large to show here: "}${bytes(cut_from)}`);
-  return [h(is_escaped ? "code.escaped" : "code", { title }, text), rest];
 }
 
 /**
@@ -146,7 +156,8 @@ export class ValueView {
       ),
       this.#path.length > 0 && this.#crumbs(),
       problem(error || (value.problem ?? "")),
-      value.length === null && hint("The page cannot show values of this type. Use the console."),
+      value.length === null && !value.problem && hint("The page cannot show values of this type. Use the console."),
+      value.details.map((details) => detailsView(details, this.#database)),
       seriesPlot(value.plot),
       element ? this.#elements(value, canChangeElements) : this.#string(value, allows_changes),
       this.#pages(value),
@@ -196,11 +207,11 @@ export class ValueView {
    * @param {boolean} canChange
    */
   #elements({ key: { kind }, rows }, canChange) {
-    const { name = "", value } = ELEMENTS[kind] ?? {};
+    const { name = "", value, second, number, hasTime } = ELEMENTS[kind] ?? {};
     const cells = (/** @type {ValueRow} */ row) => {
       const isWhole = (/** @type {ValueText} */ text) => text.cut_from === null;
       const values = row.values.map((text, at) => [
-        formatted(text),
+        number ? h("code", {}, number(text.text)) : formatted(text),
         kind === "stream" && (at % 2 ? h("br", {}) : " = "),
       ]);
       const canEdit = value && kind !== "stream" && [row.name, ...row.values].every(isWhole);
@@ -209,9 +220,11 @@ export class ValueView {
         canEdit && button("Edit…", () => this.#put(kind, row), { class: "edit" }),
         canRemove && button("Remove…", () => this.#remove(kind, row), { class: "remove" }),
       ]);
-      return [this.#rowName(row), ...(value ? [values] : []), ...(canChange ? [actions] : [])];
+      const date = hasTime && dateOf(Number.parseInt(row.name.text, 10));
+      const first = [this.#rowName(row), date && [" ", h("span.role.date", {}, date)]];
+      return [first, ...(second ? values : value ? [values] : []), ...(canChange ? [actions] : [])];
     };
-    const heads = [name, ...(value ? [value] : []), ...(canChange ? [">"] : [])];
+    const heads = [name, value, second, canChange && ">"].filter((head) => typeof head === "string");
     // Another page gets another element, which is not scrolled.
     const key = JSON.stringify([this.#path, this.#cursors.at(-1)]);
     return rows.length > 0 && h("div", { key }, table("Elements", heads, rows.map(cells)));

@@ -61,6 +61,32 @@ enum Level {
     Congested,
 }
 
+/// How far large work is held back. The default holds nothing.
+#[derive(Default)]
+struct Pressure {
+    /// The limit that the level is for.
+    paced_bytes: usize,
+    level: Level,
+    is_scarce: bool,
+    /// The node is congested, or memory is scarce.
+    screens_requests: bool,
+}
+
+impl Pressure {
+    /// `room_bytes` is what the machine or container has for all work.
+    fn of(work: &WorkBudget, transit_bytes: usize, room_bytes: usize, cores_count: usize) -> Self {
+        let paced_bytes = work.limit_bytes().min(room_bytes.max(PACED_BYTES_MIN));
+        let is_scarce = work.is_on() && work.used_bytes + cores_count * UNSEEN_BYTES_PER_CORE > room_bytes;
+        let is_nearly_full = is_scarce || work.used_bytes > paced_bytes - paced_bytes / 4;
+        let level = match paced_bytes {
+            bytes if !work.is_on() || work.used_bytes <= bytes / 2 && !is_scarce => Level::Roomy,
+            bytes if transit_bytes > bytes / if is_nearly_full { 8 } else { 4 } => Level::Congested,
+            _ => Level::Short,
+        };
+        Self { paced_bytes, level, is_scarce, screens_requests: is_scarce || level == Level::Congested }
+    }
+}
+
 /// One core's view of the budget.
 #[derive(Default)]
 pub struct WorkBudget {
@@ -69,12 +95,7 @@ pub struct WorkBudget {
     /// The node's figures at the last [`update_budget`].
     limit_bytes: usize,
     used_bytes: usize,
-    /// The limit that the level is for.
-    paced_bytes: usize,
-    level: Level,
-    is_scarce: bool,
-    /// The node is congested, or memory is scarce.
-    screens_requests: bool,
+    pressure: Pressure,
     /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
     /// copy of a buffer that grows.
     is_system_short: bool,
@@ -109,19 +130,6 @@ impl WorkBudget {
         self.budget_bytes = budget_bytes(config).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
-    /// `room_bytes` is what the machine or container has for all work.
-    fn set_level(&mut self, transit_bytes: usize, room_bytes: usize, cores_count: usize) {
-        self.paced_bytes = self.limit_bytes().min(room_bytes.max(PACED_BYTES_MIN));
-        self.is_scarce = self.is_on() && self.used_bytes + cores_count * UNSEEN_BYTES_PER_CORE > room_bytes;
-        let is_nearly_full = self.is_scarce || self.used_bytes > self.paced_bytes - self.paced_bytes / 4;
-        self.level = match self.paced_bytes {
-            bytes if !self.is_on() || self.used_bytes <= bytes / 2 && !self.is_scarce => Level::Roomy,
-            bytes if transit_bytes > bytes / if is_nearly_full { 8 } else { 4 } => Level::Congested,
-            _ => Level::Short,
-        };
-        self.screens_requests = self.is_scarce || self.is_congested();
-    }
-
     /// Whether the node has a budget.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -142,25 +150,25 @@ impl WorkBudget {
     /// Whether the work takes more than half of its limit.
     #[inline]
     pub fn is_short(&self) -> bool {
-        self.level != Level::Roomy
+        self.pressure.level != Level::Roomy
     }
 
     /// Whether all large work must wait.
     #[inline]
     pub fn is_congested(&self) -> bool {
-        self.level == Level::Congested
+        self.pressure.level == Level::Congested
     }
 
     /// Whether a request must be checked for its size before it runs, because a large one may have to wait.
     #[inline]
     pub fn screens_requests(&self) -> bool {
-        self.screens_requests
+        self.pressure.screens_requests
     }
 
     /// Whether the limit has no room for the empty pages that so many cores would keep after large work.
     #[inline]
     pub fn is_tight(&self, cores_count: usize) -> bool {
-        self.screens_requests || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
+        self.pressure.screens_requests || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 
     /// Notes that a job waits for its turn, or for the end of the congestion.
@@ -290,9 +298,9 @@ pub fn admit_large_request(core: &Core) -> bool {
     if work.is_congested() || !work.is_tight(core.active_cores) {
         return !work.is_congested();
     }
-    let claimed_bytes = work.paced_bytes as i64 / 8 + 1;
+    let claimed_bytes = work.pressure.paced_bytes as i64 / 8 + 1;
     let earlier_bytes = core.ledger.settle_transit(work.own_transit_bytes + claimed_bytes) - claimed_bytes;
-    let is_too_late = work.is_scarce && earlier_bytes >= claimed_bytes;
+    let is_too_late = work.pressure.is_scarce && earlier_bytes >= claimed_bytes;
     if is_too_late {
         core.ledger.settle_transit(work.own_transit_bytes);
     }
@@ -330,7 +338,7 @@ pub fn update_budget(core: &mut Core) {
     work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
     let taken_bytes = KERNEL_BYTES + size(counted_bytes) + core.ledger.resident_waste_bytes();
     let room_bytes = (core.memory.system_bytes as usize).saturating_sub(taken_bytes);
-    work.set_level(transit_bytes, room_bytes, core.active_cores);
+    work.pressure = Pressure::of(work, transit_bytes, room_bytes, core.active_cores);
     core.ledger.set_oldest_read(core.long_reads.oldest_large_number());
     if work.has_job_waited.take() {
         jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);
@@ -382,8 +390,12 @@ mod tests {
         ] {
             let limit_bytes = 400 << 20;
             let mut work = WorkBudget { budget_bytes: 1, limit_bytes, used_bytes: used << 20, ..WorkBudget::default() };
-            work.set_level(transit << 20, room << 20, 4);
-            assert_eq!((work.level, work.screens_requests()), (level, is_screened), "{used}, {transit}, {room}");
+            work.pressure = Pressure::of(&work, transit << 20, room << 20, 4);
+            assert_eq!(
+                (work.pressure.level, work.screens_requests()),
+                (level, is_screened),
+                "{used}, {transit}, {room}"
+            );
         }
     }
 
@@ -397,7 +409,7 @@ mod tests {
         ledger.set_oldest_read(read);
         ledger.set_oldest_query(query);
         let may_grow = |level, job| {
-            let work = WorkBudget { level, ..WorkBudget::default() };
+            let work = WorkBudget { pressure: Pressure { level, ..Pressure::default() }, ..WorkBudget::default() };
             may_job_grow(&work, &ledger, job, 1 << 20);
             if work.has_job_waited.get() {
                 jobs::handle_wait(&work, &ledger, 1);

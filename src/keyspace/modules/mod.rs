@@ -33,7 +33,7 @@ use count_min::CountMinSketch;
 use cuckoo::CuckooFilter;
 use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
-pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
+pub use stored::{BlobAt, BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
 use suggestions::Suggestions;
 use t_digest::TDigest;
 use time_series::TimeSeries;

@@ -5,7 +5,7 @@
 use std::mem::take;
 
 use super::stored::Fields;
-use super::{BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use super::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
@@ -337,9 +337,9 @@ struct PagesLoader<T> {
 }
 
 impl<T: Paged> Loader for PagesLoader<T> {
-    fn go_on(&mut self, blobs: &[&[u8]], mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
+    fn go_on(&mut self, blob_at: BlobAt<'_>, mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
         let value = self.value.as_mut().expect("a loader is not used after its end");
-        while let Some(blob) = blobs.get(self.number) {
+        while let Some(blob) = blob_at(self.number) {
             if !value.array_mut(self.number).load(blob, &mut budget_bytes) {
                 return Ok(None);
             }

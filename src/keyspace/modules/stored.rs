@@ -20,6 +20,9 @@ pub type Damage = &'static str;
 /// How far a blob has been written. It is empty at the beginning, and only the type knows what the numbers mean.
 pub type BlobPlace = Vec<usize>;
 
+/// Gives a blob by its number, or `None` behind the last. A value may have too many to list them at each step.
+pub type BlobAt<'a> = &'a dyn Fn(usize) -> Option<&'a [u8]>;
+
 /// A value that is being built from its blobs.
 pub trait Loader: Send + std::fmt::Debug {
     /// Takes about `budget_bytes` more of the blobs, which are the same at each call. Returns the value when it is
@@ -27,7 +30,7 @@ pub trait Loader: Send + std::fmt::Debug {
     ///
     /// # Errors
     /// The content of a blob is not sound.
-    fn go_on(&mut self, blobs: &[&[u8]], budget_bytes: usize) -> Result<Option<Object>, Damage>;
+    fn go_on(&mut self, blob_at: BlobAt<'_>, budget_bytes: usize) -> Result<Option<Object>, Damage>;
 }
 
 /// The fields of a stored value that have not been read yet. Each method fails if the next field is of another kind.

@@ -194,8 +194,8 @@ pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Object, RdbError> {
     let Opened { mut loader, blobs } = open(cursor)?;
     let blobs: Option<Vec<_>> = blobs.into_iter().map(StoredString::into_bytes).collect();
     let blobs = blobs.ok_or_else(|| start.error(lzf::DAMAGED))?;
-    let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &**blob).collect();
-    let object = loader.go_on(&blobs, usize::MAX).map_err(|reason| start.error(reason))?;
+    let blob_at = |number: usize| blobs.get(number).map(|blob| &**blob);
+    let object = loader.go_on(&blob_at, usize::MAX).map_err(|reason| start.error(reason))?;
     Ok(object.expect(COMPLETES))
 }
 

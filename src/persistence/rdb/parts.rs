@@ -375,7 +375,7 @@ mod tests {
             |_| format!("\"{}{}\"", String::from_iter(letters.by_ref().take(random_bytes)), "x".repeat(equal_bytes));
         let text = format!("[{}]", (0..strings_count).map(string).collect::<Vec<_>>().join(","));
         let mut loader = ModuleKind::Json.loader(&[Field::Blob(text.len())]).unwrap();
-        loader.go_on(&[text.as_bytes()], usize::MAX).unwrap().expect("complete")
+        loader.go_on(&|_| Some(text.as_bytes()), usize::MAX).unwrap().expect("complete")
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::number::parse_float;
 use super::packed::{self, HEADER_BYTES};
 use super::strings::{EscapeError, control_character, push_escaped, read_unicode_escape};
 use super::{Document, Form, PACKED_BYTES_MAX};
-use crate::keyspace::modules::{Damage, Loader};
+use crate::keyspace::modules::{BlobAt, Damage, Loader};
 use crate::keyspace::{Collection, Object};
 
 const END_IN_VALUE: &str = "EOF while parsing a value";
@@ -98,8 +98,8 @@ pub(super) struct Parser {
 }
 
 impl Loader for Parser {
-    fn go_on(&mut self, blobs: &[&[u8]], budget_bytes: usize) -> Result<Option<Object>, Damage> {
-        let document = self.run(blobs[0], self.at.saturating_add(budget_bytes));
+    fn go_on(&mut self, blob_at: BlobAt<'_>, budget_bytes: usize) -> Result<Option<Object>, Damage> {
+        let document = self.run(blob_at(0).unwrap_or_default(), self.at.saturating_add(budget_bytes));
         Ok(document.map_err(|_| "a JSON document is not well-formed")?.map(Document::into_object))
     }
 }

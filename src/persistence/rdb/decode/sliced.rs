@@ -144,8 +144,7 @@ impl SlicedModule {
 
     fn go_on(&mut self, budget_bytes: usize) -> Result<Option<Object>, Damage> {
         let Some(&(number, length)) = self.compressed.last() else {
-            let blobs: Vec<&[u8]> = self.blobs.iter().map(|blob| &blob[..]).collect();
-            return self.loader.go_on(&blobs, budget_bytes);
+            return self.loader.go_on(&|number| self.blobs.get(number).map(|blob| &blob[..]), budget_bytes);
         };
         let blob = &mut self.blobs[number];
         self.expanded.reserve_exact(length - self.expanded.len());

@@ -201,6 +201,7 @@ pub fn search_command(input: &[u8]) {
             }
             b"AGGREGATE" => node.check_query(QueryCommand::Aggregate, &words),
             b"HYBRID" => node.check_query(QueryCommand::Hybrid, &words),
+            b"PROFILE" => node.check_query(QueryCommand::Profile, &words),
             _ => node.check_query(QueryCommand::Search, &words),
         }
     }

@@ -31,7 +31,7 @@ pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
 fn is_bounded(core: &Core, caller: &Caller, command: CommandId) -> bool {
     caller.bounds_replies
         && command.spec().flags.has(Flags::READONLY)
-        && !(caller.must_not_wait || core.running.in_script)
+        && !caller.must_not_wait
         && !core.journal.ordering.is_in_part()
 }
 

@@ -157,7 +157,7 @@ fn judge_read(spec: &Spec, name: &str, words: &[Vec<u8>], facts: Facts) -> Permi
         && (is_large
             || !spec.is_quick() && (has_many_keys || spec.has_keys && words.iter().skip(2).any(|it| is_many(it))))
     {
-        Permission::Confirm(format!("This node cannot stop a long reply. {name} blocks it if it asks for much."))
+        Permission::Confirm(format!("The node has refused to limit the reply, so {name} may block it."))
     } else {
         Permission::Run
     }

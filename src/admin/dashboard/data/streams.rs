@@ -26,7 +26,14 @@ pub fn read_groups(nodes: &mut Nodes, key: &[u8], value: &mut Value) -> Result<(
         for entry in nodes.ask(key, &[b"XPENDING", key, name.bytes(), b"-", b"+", count.as_bytes()])?.items() {
             let [id, consumer, idle, deliveries] = entry.items() else { continue };
             let [name, id, consumer] = [name, id, consumer].map(Cell::text);
-            rows.push(vec![name, id, consumer, Cell::milliseconds(idle), Cell::number(deliveries)]);
+            let idle_ms = idle.count().map(|idle_ms| if idle_ms < 1000 { idle_ms } else { idle_ms / 1000 * 1000 });
+            rows.push(vec![
+                name,
+                id,
+                consumer,
+                idle_ms.map_or(Cell::Missing, Cell::Milliseconds),
+                Cell::number(deliveries),
+            ]);
         }
     }
     let total = groups.items().iter().map(pending_count).fold(0, u64::saturating_add);

@@ -158,6 +158,7 @@ export class ValueView {
       problem(error || (value.problem ?? "")),
       value.length === null && !value.problem && hint("The page cannot show values of this type. Use the console."),
       value.details.map((details) => detailsView(details, this.#database)),
+      value.details.length > 0 && value.rows.length > 0 && h("h3.elements", {}, `${element?.noun}s`),
       seriesPlot(value.plot),
       element ? this.#elements(value, canChangeElements) : this.#string(value, allows_changes),
       this.#pages(value),

@@ -1,6 +1,7 @@
 //! Values that several cores read, and that none changes meanwhile.
 
 use std::ops::Deref;
+use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
 /// A handle of such a value. A clone is another handle. The value must have no interior mutability.
@@ -56,7 +57,24 @@ impl<T: ?Sized> Immutable<T> {
     }
 }
 
+/// Orders this thread's earlier changes of handles before its later looks at others. Of two threads that each change one
+/// value's handles, call this and look at the other's, at least one sees the change.
+pub fn order_handles() {
+    fence(Ordering::SeqCst);
+}
+
+impl<T> Clone for Observer<T> {
+    fn clone(&self) -> Self {
+        Observer(self.0.clone())
+    }
+}
+
 impl<T> Observer<T> {
+    /// Another handle, unless the last one has gone.
+    pub fn handle(&self) -> Option<Immutable<T>> {
+        self.0.upgrade().map(Immutable)
+    }
+
     /// Whether the last handle has gone.
     pub fn is_freed(&self) -> bool {
         self.0.strong_count() == 0

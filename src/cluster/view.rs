@@ -363,11 +363,11 @@ impl ClusterView {
         counts
     }
 
-    /// The slots of this node or of its primary that a core owns.
-    pub fn own_slots(&self, owners: &SlotOwners, core: CoreId) -> SlotSet {
+    /// The slots of this node or of its primary that a core owns, or with `None` all of them.
+    pub fn own_slots(&self, owners: &SlotOwners, core: Option<CoreId>) -> SlotSet {
         let mut slots = SlotSet::new();
         for (first, step) in self.runs(owners) {
-            match owners.owner(first) == core && self.is_of_own_shard(first) {
+            match core.is_none_or(|core| owners.owner(first) == core) && self.is_of_own_shard(first) {
                 true if step == RUN_SLOTS => slots.insert_word(first),
                 true => _ = slots.insert(first),
                 false => {}

@@ -278,7 +278,7 @@ impl Core {
             false => Route::AllMerged,
         });
         self.order_time = None;
-        self.node.iter_mut().for_each(|node| node.search.layouts_count += 1);
+        super::search::views::follow_owners(self);
         self.blocked.follow_owners(&self.owners);
     }
 

@@ -402,7 +402,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64,
     let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
     let (evicted, freed_bytes) = freed_by(core, |core| {
         let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal);
-        evicted.inspect(|evicted| search::remove_evicted(&mut core.keyspace, evicted.db, &evicted.key))
+        evicted.inspect(|evicted| search::note_eviction(&mut core.keyspace, evicted.db, &evicted.key))
     });
     let evicted = evicted?;
     if begun_ns > 0 {

@@ -1,7 +1,11 @@
-//! Search on a core: the node's catalog and cursors, the tasks of a core, and the start of a command's job.
+//! Search on a core: the node's catalog, indexes and cursors, the tasks of a core, and the start of a command's job. `views`
+//! keeps the indexes up to date, and `runners` spreads the scans.
 //!
-//! A job runs in its handler for as long as core 0 has all keys and the slice lasts. In a transaction or a script it runs to
+//! A job runs in its handler for as long as it needs no other core and the slice lasts. In a transaction or a script it runs to
 //! its end there. Otherwise the handler leaves it to the driver, which may run the handler again, as another *attempt*.
+
+pub mod runners;
+pub mod views;
 
 use std::collections::BTreeMap;
 
@@ -10,7 +14,9 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::rules;
-use super::migration::MigrationView;
+use super::journal::JournalReader;
+use crate::persistence::aof::changed_slots::KeyScope;
+
 use super::node::FirstCore;
 use super::scheduler::TimeSlice;
 use super::series_task::SeriesTask;
@@ -18,16 +24,16 @@ use super::{loans, memory_limit, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
-use crate::cluster::view::{ClusterView, Open, SlotOwners};
+use crate::cluster::view::Open;
 use crate::config::NotifyFlags;
-use crate::keyspace::search::{indexes, with_indexes};
+use crate::keyspace::search::{HeldKeys, delta, with_delta};
 use crate::keyspace::{Disposal, Key};
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::SearchError;
-use crate::search::index::{Indexes, Sizes};
+use crate::search::index::{Indexes, Lack, Sizes, View, Wish};
 use crate::search::job::{Answers, Cursors, Job, Need, Order, Outcome, Stand, Stop, Supply, Uses};
-use crate::search::scan::{self, Failure, Progress, Share, Slice, SlotView};
+use crate::search::scan::{self, Batches, Failure, Fetch, Fetched, Progress, Share, Slice, SlotView};
 
 /// For so long after a flush of this shard, flushes of all others drop the indexes.
 const FLUSH_MEMORY_MS: u64 = 60_000;
@@ -39,7 +45,7 @@ pub struct SearchFigures {
     pub cursors_count: usize,
     /// Of the indexes.
     pub sizes: Sizes,
-    /// Of cursors, and of the rows of running queries.
+    /// Of cursors, of the rows of running queries, and of the values that views keep.
     pub results_bytes: usize,
     /// Written keys that are not indexed yet.
     pub backlog: usize,
@@ -50,18 +56,20 @@ pub struct SearchFigures {
 }
 
 impl SearchFigures {
-    /// Visits all segments of the core's indexes.
+    /// Visits all segments of the node's indexes.
     pub fn of(core: &Core) -> SearchFigures {
         let mut figures = SearchFigures { results_bytes: core.search_results_bytes, ..SearchFigures::default() };
         if let Some(node) = &core.node {
             figures.indexes_count = node.search.catalog.definitions().count();
             figures.cursors_count = node.search.cursors.count(None);
-        }
-        if let Some(indexes) = indexes(&core.keyspace) {
+            let indexes = &node.search.indexes;
             figures.sizes = indexes.sizes();
-            figures.backlog = indexes.backlog();
-            figures.is_building = indexes.is_walking();
-            figures.failures_count = indexes.counters().failures;
+            figures.is_building = indexes.is_building();
+            figures.failures_count = indexes.failures_count;
+        }
+        if let Some(delta) = delta(&core.keyspace) {
+            figures.backlog = delta.backlog();
+            figures.results_bytes += delta.versions_bytes();
         }
         figures
     }
@@ -81,6 +89,9 @@ impl SearchFigures {
 #[derive(Default)]
 pub struct NodeSearch {
     pub catalog: Catalog,
+    pub indexes: Indexes,
+    pub claims: views::Claims,
+    pub runners: runners::Runners,
     pub cursors: Cursors,
     /// By index.
     pub uses: BTreeMap<Version, Uses>,
@@ -132,13 +143,15 @@ pub struct Deferred {
 /// Where a handler has left a job.
 pub enum Halt {
     At(Stand),
-    /// In a round whose only task is this one of core 0.
-    InTask(Box<Task>),
+    /// In a round whose only task is this one of core 0, with the batches that it has not sent yet.
+    InTask(Box<Task>, Batches),
 }
 
 /// The work of one core for one order.
 pub enum Task {
     Index(scan::Task),
+    /// A batch of the scan on this core.
+    Fetch(Fetch, CoreId),
     Series(SeriesTask),
 }
 
@@ -159,13 +172,14 @@ impl Task {
     pub fn memory_bytes(&self) -> usize {
         match self {
             Task::Index(task) => task.memory_bytes(),
+            Task::Fetch(fetch, _) => fetch.memory_bytes,
             Task::Series(task) => task.memory_bytes(),
         }
     }
 
     /// Whether it deletes keys.
     pub fn deletes(&self) -> bool {
-        self.on_index().is_some_and(scan::Task::deletes)
+        matches!(self, Task::Fetch(fetch, _) if fetch.deletes())
     }
 }
 
@@ -254,65 +268,75 @@ pub fn note_reset(core: &mut FirstCore<'_>) {
     apply_as_unit(core, Update::clearing());
 }
 
-/// Drops this core's indexes when a load begins or ends, because loaded keys are not announced. Core 0 then sends the
+/// Drops the indexes when a load begins or ends, because loaded keys are not announced. Core 0 then sends the
 /// definitions again.
 pub fn note_loading(core: &mut Core) {
-    if indexes(&core.keyspace).is_some() {
-        with_indexes(&mut core.keyspace, |indexes, _| indexes.forget());
+    if delta(&core.keyspace).is_some() {
+        with_delta(&mut core.keyspace, |delta, _| delta.forget());
     }
+    core.first().iter_mut().for_each(|core| views::with_indexes(core, Indexes::forget));
     if core.node.as_ref().is_some_and(|node| !node.search.catalog.is_empty()) {
         core.effects.push(Effect::IndexesChanged);
     }
 }
 
-/// Runs a task over the keys of `owner`, which is this core or a lender, until `Core::nanos` reads `end_ns`, or for one
-/// step of memory. `None` if the task has not ended. It fails if its rows exceed `maxmemory-work`. Keys are deleted
-/// in the name of `client`.
-pub fn run_task(
-    core: &mut Core,
-    owner: CoreId,
-    task: &mut Task,
-    client: ClientRef,
-    end_ns: u64,
-) -> Option<Result<Share, Failure>> {
-    let (is_down, is_replica) = (routing::is_down_for(core, false), core.replication.role.is_replica());
-    if matches!(task, Task::Series(_)) {
-        for holder in loans::lenders(core).chain([core.id]) {
-            while core.keyspace.keyspace_of(holder).update_labels() {
-                if core.nanos.now_ns() >= end_ns {
-                    return None;
-                }
-            }
+/// Runs a task with the keys at hand, until `Core::nanos` reads `end_ns`, or for one step of memory. It fails if its rows
+/// exceed `maxmemory-work`. A fetch ends with an empty share. Keys are deleted in the name of `client`.
+pub fn run_task(core: &mut Core, task: &mut Task, client: ClientRef, end_ns: u64) -> Progress {
+    let end_bytes = core.memory.work_bytes().saturating_add_unsigned(core.memory.work.step_bytes(task.memory_bytes()));
+    let (progress, cores_count) = match task {
+        Task::Index(task) => {
+            let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
+            let (owner_of, slots) = (&|slot| core.owners.owner(slot), &|| slot_view(core, None));
+            (with_keys(core, |keys| task.run(Slice { keys, owner_of, slots, is_over: &is_over })), 1)
         }
+        Task::Fetch(fetch, _) => (run_fetch(core, fetch, client, end_ns), 1),
+        Task::Series(task) => {
+            let progress = run_series(core, task, end_ns, end_bytes);
+            // The other cores have about as many rows, if the budget is used up.
+            (progress, if core.memory.work.free_bytes() == 0 { core.owners.cores_count() } else { 1 })
+        }
+    };
+    match progress {
+        Progress::Done(_) => progress,
+        _ => check_rows(core, task.memory_bytes().saturating_mul(cores_count))
+            .map_or_else(|error| Progress::Done(Err(Failure::Refused(error))), |()| progress),
     }
+}
+
+fn with_keys<R>(core: &Core, work: impl FnOnce(&HeldKeys<'_>) -> R) -> R {
+    let here = loans::here(core);
+    work(&HeldKeys { keyspace: &core.keyspace, has_slot: &|slot| here.contains(core.owners.owner(slot)) })
+}
+
+fn run_fetch(core: &mut Core, fetch: &mut Fetch, client: ClientRef, end_ns: u64) -> Progress {
     loop {
-        let step_bytes = core.memory.work.step_bytes(task.memory_bytes());
-        let end_bytes = core.memory.work_bytes().saturating_add_unsigned(step_bytes);
-        let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
-        let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
-        let progress = match task {
-            Task::Series(task) => task
-                .run(&mut core.keyspace, (&core.accounts, &core.config), &slots, &is_over)
-                .transpose()
-                .map_or(Progress::Paused, Progress::Done),
-            Task::Index(task) => with_indexes(core.keyspace.keyspace_of(owner), |indexes, documents| {
-                task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
-            }),
-        };
-        match progress {
-            Progress::Done(result) => return Some(result),
-            Progress::Delete(keys) => delete(core, &keys, client),
-            Progress::Paused => {
-                // The other cores have about as many rows, if the budget is used up.
-                let cores_count = if core.memory.work.free_bytes() == 0 { core.slot_cores().iter().count() } else { 1 };
-                let checked = check_rows(core, task.memory_bytes().saturating_mul(cores_count));
-                return checked.err().map(|error| Err(Failure::Refused(error)));
-            }
+        match with_keys(core, |keys| fetch.step(keys)) {
+            Fetched::Loaded => {}
+            Fetched::Doomed(key) => delete(core, &key, client),
+            Fetched::Ended => return Progress::Done(Ok(Share::default())),
         }
         if core.nanos.now_ns() >= end_ns {
-            return None;
+            return Progress::Paused;
         }
     }
+}
+
+/// One task goes through all keyspaces at hand, because a rule may lead from one to another.
+fn run_series(core: &mut Core, task: &mut SeriesTask, end_ns: u64, end_bytes: isize) -> Progress {
+    for holder in loans::here(core) {
+        while core.keyspace.keyspace_of(holder).update_labels() {
+            if core.nanos.now_ns() >= end_ns {
+                return Progress::Paused;
+            }
+        }
+    }
+    let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
+    let view = core.cluster.enabled.then(|| slot_view(core, Some(core.id)));
+    let slots = || view.clone().unwrap_or_default();
+    task.run(&mut core.keyspace, (&core.accounts, &core.config), &slots, &is_over)
+        .transpose()
+        .map_or(Progress::Paused, Progress::Done)
 }
 
 /// # Errors
@@ -321,21 +345,18 @@ pub fn check_rows(core: &Core, bytes: usize) -> Result<(), SearchError> {
     core.memory.work.check(bytes).map_err(|error| SearchError(error.text().into_owned()))
 }
 
-/// The slots that `owner` has keys of now.
-fn slot_view(
-    (cluster, owners, migration): (&ClusterView, &SlotOwners, &MigrationView),
-    owner: CoreId,
-    is_down: bool,
-    is_replica: bool,
-) -> SlotView {
+/// The slots that a core has keys of now, or with `None` the node.
+fn slot_view(core: &Core, owner: Option<CoreId>) -> SlotView {
+    let Core { cluster, owners, migration, .. } = core;
     let mut view = SlotView::default();
-    if !is_down {
+    if !routing::is_down_for(core, false) {
         // As for keys, only a primary waits until its open slots are verified.
-        let unverified = migration.unverified.iter().filter(|_| !is_replica);
+        let unverified = migration.unverified.iter().filter(|_| !core.replication.role.is_replica());
         let unsure = migration.hidden.iter().chain(unverified).fold(SlotSet::new(), |all, slots| all.with(slots));
         view.served = cluster.own_slots(owners, owner).without(&unsure);
     }
-    for (slot, open) in cluster.open_slots().filter(|(slot, _)| owners.owner(*slot) == owner) {
+    for (slot, open) in cluster.open_slots().filter(|(slot, _)| owner.is_none_or(|owner| owners.owner(*slot) == owner))
+    {
         (if open == Open::Importing { &mut view.arriving } else { &mut view.leaving }).insert(slot);
     }
     view
@@ -346,23 +367,31 @@ pub fn write_refusal(core: &Core) -> Option<SearchError> {
     rules::script_write_refusal(core, false).map(|error| SearchError(error.text().into_owned()))
 }
 
-fn delete(core: &mut Core, keys: &[Box<[u8]>], client: ClientRef) {
-    for key in keys {
-        if core.keyspace.remove(0, Key::new(key), Disposal::Background) {
-            if core.journal.is_on() {
-                core.journal.record(0, [b"UNLINK", &key[..]].into_iter());
-            }
-            core.notify(NotifyFlags::GENERIC, "del", 0, key);
-            core.note_write(client, None);
-            core.journal.close_unit();
+fn delete(core: &mut Core, key: &[u8], client: ClientRef) {
+    if core.keyspace.remove(0, Key::new(key), Disposal::Background) {
+        if core.journal.is_on() {
+            core.journal.record(0, [b"UNLINK", key].into_iter());
         }
+        core.notify(NotifyFlags::GENERIC, "del", 0, key);
+        core.note_write(client, None);
+        core.journal.close_unit();
+        core.note_file_change(None);
     }
-    core.note_file_change(None);
 }
 
 /// Notes that the reply to this client shows keys of this core.
 pub fn note_shown(core: &mut Core, client: ClientRef) {
     core.note_read(client, None);
+}
+
+/// The same for a view, which shows keys of all cores.
+pub fn note_viewed(core: &mut Core, client: ClientRef) {
+    note_shown(core, client);
+    core.depend_on_file(client, KeyScope::Read(None), false);
+    // A replica's primary has the data that it shows.
+    if core.journal.is_for(JournalReader::File) && (core.reads_await_disk() || !core.replication.role.is_replica()) {
+        core.depend_on_files_of(client, core.slot_cores().without(CoreSet::of(core.id)), !core.reads_await_disk());
+    }
 }
 
 /// Runs a job as far as its handler can. Returns true if it has deleted the documents of an index, and has no reply.
@@ -379,7 +408,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
     };
     // Only the driver can let a task wait for memory.
-    let runs_tasks = has_keys && !(may_defer && cx.core.memory.work.is_short());
+    let runs_tasks = !cx.core.cluster.enabled && !(may_defer && cx.core.memory.work.is_short());
     let mut supply = Supply::Nothing;
     let before_bytes = cx.core.memory.work_bytes();
     let grown_bytes = |core: &Core| usize::try_from(core.memory.work_bytes() - before_bytes).unwrap_or(0);
@@ -387,10 +416,18 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
         check_rows(&cx.core, grown_bytes(&cx.core))?;
         supply = match errand.job.resume(supply) {
             Stand::Needs(Need::Pause) if cx.core.nanos.now_ns() < end_ns => Supply::Nothing,
-            Stand::Needs(Need::Round(round)) if runs_tasks => match run_round(cx, round.own, end_ns) {
-                Ok(answers) => Supply::Answers(answers),
-                Err(task) => break Halt::InTask(task),
+            Stand::Needs(Need::View(wish)) if runs_tasks => match take_view(&mut cx.core, wish, may_defer, end_ns) {
+                view @ (Ok(_) | Err(Lack::Index)) => Supply::View(view.ok()),
+                Err(_) => break Halt::At(Stand::Needs(Need::View(wish))),
             },
+            Stand::Needs(Need::Round(round))
+                if runs_tasks && (has_keys || matches!(round.own, Some(Order::Index(_)))) =>
+            {
+                match run_round(cx, round.own, may_defer, end_ns) {
+                    Ok(answers) => Supply::Answers(answers),
+                    Err((task, batches)) => break Halt::InTask(task, batches),
+                }
+            }
             Stand::Ended(Ok(Outcome::Deleted)) if !may_defer => return Ok(true),
             Stand::Ended(
                 result @ (Ok(Outcome::Reply(_) | Outcome::TimedReply(_) | Outcome::Page(..)) | Err(Stop::Refused(_))),
@@ -410,31 +447,43 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
     Err(CommandError::Deferred)
 }
 
-/// Runs an order over all keyspaces, which this core has. Fails with the task that has not ended by `end_ns`.
-fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Result<Answers, Box<Task>> {
-    let mut answers = Answers::default();
-    let is_on_index = matches!(order, Some(Order::Index(_)));
-    // One task of time series goes through all keyspaces, because a rule may lead from one to another.
-    let owners = if is_on_index { loans::here(&cx.core).common(cx.core.slot_cores()) } else { CoreSet::of(cx.core.id) };
-    let revision = cx.core.node().search.catalog.definitions().revision();
-    for (owner, order) in
-        owners.iter().zip(order.into_iter().flat_map(|order| std::iter::repeat_n(order, owners.iter().count())))
-    {
-        // A transaction may use an index before its definition has been sent to the cores.
-        if is_on_index && indexes(cx.core.keyspace.keyspace_of(owner)).and_then(Indexes::revision) != Some(revision) {
-            let definitions = cx.core.node().search.catalog.definitions().clone();
-            with_indexes(cx.core.keyspace.keyspace_of(owner), |indexes, _| indexes.follow(definitions));
-        }
-        let mut task = Task::new(order);
-        answers.own.push(loop {
-            match run_task(&mut cx.core, owner, &mut task, cx.caller.client, end_ns) {
-                Some(result) => break result,
-                None if cx.core.nanos.now_ns() >= end_ns => return Err(Box::new(task)),
-                None => {}
-            }
-        });
+/// Gets a view within a handler, unless that needs other cores, or would overtake other jobs.
+fn take_view(core: &mut FirstCore<'_>, wish: Wish, may_defer: bool, end_ns: u64) -> Result<View, Lack> {
+    if !may_defer || core.has_all_keys() && core.node().search.claims.waiting.is_empty() {
+        return views::take_now(core, wish, !may_defer, end_ns);
     }
-    Ok(answers)
+    let claim = views::claim(core, wish);
+    views::try_view(core, &claim)
+}
+
+/// Runs an order with the keys at hand. Fails with the task that has not ended by `end_ns`, or needs other cores.
+fn run_round(
+    cx: &mut FirstContext<'_>,
+    order: Option<Order>,
+    may_defer: bool,
+    end_ns: u64,
+) -> Result<Answers, (Box<Task>, Batches)> {
+    let (core, client) = (&mut cx.core, cx.caller.client);
+    let Some(mut task) = order.map(Task::new) else { return Ok(Answers::default()) };
+    let end_ns = task.on_index().filter(|_| may_defer).map_or(Some(end_ns), |scan| {
+        note_viewed(core, client);
+        runners::try_until(core, scan, client, end_ns)
+    });
+    while let Some(end_ns) = end_ns {
+        match (run_task(core, &mut task, client, end_ns), &mut task) {
+            (Progress::Done(result), _) => return Ok(Answers { own: vec![result], members: Vec::new() }),
+            (Progress::Fetch(batches), Task::Index(scan)) if !may_defer => {
+                for (_, mut fetch) in batches {
+                    run_fetch(core, &mut fetch, client, u64::MAX);
+                    scan.supply(fetch);
+                }
+            }
+            (Progress::Fetch(batches), _) => return Err((Box::new(task), batches)),
+            (Progress::Paused, _) if core.nanos.now_ns() >= end_ns => break,
+            (Progress::Paused, _) => {}
+        }
+    }
+    Err((Box::new(task), Vec::new()))
 }
 
 /// The reply to a command whose job has ended with one, or has failed. It keeps the job's cursor.

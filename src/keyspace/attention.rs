@@ -8,9 +8,9 @@
 use super::readers::Readers;
 use super::{Key, KeyMap};
 use crate::base::account::Account;
-use crate::base::clock::UnixMillis;
+
 use crate::base::slot::Slot;
-use crate::search::index::Indexes;
+use crate::search::delta::Delta;
 
 /// Something that happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,8 +67,8 @@ pub(super) struct Attention {
     /// Something is marked or has readers, or every change is wanted, or there are search indexes.
     notes_changes: bool,
     notes: Vec<Note>,
-    /// The search indexes, which hear of every change in database 0.
-    pub indexes: Option<Box<Indexes>>,
+    /// What the search indexes lack of database 0.
+    pub delta: Option<Box<Delta>>,
 }
 
 impl Attention {
@@ -92,7 +92,7 @@ impl Attention {
     }
 
     fn renew_flag(&mut self) {
-        let has_indexes = self.indexes.as_ref().is_some_and(|indexes| !indexes.is_empty());
+        let has_indexes = self.delta.as_ref().is_some_and(|delta| !delta.is_unused());
         self.notes_changes = self.wanted.changed
             || self.wanted.packs_changed
             || !self.marks.is_empty()
@@ -100,9 +100,9 @@ impl Attention {
             || has_indexes;
     }
 
-    /// Puts the indexes back after any of them may have been created or dropped.
-    pub fn set_indexes(&mut self, indexes: Box<Indexes>) {
-        self.indexes = Some(indexes);
+    /// Puts the delta back after an index may have been created or dropped.
+    pub fn set_delta(&mut self, delta: Box<Delta>) {
+        self.delta = Some(delta);
         self.renew_flag();
     }
 
@@ -139,11 +139,8 @@ impl Attention {
     }
 
     #[cold]
-    pub fn note_change(&mut self, db: usize, key: Key<'_>, hash: u64, now: UnixMillis) {
+    pub fn note_change(&mut self, db: usize, key: Key<'_>, hash: u64) {
         let _scope = Account::Work.enter();
-        if let Some(indexes) = self.indexes.as_mut().filter(|_| db == 0) {
-            indexes.note_change(key.bytes, key.slot, now);
-        }
         let wants_all = self.wanted.changed || self.wanted.packs_changed;
         if wants_all || self.marks.get_mut(db, key).is_some() || self.readers.contains(db, key, hash) {
             self.note(db, key.bytes, Happening::Changed);

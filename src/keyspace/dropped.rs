@@ -45,7 +45,7 @@ impl Keyspace {
         assert!(!self.is_in_snapshot(), "a snapshot has still to see the keys");
         self.note_marked(db, Some(slot));
         let table = self.replace_table(db, slot, SlotTable::default());
-        super::search::note_replaced_slot(self, db, slot);
+        super::search::note_dropped_slot(self, db, slot, &table);
         let removed = table.len();
         self.stats.dirty += removed;
         if let Some(entry_bytes) = estimate_bytes(std::slice::from_ref(&table)).checked_div(removed) {

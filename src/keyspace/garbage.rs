@@ -182,7 +182,7 @@ impl Keyspace {
 /// About the bytes of removed keys and documents that cannot be freed yet, because a snapshot or a search index has them.
 #[inline]
 pub fn retained_bytes(keyspace: &Keyspace) -> u64 {
-    let in_indexes = super::search::indexes(keyspace).map_or(0, |indexes| indexes.retained_bytes());
+    let in_indexes = super::search::delta(keyspace).map_or(0, |delta| delta.retained_bytes());
     keyspace.kept_for_snapshot_bytes() + in_indexes as u64
 }
 

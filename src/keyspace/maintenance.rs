@@ -191,6 +191,9 @@ impl Keyspace {
     pub fn flush(&mut self, db: Option<usize>, disposal: Disposal) -> u64 {
         let range = db.map_or(0..self.databases.len(), |db| db..db + 1);
         range.clone().for_each(|db| self.note_marked(db, None));
+        if range.contains(&0) {
+            super::search::before_replacement(self, None);
+        }
         let mut removed = 0;
         for database in &mut self.databases[range] {
             removed += database.len();
@@ -205,9 +208,7 @@ impl Keyspace {
         if db.is_none() || self.databases.len() == 1 {
             self.forget_leavers(disposal);
         }
-        if db.is_none_or(|db| db == 0) {
-            self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
-        }
+
         if self.used_databases().is_empty() {
             self.packing.forget_dictionary();
         }
@@ -225,7 +226,7 @@ impl Keyspace {
     pub fn flush_slot(&mut self, db: usize, slot: Slot, disposal: Disposal) -> u64 {
         self.note_marked(db, Some(slot));
         let table = self.replace_table(db, slot, SlotTable::default());
-        super::search::note_replaced_slot(self, db, slot);
+        super::search::note_dropped_slot(self, db, slot, &table);
         let removed = table.len();
         let number = self.databases[db].cut_number;
         if let Some(tables) = self.snapshot.keep_tables(number, slot.index(), vec![table], &self.hasher) {
@@ -243,11 +244,12 @@ impl Keyspace {
         }
         // What was under a name and what is there now: both may matter to whoever watches it.
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
+        if a == 0 || b == 0 {
+            super::search::before_replacement(self, Some(a.max(b)));
+        }
         self.databases.swap(a, b);
         self.packing.note_news();
-        if a == 0 || b == 0 {
-            self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
-        }
+
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
     }
 

@@ -796,8 +796,9 @@ impl Keyspace {
             self.note_touched(db, key);
         }
         if self.attention.notes_changes() {
+            search::after_change(self, db, key);
             let hash = self.mark_of(db, key.bytes);
-            self.attention.note_change(db, key, hash, self.request_time);
+            self.attention.note_change(db, key, hash);
         }
     }
 

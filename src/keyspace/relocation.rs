@@ -4,13 +4,13 @@
 //! snapshot is under way a slot stays until the walk has been through it ([`Keyspace::walk_first`]): from then on all its entries are
 //! behind that snapshot, on whichever core, and no core's walk sees one of them twice or never.
 //!
-//! The marks and readers of keys go along, and the search indexes. Called by `engine::relocation`.
+//! The marks and readers of keys go along, and their changes for search. Called by `engine::relocation`.
 
 use super::readers::SlotReaders;
 use super::table::SlotTable;
 use super::{KeyMap, Keyspace, Readers};
 use crate::base::slot::{Slot, SlotSet};
-use crate::search::index::MovedIndexes;
+use crate::search::delta::MovedDelta;
 
 /// The tables of some slots, on their way between two keyspaces.
 pub struct MovedTables {
@@ -18,7 +18,7 @@ pub struct MovedTables {
     marks: KeyMap<u32>,
     readers: Vec<(Slot, SlotReaders)>,
     slots: Box<SlotSet>,
-    indexes: MovedIndexes,
+    delta: Option<Box<MovedDelta>>,
 }
 
 struct MovedTable {
@@ -32,7 +32,6 @@ impl MovedTables {
     pub fn estimate_bytes(&self) -> u64 {
         super::garbage::estimate_bytes(self.tables.iter().map(|moved| &moved.table))
             + self.keys_count() * size_of::<usize>() as u64
-            + self.indexes.memory_bytes() as u64
     }
 
     /// Keys in all of them.
@@ -68,13 +67,13 @@ impl Keyspace {
         }
         let take =
             |readers: &mut Readers| slots.iter().filter_map(|slot| Some((slot, readers.take_slot(slot)?))).collect();
-        let indexes = self.attention.indexes.as_mut().map(|indexes| indexes.take_slots(slots)).unwrap_or_default();
+        let delta = self.attention.delta.as_mut().map(|delta| delta.take_slots(slots));
         MovedTables {
             tables: moved,
             marks: self.attention.change_marks(|marks| marks.take_slots(slots)),
             readers: self.attention.change_readers(take),
             slots: Box::new(slots.clone()),
-            indexes,
+            delta,
         }
     }
 
@@ -83,8 +82,8 @@ impl Keyspace {
     /// # Panics
     /// When there are keys of one of the slots here already: a slot is on one core.
     pub fn put_slots(&mut self, moved: MovedTables) {
-        if let Some(indexes) = &mut self.attention.indexes {
-            indexes.put_slots(&moved.slots, moved.indexes);
+        if let Some(delta) = &mut self.attention.delta {
+            delta.put_slots(&moved.slots, moved.delta, self.databases[0].is_used());
         }
         self.attention.change_marks(|marks| marks.put_slots(moved.marks));
         for (slot, of_slot) in moved.readers {

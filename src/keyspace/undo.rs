@@ -275,6 +275,7 @@ pub fn roll_back(keyspace: &mut Keyspace) -> Option<Box<UndoLog>> {
         let place = || found.expect("the later steps have brought the key back");
         // Search indexes and migrations must look at the key again.
         keyspace.changed(db, key, 0);
+        super::search::note_undo(keyspace, db, key);
         match old {
             OldState::Missing | OldState::Whole(..) => {
                 found.into_iter().for_each(|place| keyspace.discard(db, slot, place, Disposal::Background));

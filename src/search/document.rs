@@ -17,8 +17,9 @@ impl KeyType {
 
 /// The keys of database 0 on one core.
 pub trait Documents {
-    /// Calls `visit` with the value of a key, if that exists, has this type and has not expired.
-    fn read(&self, key: &[u8], slot: Slot, key_type: KeyType, visit: &mut dyn FnMut(&dyn Document));
+    /// Calls `visit` with the value of a key, if that exists and has this type, even if it has expired. A hash lacks the
+    /// fields that have expired before `time`.
+    fn read(&self, key: &[u8], slot: Slot, key_type: KeyType, time: UnixMillis, visit: &mut dyn FnMut(&dyn Document));
 
     /// Visits some keys of a slot from a place on, which is 0 at first. Returns where to go on, or `None` at the end.
     /// Each key that exists during the whole walk is visited.
@@ -28,10 +29,30 @@ pub trait Documents {
     fn now(&self) -> UnixMillis;
 }
 
+/// The value that a key had before a change.
+pub trait SavedValue: Send + std::fmt::Debug {
+    /// As [`Documents::read`].
+    fn read(&self, key_type: KeyType, time: UnixMillis, visit: &mut dyn FnMut(&dyn Document));
+
+    /// Its bytes when it was saved, about.
+    fn memory_bytes(&self) -> usize;
+
+    /// Whether it is no copy, but has taken over the parts of the key's value.
+    fn is_shared(&self) -> bool;
+
+    /// Frees a little of it. It must not be read afterwards. Returns false if the rest is quick to free.
+    fn free_some(&mut self) -> bool;
+}
+
 /// A hash or a JSON document.
 pub trait Document {
-    /// The earliest expiry of the key and of its fields.
+    /// That of the key.
     fn expiry(&self) -> Option<UnixMillis>;
+
+    /// The earliest expiry of its fields.
+    fn field_expiry(&self) -> Option<UnixMillis> {
+        None
+    }
 
     /// Visits the field of a hash with this name, or the values that a JSON path selects.
     fn select(&self, path: &[u8], visit: &mut dyn FnMut(Item<'_>));

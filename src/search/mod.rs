@@ -1,9 +1,11 @@
 //! Search: indexes over hashes and JSON documents, their queries, and vectors. Nothing here has a socket, thread or clock.
 //!
 //! ```text
-//! core 0      `catalog` has the definitions (`schema`). A command becomes a `plan` with a `query`, and then a `job`
-//! each core   `index` has the documents of its keys. A `scan` runs the plan over them, and returns `rows`
-//! core 0      the job merges the rows of all cores and shards, and writes the reply
+//! each core   its `delta` delivers the documents that it has changed
+//! core 0      `catalog` has the definitions (`schema`), and `index` the documents. A command becomes a `plan` with a
+//!             `query`, and then a `job`, which takes a view of the index
+//! any core    a `scan` runs the plan over the view, and returns `rows`. The cores of the keys load their values
+//! core 0      the job merges the rows of all shards, and writes the reply
 //! ```
 //!
 //! `keyspace::search` gives the keys as `document`s, `commands::search` has the handlers, and the driver of the same name
@@ -11,6 +13,7 @@
 
 pub mod catalog;
 mod codec;
+pub mod delta;
 pub mod document;
 pub mod error;
 pub mod expression;

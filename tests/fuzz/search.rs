@@ -1,20 +1,22 @@
 //! The checks of search: its commands, its expressions, and what nodes send each other.
 
 use slotcore::base::clock::UnixMillis;
+use slotcore::base::core_id::{CoreId, CoreSet};
 use slotcore::base::hex::HexId;
 use slotcore::base::immutable::Immutable;
 use slotcore::base::random::Random;
 use slotcore::base::slot::{Slot, SlotSet, key_slot};
 use slotcore::resp::{ArgsBuf, RespVersion};
 use slotcore::search::catalog::{Catalog, Defined, Definitions, Update, Version, Vocabulary};
+use slotcore::search::delta::Delta;
 use slotcore::search::document::{Document, Documents, Item, KeyType};
-use slotcore::search::index::Indexes;
+use slotcore::search::index::{Indexes, Moment, View, Wish};
 use slotcore::search::job::{
     self, Answers, Asker, ClusterCall, Described, Job, Member, Need, Outcome, Part, Question, Stand, Subject, Supply,
     Topology, Uses,
 };
 use slotcore::search::plan::{Defaults, QueryCommand, Request};
-use slotcore::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task, Work};
+use slotcore::search::scan::{Failure, Fetched, Holdings, Order, Progress, Share, Slice, SlotView, Task, Work};
 use slotcore::search::schema::Definition;
 use slotcore::search::words::Words;
 
@@ -63,7 +65,7 @@ impl Document for Hash {
 struct Hashes;
 
 impl Documents for Hashes {
-    fn read(&self, key: &[u8], _: Slot, _: KeyType, visit: &mut dyn FnMut(&dyn Document)) {
+    fn read(&self, key: &[u8], _: Slot, _: KeyType, _: UnixMillis, visit: &mut dyn FnMut(&dyn Document)) {
         HASHES.iter().filter(|(name, _)| name.as_bytes() == key).for_each(|(_, hash)| visit(hash));
     }
 
@@ -81,6 +83,7 @@ impl Documents for Hashes {
 struct Node {
     definition: Immutable<Definition>,
     indexes: Indexes,
+    delta: Delta,
     /// Its tasks pause after every step.
     pauses: bool,
     /// What the other shard answers, once.
@@ -90,10 +93,19 @@ struct Node {
 impl Node {
     fn new(definition: Definition) -> Node {
         let (mut indexes, definition) = (Indexes::default(), Immutable::new(definition));
-        let defined = Defined { definition: definition.clone(), revision: 1 };
-        indexes.follow(Immutable::new(Definitions::new(1, [(INDEX, defined)].into_iter())));
-        HASHES.iter().for_each(|(key, _)| indexes.note_change(key.as_bytes(), key_slot(key.as_bytes()), Hashes.now()));
-        Node { definition, indexes, pauses: false, answer: None }
+        let definitions =
+            Immutable::new(Definitions::new(1, [(INDEX, Defined::new(definition.clone(), 1))].into_iter()));
+        let mut delta = Delta::default();
+        indexes.set_cores(CoreSet::first(1));
+        indexes.follow(&definitions);
+        delta.follow(&definitions);
+        HASHES.iter().for_each(|(key, _)| delta.after_change(key.as_bytes(), key_slot(key.as_bytes())));
+        indexes.begin_cut(Hashes.now(), 0, Vec::new()).into_iter().for_each(|(_, cut)| delta.pass(cut, true, &Hashes));
+        while !indexes.inbox.end_cut() {
+            delta.deliver(&Hashes).into_iter().for_each(|delivery| indexes.inbox.receive(CoreId::FIRST, delivery));
+            indexes.apply_next(Hashes.now());
+        }
+        Node { definition, indexes, delta, pauses: false, answer: None }
     }
 
     fn with_schema() -> Node {
@@ -141,6 +153,7 @@ impl Node {
                     own: round.own.into_iter().map(|order| self.run_task(order)).collect(),
                     members: round.members.iter().map(|_| self.answer.take().ok_or("ERR".to_owned())).collect(),
                 }),
+                Stand::Needs(Need::View(wish)) => Supply::View(Some(self.view(wish))),
                 Stand::Needs(Need::Topology) => Supply::Topology(Box::new(topology())),
                 Stand::Needs(Need::Catalog) => Supply::Catalog(Vec::new()),
                 Stand::Needs(Need::Pause | Need::Sleep { .. }) => Supply::Nothing,
@@ -148,19 +161,49 @@ impl Node {
         }
     }
 
+    /// Where the other shard has the documents, this one has no slots.
+    fn slots(&self) -> SlotView {
+        SlotView { served: if self.answer.is_some() { SlotSet::new() } else { SlotSet::full() }, ..SlotView::default() }
+    }
+
+    fn view(&mut self, wish: Wish) -> View {
+        let claim = self.indexes.claim(wish, Hashes.now(), None);
+        View {
+            slots: Some(Immutable::new([self.slots(), self.slots()])),
+            ..self.indexes.view(&claim).expect("no key changes")
+        }
+    }
+
     fn run_task(&mut self, order: job::Order) -> Result<Share, Failure> {
         let job::Order::Index(order) = order else { panic!("a query of an index orders work on it") };
-        // Where the other shard has the documents, this one has no slots.
-        let served = if self.answer.is_some() { SlotSet::new() } else { SlotSet::full() };
-        let slots = || SlotView { served: served.clone(), ..SlotView::default() };
         let mut task = Task::new(order);
         loop {
-            let slice =
-                Slice { indexes: &mut self.indexes, documents: &Hashes, slots: &slots, is_over: &|| self.pauses };
-            if let Progress::Done(result) = task.run(slice) {
-                return result;
+            match task.run(Slice {
+                keys: self,
+                owner_of: &|_| CoreId::FIRST,
+                slots: &|| self.slots(),
+                is_over: &|| self.pauses,
+            }) {
+                Progress::Done(result) => return result,
+                Progress::Paused => {}
+                Progress::Fetch(batches) => {
+                    for (_, mut fetch) in batches {
+                        while fetch.step(self) != Fetched::Ended {}
+                        task.supply(fetch);
+                    }
+                }
             }
         }
+    }
+}
+
+impl Holdings for Node {
+    fn has(&self, _: Slot) -> bool {
+        true
+    }
+
+    fn read_at(&self, moment: &Moment, key: &[u8], slot: Slot, visit: &mut dyn FnMut(&dyn Document, bool)) -> bool {
+        self.delta.read_at(moment, (key, slot), &Hashes, visit)
     }
 }
 
@@ -171,7 +214,7 @@ fn spaced(text: &str) -> ArgsBuf {
 fn subject(resp: RespVersion, is_in_cluster: bool) -> Subject {
     let asker = Asker { user: Box::default(), resp, defaults: DEFAULTS, digest: 0 };
     let call = ClusterCall { asker, command: ArgsBuf::default(), reads_replica: false };
-    Subject { index: INDEX, resp, cluster: is_in_cluster.then_some(call), is_on_one_core: true }
+    Subject::new(INDEX, resp, is_in_cluster.then_some(call), 0)
 }
 
 fn topology() -> Topology {
@@ -261,12 +304,12 @@ fn check_question(bytes: &[u8]) {
     let plan = node.parse(QueryCommand::Search, &spaced("hello WITHSCORES")).expect("a query of ours").plans.remove(0);
     let work = match part {
         Part::Count(_) => Work::Count(plan.query),
-        Part::Rows(_, statistics) | Part::Keys(_, statistics) => Work::Rows(Box::new(plan), Some(statistics)),
-        Part::Load(rows) => Work::Load(Box::new(plan), rows),
+        Part::Rows(_, statistics) | Part::Keys(_, statistics) => Work::Rows(Immutable::new(plan), Some(statistics)),
+        Part::Load(rows) => Work::Load(Immutable::new(plan), rows),
         Part::Delete => Work::Delete,
         Part::MayDelete => Work::Nothing,
         Part::Figures | Part::Whole | Part::Series(_) => Work::Figures,
     };
-    let order = job::Order::Index(Order { index: INDEX, work, scope: Some(Box::new(scope)) });
+    let order = job::Order::Index(Order::new(INDEX, work, Some(scope)));
     assert!(node.run(Job::answer(Ok(Some(order)))).is_some());
 }

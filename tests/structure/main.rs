@@ -125,7 +125,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("base/account/blocks.rs", "AtomicU64", "any thread may free a block, and must find its account"),
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
     ("base/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
-    ("base/immutable.rs", "Arc", "all cores read the catalog and the frozen indexes of search, and dictionaries"),
+    ("base/immutable.rs", "Arc", "all cores read the catalog and the views of search, and dictionaries"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];

@@ -67,7 +67,7 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     call.check_rights(cx, &args[1], KeyUse::READ)?;
     let listed = cx.core.node().search.catalog.find(&args[1])?;
     let name = listed.name.to_vec();
-    let subject = call.subject(cx, listed.version);
+    let subject = call.subject(cx, listed.id);
     // Where the command has run before, the deletions were recorded by themselves.
     if deletes && !call.attempt.has_deleted && !cx.core.obeys() {
         call.check_rights(cx, &name, KeyUse { reads: false, writes: true })?;

@@ -100,7 +100,7 @@ impl<'a> SearchCall<'a> {
 
     fn subject(&self, cx: &FirstContext<'_>, index: Version) -> Subject {
         let cluster = cx.core.cluster.enabled.then(|| self.for_cluster(cx));
-        Subject { index, resp: self.resp, is_on_one_core: cluster.is_none() && !cx.core.are_slots_spread(), cluster }
+        Subject::new(index, self.resp, cluster, self.attempt.earlier_count)
     }
 }
 
@@ -219,7 +219,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "ft.alter",
         arity: Arity::AtLeast(5),
         flags: GROWS,
-        summary: "Adds fields to an index, and builds it again.",
+        summary: "Adds fields to an index.",
         syntax: "index SCHEMA ADD field [field ...]",
         run: Run::OnFirstCore(definitions::alter),
         ..WRITE

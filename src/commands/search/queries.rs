@@ -86,7 +86,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let own = &cx.core.node().search;
     let listed = own.catalog.find(name)?;
     let mut timeout_ms = default_timeout_ms(cx);
-    let version = listed.version;
+    let version = listed.id;
     let mut subject = call.subject(cx, version);
     let job = match kind {
         Kind::Query(command) => {

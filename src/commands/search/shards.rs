@@ -5,6 +5,7 @@ use super::queries::{self, Kind};
 use super::{SearchCall, series};
 use crate::acl::KeyUse;
 use crate::base::hex::HexId;
+use crate::base::immutable::Immutable;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -13,7 +14,7 @@ use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
 use crate::resp::Args;
 use crate::search::error::{Quoted, SearchError};
-use crate::search::job::{Job, Order, Part, Question, SeriesOrder, UNKNOWN_SENDER, reply_to_exchange};
+use crate::search::job::{Job, Order, Part, Question, STRICT_ATTEMPTS, SeriesOrder, UNKNOWN_SENDER, reply_to_exchange};
 use crate::search::plan::Plan;
 use crate::search::scan::{self, Work};
 
@@ -68,17 +69,18 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         };
         let work = match part {
             Part::Count(index) => Work::Count(plan(index)?.query),
-            Part::Rows(index, statistics) => Work::Rows(Box::new(plan(index)?), Some(statistics)),
+            Part::Rows(index, statistics) => Work::Rows(Immutable::new(plan(index)?), Some(statistics)),
             Part::Keys(index, statistics) => {
-                Work::Rows(Box::new(Plan { shown: Vec::new(), ..plan(index)? }), Some(statistics))
+                Work::Rows(Immutable::new(Plan { shown: Vec::new(), ..plan(index)? }), Some(statistics))
             }
-            Part::Load(rows) => Work::Load(Box::new(plan(0)?), rows),
+            Part::Load(rows) => Work::Load(Immutable::new(plan(0)?), rows),
             Part::MayDelete => Work::Nothing,
             Part::Delete if spec.name == "ft.dropindex" => Work::Delete,
             Part::Figures => Work::Figures,
             Part::Delete | Part::Whole | Part::Series(_) => return Err(CommandError::Syntax),
         };
-        Ok(Order::Index(scan::Order { index: listed.version, work, scope: Some(Box::new(scope)) }))
+        let is_strict = matches!(work, Work::Rows(..)) && call.attempt.earlier_count < STRICT_ATTEMPTS;
+        Ok(Order::Index(scan::Order { is_strict, ..scan::Order::new(listed.id, work, Some(scope)) }))
     });
     if order.is_none() {
         // This node asks for the other catalog itself, because it may refuse FT._DEFINE as it does other writes.

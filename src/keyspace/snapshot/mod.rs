@@ -40,6 +40,7 @@ use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
 use super::packing::{Packing, Unpacker};
 use super::recorder::{Address, Recorder};
+use super::search;
 use super::table::{EntryPlace, KeyHash, SlotTable, Visited};
 use super::{Keyspace, Value};
 use crate::base::clock::UnixMillis;
@@ -446,11 +447,14 @@ impl Keyspace {
         }
     }
 
-    /// An entry in its table is about to change: a snapshot that has yet to see it sees it now.
+    /// An entry in its table is about to change: search, and a snapshot that has yet to see it, see it now.
     #[inline]
     pub(super) fn keep(&mut self, db: usize, slot: Slot, place: EntryPlace) {
         if self.snapshot.walk.is_some() {
             self.keep_in_place(db, slot, place);
+        }
+        if self.attention.notes_changes() {
+            search::before_change(self, db, slot, place);
         }
     }
 
@@ -470,6 +474,9 @@ impl Keyspace {
     /// The same for an entry that has just left its table.
     #[inline]
     fn keep_removed(&mut self, db: usize, slot: Slot, entry: &mut EntryBox) {
+        if self.attention.notes_changes() {
+            search::before_removal(&mut self.attention, &self.packing, db, slot, entry);
+        }
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         if entry.borrow().cut() != *parity {
             walk.keep(self.databases[db].cut_number, slot, entry, EntryReader::new(&self.access, &self.packing));
@@ -483,6 +490,7 @@ impl Keyspace {
             && entry.borrow().cut() != *parity
             && walk.is_large(entry.borrow())
         {
+            search::before_removal(&mut self.attention, &self.packing, db, slot, &mut entry);
             return walk.take_over(self.databases[db].cut_number, slot, entry);
         }
         self.keep_removed(db, slot, &mut entry);

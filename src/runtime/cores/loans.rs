@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 
 use super::barrier::PATIENCE_US;
 use super::mailbox::Mailbox;
-use super::sleepers::Sleepers;
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::loans::Loan;
@@ -105,12 +104,11 @@ pub struct Loans {
     sent: Vec<Arc<Handover>>,
     /// That of the next hand-over.
     patience_us: u64,
-    pub sleepers: Sleepers,
 }
 
 impl Loans {
-    pub fn new(me: CoreId, wakers: Wakers, sleepers: Sleepers) -> Loans {
-        Loans { me, wakers, current: None, is_asking: false, sent: Vec::new(), patience_us: PATIENCE_US, sleepers }
+    pub fn new(me: CoreId, wakers: Wakers) -> Loans {
+        Loans { me, wakers, current: None, is_asking: false, sent: Vec::new(), patience_us: PATIENCE_US }
     }
 
     /// Whether this core has asked for a loan that has not ended.

@@ -12,6 +12,5 @@ mod mailbox;
 pub mod merge;
 pub mod mesh;
 pub mod order;
-pub mod sleepers;
 pub mod stamps;
 pub mod tied_slots;

@@ -250,11 +250,6 @@ impl Sequencer {
         !(line.senders.get().is_empty() && line.quiet_senders.get().is_empty())
     }
 
-    /// Whether an envelope that may change keys has been sent to a core since its last reading.
-    pub fn has_mail_for(&self, core: CoreId) -> bool {
-        !self.shared.lines[core.index()].senders.get().is_empty()
-    }
-
     /// Draws a reading. Returns the cores that have sent envelopes since the last one. All envelopes with a lower stamp
     /// are in the queues now.
     pub fn read(&mut self) -> CoreSet {

@@ -21,7 +21,6 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::last_stop::LastStop;
-use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
 use crate::runtime::net::listen::Accepted;
@@ -136,11 +135,6 @@ pub trait Cores {
 
     /// How far the slowest core is behind this one's place in the order.
     fn watermark_lag_ms(&self) -> u64;
-
-    /// Takes the keys of another core, if that sleeps and has seen all that this core has. They must be returned at once.
-    fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>>;
-
-    fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>);
 
     /// Lets a thread wake this core.
     fn waker(&self) -> Waker;
@@ -300,6 +294,8 @@ pub enum Pending<'a> {
     ForSlots(&'a SlotSet),
     /// A request that waits on any core although other cores have run later ones of its connection.
     Backlog,
+    /// Such a request waits on this core.
+    OwnBacklog,
     /// A client of any core may be blocked on keys of several cores.
     TiedSlots,
     /// A command of core 0 that waits for a file.

@@ -126,11 +126,6 @@ pub trait Feature: Default {
         false
     }
 
-    /// Whether a core that is about to sleep should leave its keys to the others meanwhile (`cores::sleepers`).
-    fn leaves_keys(_: &impl Host) -> bool {
-        false
-    }
-
     /// Whether the next turn must follow within a millisecond, even if nothing happens.
     fn needs_short_timer(_: &impl Host) -> bool {
         false
@@ -343,11 +338,6 @@ macro_rules! features {
         #[inline]
         pub fn has_work(host: &impl Host) -> bool {
             $(<$feature>::has_work(host))||*
-        }
-
-        #[inline]
-        pub fn leaves_keys(host: &impl Host) -> bool {
-            $(<$feature>::leaves_keys(host))||*
         }
 
         #[inline]

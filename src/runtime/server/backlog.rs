@@ -12,6 +12,7 @@ use crate::base::hash::HashSet;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::Core;
 use crate::engine::gate::late;
+use crate::engine::search::views;
 
 /// A pinned request, and its place in the order.
 pub struct Pinned {
@@ -108,8 +109,13 @@ impl CoreServer {
     /// Runs the backlog as far as it need not wait any more. This must follow the end of a script or of a lock at once.
     #[inline]
     pub(super) fn run_backlog(&mut self) {
-        if self.backlog.is_stalled() && !self.core.is_under_script() {
+        if self.core.is_under_script() {
+            return;
+        }
+        views::pass_deferred(&mut self.core, self.backlog.is_stalled());
+        if self.backlog.is_stalled() {
             self.drain_backlog();
+            views::pass_deferred(&mut self.core, self.backlog.is_stalled());
         }
     }
 

@@ -24,7 +24,6 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::last_stop::LastStop;
-use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::host::{
     Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests,
 };
@@ -105,14 +104,6 @@ impl Cores for CoreServer {
 
     fn watermark_lag_ms(&self) -> u64 {
         self.mesh.order.reading().saturating_sub(self.mesh.order.watermark()) / 1_000_000
-    }
-
-    fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>> {
-        self.mesh.borrow_sleeping_keys(core)
-    }
-
-    fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>) {
-        self.mesh.loans.sleepers.put(core, keys);
     }
 
     fn waker(&self) -> Waker {
@@ -309,6 +300,7 @@ impl Requests for CoreServer {
             Pending::ForSlots(slots) => self.waits.has_work_for(&self.core, slots),
             Pending::TiedSlots => !self.mesh.tied_slots.is_empty(),
             Pending::DiskWaits => !self.disk_waits.is_empty(),
+            Pending::OwnBacklog => self.backlog.is_stalled(),
             Pending::Backlog => self.mesh.order.is_stalled(),
         }
     }

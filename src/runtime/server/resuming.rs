@@ -9,6 +9,7 @@ use super::{CoreServer, congestion, limits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
 use crate::engine::stalls::{self, Stall};
+use crate::keyspace::search;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 
@@ -30,6 +31,7 @@ impl CoreServer {
                 Until::ScriptEnds => !core.is_busy(),
                 Until::DetourEnds => !core.scripting.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
+                Until::IndexesHaveRoom => !search::is_far_behind(&core.keyspace),
                 Until::MergeHasRoom => !core.stalls.has(Stall::Merge),
                 _ => false,
             });

@@ -46,6 +46,8 @@ pub enum Until {
     QueueHasRoom(CoreId),
     /// Core 0's merge, which was behind, has room for more writes.
     MergeHasRoom,
+    /// The search indexes, which were far behind this core, have caught up a little.
+    IndexesHaveRoom,
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
     /// The disk or compression has caught up and it is this client's turn, or the state of the node changes.
@@ -70,6 +72,7 @@ impl Until {
             self,
             Until::QueueHasRoom(_)
                 | Until::MergeHasRoom
+                | Until::IndexesHaveRoom
                 | Until::WritesAreAllowed
                 | Until::WritesHaveRoom
                 | Until::OutputIsReleased

@@ -18,7 +18,6 @@
 mod deadlines;
 mod polling;
 mod receiving;
-mod sleeping;
 
 use std::cell::RefCell;
 use std::io;
@@ -101,7 +100,6 @@ struct Idle {
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
     polling: Polling,
-    keys: sleeping::Keys,
 }
 
 /// One core and its backend.
@@ -190,7 +188,6 @@ impl<B: Backend> Worker<B> {
     pub fn begin_step(&mut self) -> io::Result<Option<Step>> {
         if std::mem::take(&mut self.idle.is_waiting) {
             self.server.mesh.end_wait();
-            self.take_keys();
         }
         if !self.timers.is_ticking {
             self.set_ticking(true);
@@ -374,9 +371,7 @@ impl<B: Backend> Worker<B> {
         let want =
             sends.count + usize::from(!(sends.has_more || sends.count > 0 && features::has_more_output(&self.server)));
         self.idle.is_waiting = !is_busy && self.server.begin_wait();
-        if self.idle.is_waiting && features::leaves_keys(&self.server) {
-            self.leave_keys();
-        }
+
         if self.idle.is_waiting { self.wait(want) } else { self.backend.submit(0) }
     }
 

@@ -34,7 +34,8 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
     if host.core().stalls.lacks_room() && caller.client.core != host.core().id {
         return Some(Until::WritesHaveRoom);
     }
-    has_outrun_indexes.then_some(Until::NextTurn)
+    has_outrun_indexes
+        .then(|| if search::is_far_behind(&host.core().keyspace) { Until::IndexesHaveRoom } else { Until::NextTurn })
 }
 
 /// Whether writers wait in line although their stall has ended.

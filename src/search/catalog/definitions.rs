@@ -4,15 +4,68 @@ use std::collections::BTreeMap;
 
 use super::Version;
 use crate::base::hash::HashMap;
-use crate::base::immutable::Immutable;
+use crate::base::immutable::{self, Immutable};
 use crate::search::schema::Definition;
 
 /// One index.
 #[derive(Clone, Debug)]
 pub struct Defined {
     pub definition: Immutable<Definition>,
-    /// The revision of the catalog that has brought it.
-    pub revision: u64,
+    /// By field: the revision of the catalog that has brought it.
+    revisions: Immutable<[u64]>,
+    pub readers: Readers,
+}
+
+/// Tells all cores whether some query reads the keys of an index. The handles of the inner value are its leases.
+#[derive(Clone, Debug, Default)]
+pub struct Readers(Immutable<Immutable<()>>);
+
+/// While it lasts, the cores save the documents of an index before they change them.
+#[derive(Clone, Debug)]
+pub struct Lease(Immutable<()>);
+
+impl Defined {
+    pub fn new(definition: Immutable<Definition>, revision: u64) -> Defined {
+        Defined { revisions: vec![revision; definition.fields.len()].into(), definition, readers: Readers::default() }
+    }
+
+    /// The same index with more fields.
+    pub fn extended(&self, definition: Immutable<Definition>, revision: u64) -> Defined {
+        let revisions = self.revisions.iter().copied().chain(std::iter::repeat(revision)).take(definition.fields.len());
+        Defined { revisions: revisions.collect(), definition, readers: self.readers.clone() }
+    }
+
+    /// Whether this is that index, perhaps with more fields.
+    pub fn continues(&self, earlier: &Defined) -> bool {
+        self.readers.0.is_same(&earlier.readers.0)
+    }
+
+    /// The revision of the catalog that has brought its last field.
+    pub fn revision(&self) -> u64 {
+        self.revision_of(usize::MAX)
+    }
+
+    /// The same for the fields up to this index.
+    pub fn revision_of(&self, field: usize) -> u64 {
+        self.revisions[field.min(self.revisions.len() - 1)]
+    }
+}
+
+impl Readers {
+    pub fn lease(&self) -> Lease {
+        let lease = Lease(Immutable::clone(&*self.0));
+        immutable::order_handles();
+        lease
+    }
+
+    /// Whether there is a lease.
+    pub fn exist(&self) -> bool {
+        (*self.0).is_shared()
+    }
+
+    pub fn has_given(&self, lease: &Lease) -> bool {
+        lease.0.is_same(&self.0)
+    }
 }
 
 /// All indexes at one revision of the catalog.
@@ -47,8 +100,9 @@ impl Definitions {
         self.all.get(&version)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Defined> {
-        self.all.values()
+    /// The indexes with their ids.
+    pub fn iter(&self) -> impl Iterator<Item = (Version, &Defined)> {
+        self.all.iter().map(|(id, defined)| (*id, defined))
     }
 
     /// The indexes that have a prefix of this key.

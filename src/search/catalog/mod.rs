@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use definitions::{Defined, Definitions};
+pub use definitions::{Defined, Definitions, Lease};
 pub use peer::{PeerField, read_peer_dictionaries, read_peer_record};
 use vocabulary::SynonymTable;
 pub use vocabulary::{Vocabulary, WordList};
@@ -45,7 +45,7 @@ pub const MARKER: &[u8] = b"slotcore-search-1:";
 /// The most empty entries of each kind. Older ones are forgotten.
 const DROPPED_MAX: usize = 1024;
 
-/// When an entry was made. It also identifies an index on the cores.
+/// When an entry was made. That of its first entry on a node is the id of an index there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     pub time_ms: u64,
@@ -82,8 +82,8 @@ struct Entry {
     content: Immutable<[u8]>,
     /// What the content of an index says.
     definition: Option<Immutable<Definition>>,
-    /// That of the catalog when it took the entry.
-    revision: u64,
+    /// For an index in a catalog: its id, and what the cores get.
+    defined: Option<(Version, Defined)>,
 }
 
 /// An index in the catalog.
@@ -91,6 +91,8 @@ struct Entry {
 pub struct Listed<'a> {
     pub name: &'a [u8],
     pub version: Version,
+    /// It stays the same when fields are added.
+    pub id: Version,
     pub definition: &'a Immutable<Definition>,
 }
 
@@ -288,8 +290,9 @@ impl Catalog {
             }
             entry.encode(kind, &name, &mut news);
             has_dropped[kind as usize] |= entry.content.is_empty();
+            let defined = self.define(&name, &entry);
             // The name of the update was allocated as work.
-            self.put(kind, name[..].into(), Entry { revision: self.revision + 1, ..entry });
+            self.put(kind, name[..].into(), Entry { defined, ..entry });
             has_changed = true;
             has_other_indexes |= kind == Kind::Index;
         }
@@ -301,9 +304,7 @@ impl Catalog {
         }
         self.revision += 1;
         if has_other_indexes {
-            let indexes = self.entries[Kind::Index as usize].values().filter_map(|entry| {
-                Some((entry.version, Defined { definition: entry.definition.clone()?, revision: entry.revision }))
-            });
+            let indexes = self.entries[Kind::Index as usize].values().filter_map(|entry| entry.defined.clone());
             self.definitions = Immutable::new(Definitions::new(self.revision, indexes));
         }
         Some(news)
@@ -328,6 +329,20 @@ impl Catalog {
         Kind::ALL
             .into_iter()
             .flat_map(|kind| self.entries[kind as usize].iter().map(move |(name, entry)| (kind, &**name, entry)))
+    }
+
+    /// The id and the definition for a new entry, if that has an index. One that only adds fields continues the present index.
+    fn define(&self, name: &[u8], entry: &Entry) -> Option<(Version, Defined)> {
+        let (definition, revision) = (entry.definition.clone()?, self.revision + 1);
+        let is_extended =
+            |own: &&Entry| entry.content.len() > own.content.len() && entry.content.starts_with(&own.content);
+        Some(
+            match self.entries[Kind::Index as usize].get(name).filter(is_extended).and_then(|own| own.defined.as_ref())
+            {
+                Some((id, defined)) => (*id, defined.extended(definition, revision)),
+                None => (entry.version, Defined::new(definition, revision)),
+            },
+        )
     }
 
     fn is_news(&self, kind: Kind, name: &[u8], version: Version) -> bool {
@@ -446,7 +461,7 @@ impl Update {
     }
 
     fn dropping<'a>(names: impl Iterator<Item = (Kind, &'a [u8])>, version: Version) -> Update {
-        let entry = Entry { version, content: Immutable::default(), definition: None, revision: 0 };
+        let entry = Entry { version, content: Immutable::default(), definition: None, defined: None };
         let entries = names.map(|(kind, name)| (kind, name.into(), entry.clone()));
         Update { replaces_all: false, entries: entries.collect() }
     }
@@ -463,11 +478,21 @@ impl Entry {
                 Some(definition) => definition.add_fields(Words(arguments.as_args()))?,
             }
         }
-        Ok(Entry { version, content: content.to_vec().into(), definition: definition.map(Immutable::new), revision: 0 })
+        Ok(Entry {
+            version,
+            content: content.to_vec().into(),
+            definition: definition.map(Immutable::new),
+            defined: None,
+        })
     }
 
     fn listed<'a>(&'a self, name: &'a [u8]) -> Option<Listed<'a>> {
-        Some(Listed { name, version: self.version, definition: self.definition.as_ref()? })
+        Some(Listed {
+            name,
+            version: self.version,
+            id: self.defined.as_ref()?.0,
+            definition: self.definition.as_ref()?,
+        })
     }
 
     fn encode(&self, kind: Kind, name: &[u8], out: &mut Vec<u8>) {

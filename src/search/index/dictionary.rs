@@ -167,7 +167,7 @@ impl Dictionary {
             + self.heap_bytes
     }
 
-    /// Gives back the room for more terms. No document may be added afterwards.
+    /// Gives back the room for more terms.
     pub fn shrink(&mut self) {
         self.terms.shrink_to_fit();
         self.words.shrink_to_fit();
@@ -224,6 +224,50 @@ impl Dictionary {
             self.records_count += 1;
         }
         is_new
+    }
+}
+
+/// How far the terms of one dictionary have been copied into another.
+#[derive(Debug, Default)]
+pub struct TermCopy {
+    /// For each term so far: its number in the target, if it has got its first document there.
+    new_ids: Vec<Option<TermId>>,
+    /// So many terms have led their stem to its new words.
+    stems_count: usize,
+}
+
+impl TermCopy {
+    /// Copies one term or stem. `numbers` has the new number of each document that stays. Returns the effort, or `None` if
+    /// nothing was left.
+    pub fn step(&mut self, target: &mut Dictionary, source: &Dictionary, numbers: &[Option<Doc>]) -> Option<usize> {
+        const UNITS_PER_EFFORT: usize = 16;
+        let Some(Term { postings, .. }) = source.terms.get(self.new_ids.len()) else {
+            return self.copy_stem(target, source);
+        };
+        let text = source.text(self.new_ids.len() as TermId);
+        let mut kept =
+            postings.entries().filter_map(|(doc, units)| Some((numbers[usize::from(doc)]?, units))).peekable();
+        let id =
+            kept.peek().map(|_| if source.words.is_empty() { target.intern(text) } else { target.intern_word(text) });
+        self.new_ids.push(id.filter(|id| target.docs_count(*id) == 0));
+        for (id, (doc, units)) in id.into_iter().cycle().zip(kept) {
+            target.add_doc(id, doc);
+            let (count, bytes) = target.terms[id as usize].postings.push_occurrences(units);
+            target.positions_count += count;
+            target.heap_bytes += bytes;
+        }
+        Some(1 + postings.units_count() / UNITS_PER_EFFORT)
+    }
+
+    fn copy_stem(&mut self, target: &mut Dictionary, source: &Dictionary) -> Option<usize> {
+        self.stems_count +=
+            1 + source.words[self.stems_count..].iter().position(|word| word.first_variant != NO_TERM)?;
+        let stem = self.stems_count as TermId - 1;
+        for id in source.variants(stem).filter_map(|id| self.new_ids[id as usize]) {
+            let stem = target.intern_word(source.text(stem)) as usize;
+            target.words[id as usize].next_variant = std::mem::replace(&mut target.words[stem].first_variant, id);
+        }
+        Some(1)
     }
 }
 

@@ -108,17 +108,14 @@ impl DocSet {
         self.words.iter_mut().zip(&other.words).for_each(|(word, other)| *word &= !other);
     }
 
-    /// Takes out the first documents: at least `count` if there are so many, and at most 63 more.
+    /// Takes out the first `count` documents, or all.
     pub fn take_first(&mut self, count: usize) -> DocSet {
-        let mut taken_count = 0;
-        let is_needed = |word: &&u64| {
-            let is_needed = taken_count < count;
-            taken_count += word.count_ones() as usize;
-            is_needed
-        };
-        let words: Vec<u64> = self.words.iter().take_while(is_needed).copied().collect();
-        self.words[..words.len()].fill(0);
-        DocSet { words }
+        let first_left = (count < 64 * self.words.len() && count < self.count()).then(|| self.iter().nth(count));
+        let Some(Some(first_left)) = first_left else { return std::mem::take(self) };
+        let mut taken = DocSet::below(first_left.into());
+        taken.intersect(self);
+        self.subtract(&taken);
+        taken
     }
 
     /// Keeps the documents for which `is_kept` is true. It is asked in ascending order.

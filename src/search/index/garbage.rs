@@ -1,22 +1,22 @@
-//! Segments and vectors that are no longer needed. They are freed in steps.
+//! Segments and vectors that the indexes no longer need. They are freed in steps, once no view has them.
 
 use super::segment::Segment;
-use crate::base::immutable::Observer;
+use crate::base::immutable::Immutable;
 use crate::search::vectors::VectorIndex;
 
 /// What waits to be freed, each with its size in bytes.
 #[derive(Debug, Default)]
 pub struct Garbage {
-    segments: Vec<(Segment, usize)>,
+    segments: Vec<(Immutable<Segment>, usize)>,
+    /// The segments that a view had at the last look.
+    pinned: Vec<(Immutable<Segment>, usize)>,
     vectors: Vec<(VectorIndex, usize)>,
-    /// Documents that this core has given up in parts which other cores still read. Each lasts as long as its token.
-    shared: Vec<(Observer<()>, usize)>,
     /// The sum of the sizes.
     pub memory_bytes: usize,
 }
 
 impl Garbage {
-    pub fn add_segment(&mut self, segment: Segment) {
+    pub fn add_segment(&mut self, segment: Immutable<Segment>) {
         let bytes = segment.sizes().memory_bytes();
         self.memory_bytes += bytes;
         self.segments.push((segment, bytes));
@@ -28,29 +28,21 @@ impl Garbage {
         self.vectors.push((vectors, bytes));
     }
 
-    pub fn add_shared(&mut self, token: Observer<()>, bytes: usize) {
-        self.memory_bytes += bytes;
-        self.shared.push((token, bytes));
+    /// Finds the segments whose views have ended. Returns the bytes of the others.
+    pub fn review(&mut self) -> usize {
+        self.segments.extend(self.pinned.extract_if(.., |(segment, _)| !segment.is_shared()));
+        self.pinned.iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Stops counting the parts that the other cores have given up too.
-    pub fn forget_freed(&mut self) {
-        let freed = self.shared.extract_if(.., |(token, _)| token.is_freed());
-        self.memory_bytes -= freed.map(|(_, bytes)| bytes).sum::<usize>();
-    }
-
-    /// The bytes that only this core has.
-    pub fn own_bytes(&self) -> usize {
-        self.memory_bytes - self.shared.iter().map(|(_, bytes)| bytes).sum::<usize>()
-    }
-
-    /// Whether nothing is left that this core can free.
+    /// Whether nothing is left that can be freed now.
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty() && self.vectors.is_empty()
     }
 
     pub fn free_some(&mut self) {
-        self.memory_bytes -= self.segments.pop_if(|(segment, _)| !segment.free_some()).map_or(0, |(_, bytes)| bytes);
+        self.pinned.extend(self.segments.pop_if(|(segment, _)| segment.is_shared()));
+        let freed = self.segments.pop_if(|(segment, _)| segment.get_mut().is_some_and(|segment| !segment.free_some()));
+        self.memory_bytes -= freed.map_or(0, |(_, bytes)| bytes);
         self.memory_bytes -= self.vectors.pop_if(|(vectors, _)| !vectors.free_some()).map_or(0, |(_, bytes)| bytes);
     }
 }

@@ -4,6 +4,7 @@
 //! `vectors::stored`), so it need not match a snapshot, and may be old, damaged or missing.
 
 use super::Indexes;
+use super::doc_vectors::DocVectors;
 use super::part::Part;
 use crate::base::murmur::murmur64a;
 use crate::search::catalog::Version;
@@ -24,26 +25,12 @@ const PIECE_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GraphName(pub u64);
 
-/// A core among those that have slots. The two numbers decide which keys it has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CorePlace {
-    pub index: usize,
-    /// Over how many cores the slots are spread, whatever `cores` says.
-    pub count: usize,
-}
-
-impl Default for CorePlace {
-    fn default() -> CorePlace {
-        CorePlace { index: 0, count: 1 }
-    }
-}
-
-/// What a core wants done with a file.
+/// What the indexes want done with a file.
 #[derive(Debug)]
 pub enum GraphRequest {
     /// The answer goes to [`Indexes::adopt_graph`].
     Read(GraphName),
-    /// A core writes one file at a time, and may give it up for another.
+    /// One file is written at a time, and may be given up for another.
     Write {
         bytes: Vec<u8>,
         is_first: bool,
@@ -77,13 +64,6 @@ impl GraphFile {
         self.reading == Reading::Asked
     }
 
-    /// Forgets an open request, whose answer will not reach the part.
-    pub fn forget_request(&mut self) {
-        if self.is_awaited() {
-            self.reading = Reading::Undecided;
-        }
-    }
-
     fn is_outdated(&mut self, vectors: &VectorIndex, name: impl FnOnce() -> GraphName) -> bool {
         let changes = vectors.graph_changes();
         let is_at_rest = std::mem::replace(&mut self.seen_changes, changes) == changes;
@@ -97,10 +77,9 @@ impl GraphFile {
 /// The index and the field of a graph.
 type Place = (Version, usize);
 
-/// One core's work on files.
+/// The node's work on files.
 #[derive(Debug, Default)]
 pub struct GraphFiles {
-    core: CorePlace,
     requests: Vec<GraphRequest>,
     /// The graphs that are to be written. The last one is first.
     outdated: Vec<Place>,
@@ -114,8 +93,6 @@ struct Writing {
     changes: u64,
     bytes: Vec<u8>,
     is_first: bool,
-    /// That of the core's indexes. If it changes, the place may have another graph.
-    generation: u64,
 }
 
 impl GraphFiles {
@@ -123,28 +100,26 @@ impl GraphFiles {
         self.writing.is_some() || !self.outdated.is_empty()
     }
 
-    /// Takes a step of linking the vectors of a part, or asks for their file first. None of its fields may have waste.
-    pub fn work_on(&mut self, part: &mut Part, definition: &Definition) {
-        let busy = part.graphs_mut().find(|(_, vectors, file)| vectors.has_work() && !file.is_awaited());
-        let Some((field, vectors, file)) = busy else { return };
-        if file.reading == Reading::Undecided && vectors.unlinked_count() >= STORED_VECTORS_MIN {
-            file.reading = Reading::Asked;
-            return self
-                .requests
-                .push(GraphRequest::Read(*file.name.insert(GraphName::new(definition, field, self.core))));
+    /// Takes a step of freeing or linking the vectors of a field, or asks for their file first.
+    pub fn work_on(&mut self, part: &mut Part, field: usize, definition: &Definition) {
+        let Some((_, vectors, file)) = part.graphs_mut().find(|graph| graph.0 == field) else { return };
+        if file.reading == Reading::Undecided && !vectors.index.has_waste() {
+            if vectors.index.unlinked_count() >= STORED_VECTORS_MIN {
+                file.reading = Reading::Asked;
+                return self.requests.push(GraphRequest::Read(*file.name.insert(GraphName::new(definition, field))));
+            }
+            file.reading = Reading::Done;
         }
-        file.reading = Reading::Done;
-        assert!(vectors.work().is_none(), "only freeing moves vectors");
+        part.change_vectors(|other, vectors| {
+            if other == field {
+                vectors.work()
+            }
+        });
     }
 }
 
 impl Indexes {
-    /// Tells the indexes which files are this core's.
-    pub fn set_core_place(&mut self, core: CorePlace) {
-        self.graph_files.core = core;
-    }
-
-    /// What the core wants done with files, in this order.
+    /// What the indexes want done with files, in this order.
     pub fn take_graph_requests(&mut self) -> Vec<GraphRequest> {
         std::mem::take(&mut self.graph_files.requests)
     }
@@ -153,14 +128,14 @@ impl Indexes {
     pub fn adopt_graph(&mut self, name: GraphName, bytes: Vec<u8>) {
         for (version, index) in &mut self.all {
             let asking = index
-                .own
+                .part
                 .iter_mut()
                 .flat_map(|part| part.graphs_mut())
                 .find(|(_, _, file)| file.is_awaited() && file.name == Some(name));
             let Some((_, vectors, file)) = asking else { continue };
             file.reading = Reading::Done;
             if !bytes.is_empty() {
-                vectors.adopt(bytes);
+                vectors.index.adopt(bytes);
             }
             return self.upkeep.review(*version, index);
         }
@@ -171,9 +146,9 @@ impl Indexes {
         if self.graph_files.has_work() {
             return;
         }
-        for (version, index) in self.all.iter_mut().filter(|(_, index)| index.is_merged()) {
-            for (field, vectors, file) in index.own.iter_mut().flat_map(|part| part.graphs_mut()) {
-                if file.is_outdated(vectors, || GraphName::new(&index.definition, field, self.graph_files.core)) {
+        for (version, index) in &mut self.all {
+            for (field, vectors, file) in index.part.iter_mut().flat_map(|part| part.graphs_mut()) {
+                if file.is_outdated(&vectors.index, || GraphName::new(&index.defined.definition, field)) {
                     self.graph_files.outdated.push((*version, field));
                 }
             }
@@ -182,28 +157,27 @@ impl Indexes {
 
     /// Takes a step of writing a graph.
     pub(super) fn write_graph_some(&mut self) {
-        let GraphFiles { core, requests, outdated, writing } = &mut self.graph_files;
-        let generation = self.counters.generation;
-        let begun = writing.take().filter(|begun| begun.generation == generation);
+        let GraphFiles { requests, outdated, writing } = &mut self.graph_files;
+
+        let begun = writing.take();
         let Some(place) = begun.as_ref().map(|begun| begun.place).or_else(|| outdated.pop()) else { return };
         let (version, field) = place;
-        let Some(index) = self.all.get_mut(&version).filter(|index| index.is_merged()) else { return };
-        let graph = index.own.as_mut().and_then(|part| part.graphs_mut().find(|graph| graph.0 == field));
-        let Some((_, vectors, file)) = graph else { return };
+        let Some(index) = self.all.get_mut(&version) else { return };
+        let graph = index.part.as_mut().and_then(|part| part.graphs_mut().find(|graph| graph.0 == field));
+        let Some((_, DocVectors { index: vectors, .. }, file)) = graph else { return };
         let mut current = begun.unwrap_or_else(|| Writing {
             place,
             writer: GraphWriter::new(),
             changes: vectors.graph_changes(),
             bytes: Vec::new(),
             is_first: true,
-            generation,
         });
-        // The part was emptied and made anew meanwhile, or is a new one on this core.
+        // The part was emptied and made anew meanwhile.
         if vectors.graph_changes() < current.changes || vectors.linked_count() < STORED_VECTORS_MIN {
             return;
         }
         let is_complete = current.writer.step(vectors, &mut current.bytes);
-        let name = is_complete.then(|| GraphName::new(&index.definition, field, *core));
+        let name = is_complete.then(|| GraphName::new(&index.defined.definition, field));
         if is_complete || current.bytes.len() >= PIECE_BYTES {
             requests.push(GraphRequest::Write {
                 bytes: std::mem::take(&mut current.bytes),
@@ -219,12 +193,17 @@ impl Indexes {
 }
 
 impl GraphName {
-    pub(super) fn new(definition: &Definition, field: usize, core: CorePlace) -> GraphName {
+    fn new(definition: &Definition, field: usize) -> GraphName {
+        GraphName::of_core(definition, field, 0, 1)
+    }
+
+    /// Releases up to 0.10 had a graph for each of the cores with slots.
+    fn of_core(definition: &Definition, field: usize, core: usize, cores_count: usize) -> GraphName {
         let mut bytes = Vec::new();
         put_list(definition.prefixes.iter().map(|prefix| &**prefix), &mut bytes);
         put_bytes(definition.filter.as_ref().map_or(&[], |filter| &filter.text), &mut bytes);
         put_bytes(&definition.fields[field].path, &mut bytes);
-        let mut numbers = vec![definition.key_type as usize, core.index, core.count];
+        let mut numbers = vec![definition.key_type as usize, core, cores_count];
         if let FieldKind::Vector(vector) = definition.fields[field].kind {
             let (format, options) = (vector.format, vector.graph.unwrap_or_default());
             numbers.extend([format.element as usize, format.dimensions, format.metric as usize]);
@@ -236,15 +215,15 @@ impl GraphName {
 }
 
 impl Definitions {
-    /// The names of the graphs that the indexes have while the slots are spread over `cores_count` cores.
-    pub fn graph_names(&self, cores_count: usize) -> impl Iterator<Item = GraphName> {
-        self.iter().flat_map(move |Defined { definition, .. }| {
-            let has_graph = |field: &usize| {
-                matches!(definition.fields[*field].kind, FieldKind::Vector(vector) if vector.graph.is_some())
-            };
-            let cores = (0..cores_count).map(move |index| CorePlace { index, count: cores_count });
-            let fields = (0..definition.fields.len()).filter(has_graph);
-            fields.flat_map(move |field| cores.clone().map(move |core| GraphName::new(definition, field, core)))
-        })
+    /// The name of each graph, and those of its parts if an earlier release had spread the slots over so many cores.
+    pub fn graph_names(
+        &self,
+        cores_counts: &[usize],
+    ) -> impl Iterator<Item = (GraphName, impl Iterator<Item = GraphName>)> {
+        self.iter().flat_map(move |(_, Defined { definition, .. })| {
+let has_graph = |field: &usize| { matches!(definition.fields[*field].kind, FieldKind::Vector(vector) if vector.graph.is_some()) };
+(0..definition.fields.len()).filter(has_graph).map(move |field| {
+let parts = move |&count: &usize| (0..count).map(move |core| GraphName::of_core(definition, field, core, count));
+(GraphName::new(definition, field), cores_counts.iter().flat_map(parts)) }) })
     }
 }

@@ -2,45 +2,26 @@
 
 use hashbrown::HashTable;
 
-use super::doc_set::Doc;
-use super::segment::DOCS_MAX;
+use super::segment::DocId;
 
 /// The map is so many tables, so that the growth of one is a short step.
 const TABLES_COUNT: usize = 128;
 
-/// A document of a part: the number of its segment, and its own. It is also the label of its vectors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DocRef(pub u32);
-
-impl DocRef {
-    pub fn new(segment: usize, doc: Doc) -> DocRef {
-        DocRef(u32::try_from(segment * DOCS_MAX).expect("a part has fewer than 2^17 segments") + u32::from(doc))
-    }
-
-    pub fn segment(self) -> usize {
-        self.0 as usize / DOCS_MAX
-    }
-
-    pub fn doc(self) -> Doc {
-        (self.0 as usize % DOCS_MAX) as Doc
-    }
-}
-
 /// The keys are in the segments. An entry has 32 bits of its key's hash, so that a table grows without a look at them.
 #[derive(Debug, Default)]
 pub struct KeyMap {
-    tables: Vec<HashTable<(u32, DocRef)>>,
+    tables: Vec<HashTable<(u32, DocId)>>,
     tables_bytes: usize,
 }
 
 impl KeyMap {
     /// The document for whose key `is_key` is true. `hash` is that of this key.
-    pub fn find(&self, hash: u64, is_key: impl Fn(DocRef) -> bool) -> Option<DocRef> {
+    pub fn find(&self, hash: u64, is_key: impl Fn(DocId) -> bool) -> Option<DocId> {
         let (table, short) = split(hash);
         self.tables.get(table)?.find(spread(short), |entry| entry.0 == short && is_key(entry.1)).map(|entry| entry.1)
     }
 
-    pub fn insert(&mut self, hash: u64, doc: DocRef) {
+    pub fn insert(&mut self, hash: u64, doc: DocId) {
         let (table, short) = split(hash);
         self.tables.resize_with(TABLES_COUNT, HashTable::new);
         let table = &mut self.tables[table];
@@ -49,7 +30,7 @@ impl KeyMap {
         self.tables_bytes += table.allocation_size();
     }
 
-    pub fn remove(&mut self, hash: u64, doc: DocRef) {
+    pub fn remove(&mut self, hash: u64, doc: DocId) {
         let (table, short) = split(hash);
         let table = &mut self.tables[table];
         if let Ok(entry) = table.find_entry(spread(short), |entry| entry.1 == doc) {

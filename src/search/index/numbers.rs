@@ -36,6 +36,14 @@ impl Numbers {
         self.first.get(usize::from(doc)).copied().filter(|number| !number.is_nan())
     }
 
+    /// All numbers of a document.
+    pub fn all(&self, doc: Doc) -> impl Iterator<Item = f64> {
+        let further = &self.further[self.further.partition_point(|(own, _)| *own < doc)..];
+        self.first(doc)
+            .into_iter()
+            .chain(further.iter().take_while(move |(own, _)| *own == doc).map(|(_, number)| *number))
+    }
+
     /// Adds the documents to a set that have a number from `min` to `max` for which `accepts` is true.
     pub fn add_docs_to(&self, min: f64, max: f64, accepts: impl Fn(f64) -> bool, docs: &mut DocSet) {
         let number = |doc: &Doc| self.first[usize::from(*doc)];

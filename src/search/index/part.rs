@@ -1,366 +1,324 @@
-//! Documents of one index, with their vectors. One core changes a part, or several read it (`portion`).
+//! The documents and vectors of one index, as core 0 changes them.
 //!
-//! New documents go into the *open* segment. When most documents of a segment are removed, the others are indexed again
-//! from their keys, and the segment is freed as a whole. Vectors are not in the segments, so they stay in their graph then.
+//! What a view shares is never changed: a new document then begins a new segment, a removal copies one bitmap, and a vector
+//! or a link one page. Without views, all happens in place.
 
 use std::hash::BuildHasher;
 
-use super::doc_set::Doc;
+use super::Doc;
+use super::delivery::{Cause, Extract};
+use super::doc_vectors::DocVectors;
+use super::expiries::{Expiries, Expiry};
 use super::garbage::Garbage;
 use super::graph_files::GraphFile;
-use super::key_map::{DocRef, KeyMap};
+use super::key_map::KeyMap;
+use super::merge::{self, Merge};
 use super::record::Record;
-use super::segment::{DOCS_MAX, DocFacts, Segment};
+use super::segment::{DocFacts, DocId, Segment};
 use super::sizes::Sizes;
+use super::snapshots::Snapshots;
+use super::view::{Contents, DocRef, Member, Place, Vectors};
+use crate::base::account::data_bytes;
+use crate::base::clock::UnixMillis;
 use crate::base::hash::SeededState;
+use crate::base::immutable::Immutable;
+use crate::base::sharing::Share;
 use crate::base::slot::{Slot, SlotSet};
-use crate::search::schema::{Definition, Field, FieldKind};
-use crate::search::vectors::{Moved, VectorIndex};
+use crate::search::schema::{Definition, FieldKind};
+use crate::search::vectors::Pages;
 
-/// An open segment with fewer documents is not worth repacking.
-const REPACKED_DOCS_MIN: usize = DOCS_MAX / 32;
-/// During eviction, a segment is repacked when it has at most so many live documents for each removed one.
-pub(super) const REPACKED_PER_EVICTION: usize = 3;
-/// With so many retired segments, small segments stay as they are.
-const RETIRED_SMALL_SEGMENTS_MAX: usize = 16;
-
-/// A pass over all documents, which looks again at the keys of some slots.
-#[derive(Debug)]
-struct Sweep {
-    slots: SlotSet,
-    next: DocRef,
-}
+/// The ids that one step of a sweep looks at.
+const SWEPT_PER_STEP: DocId = if cfg!(test) { 16 } else { 512 };
 
 /// Documents, and the work that is due on them.
 #[derive(Debug)]
 pub struct Part {
     hasher: SeededState,
     by_key: KeyMap,
-    /// By number. A number is used again.
-    segments: Vec<Option<Segment>>,
-    open: Option<usize>,
+    /// By id.
+    places: Pages<Place>,
+    free_ids: Vec<DocId>,
+    pub expiries: Expiries,
+    pub contents: Immutable<Contents>,
     /// By field.
-    vectors: Vec<Option<VectorIndex>>,
-    graph_files: Vec<GraphFile>,
-    /// At least the slots of all documents.
-    slots: SlotSet,
-    /// Slots whose keys have gone without a change of each. They wait for the next sweep.
-    stale: Option<Box<SlotSet>>,
-    sweep: Option<Box<Sweep>>,
-    /// The segments that are to be repacked.
-    sparse: Vec<usize>,
-    /// Segments without a live document. A query that began before may still read them. The second number is that of the
-    /// last such query, once it is known.
-    retired: Vec<(usize, Option<u64>)>,
-    docs_count: usize,
+    vectors: Vec<Option<(DocVectors, GraphFile)>>,
+    snapshots: Snapshots,
+    merge: Option<Box<Merge>>,
+    /// Another merge may be due.
+    may_merge: bool,
+    /// The bytes of the removed documents in sparse segments, about.
+    sparse_bytes: usize,
+    /// The bytes for each document, and after how many changes they are measured again.
+    doc_bytes: (usize, usize),
 }
 
 impl Part {
     pub fn new(definition: &Definition) -> Part {
-        let vectors = |field: &Field| match field.kind {
-            FieldKind::Vector(vector) if field.is_indexed => Some(VectorIndex::new(vector.format, vector.graph)),
-            _ => None,
-        };
-        Part {
+        let mut part = Part {
             hasher: SeededState::default(),
             by_key: KeyMap::default(),
-            segments: Vec::new(),
-            open: None,
-            vectors: definition.fields.iter().map(vectors).collect(),
-            graph_files: vec![GraphFile::default(); definition.fields.len()],
-            slots: SlotSet::new(),
-            stale: None,
-            sweep: None,
-            sparse: Vec::new(),
-            retired: Vec::new(),
-            docs_count: 0,
-        }
-    }
-
-    /// The segments with their numbers.
-    pub fn segments(&self) -> impl Iterator<Item = (usize, &Segment)> {
-        self.segments.iter().enumerate().filter_map(|(number, segment)| Some((number, segment.as_ref()?)))
-    }
-
-    pub fn segments_mut(&mut self) -> impl Iterator<Item = &mut Segment> {
-        self.segments.iter_mut().flatten()
-    }
-
-    /// # Panics
-    /// There is no segment with this number.
-    pub fn segment(&self, number: usize) -> &Segment {
-        self.segments[number].as_ref().expect("a segment stays while it is referred to")
-    }
-
-    fn segment_mut(&mut self, number: usize) -> &mut Segment {
-        self.segments[number].as_mut().expect("a segment stays while it is referred to")
-    }
-
-    /// `None` unless the field is an indexed vector.
-    pub fn vectors(&self, field: usize) -> Option<&VectorIndex> {
-        self.vectors[field].as_ref()
-    }
-
-    /// The vectors of all fields that have some, with the indexes of these and the state of their files.
-    pub(super) fn graphs_mut(&mut self) -> impl Iterator<Item = (usize, &mut VectorIndex, &mut GraphFile)> {
-        let fields = self.vectors.iter_mut().zip(&mut self.graph_files).enumerate();
-        fields.filter_map(|(field, (vectors, file))| Some((field, vectors.as_mut()?, file)))
-    }
-
-    /// Takes a step of freeing the rows of removed vectors. Returns false if there are none.
-    pub(super) fn free_vectors_some(&mut self) -> bool {
-        let Some((field, vectors, _)) = self.graphs_mut().find(|(_, vectors, _)| vectors.has_waste()) else {
-            return false;
+            places: Pages::new(1),
+            free_ids: Vec::new(),
+            expiries: Expiries::default(),
+            contents: Immutable::default(),
+            vectors: Vec::new(),
+            snapshots: Snapshots::default(),
+            merge: None,
+            may_merge: false,
+            sparse_bytes: 0,
+            doc_bytes: (0, 0),
         };
-        vectors.work().into_iter().for_each(|moved| self.note_moved(field, moved));
-        true
+        part.add_fields(definition);
+        part
     }
 
-    /// Tells a document that one of its vectors in this field has another row.
-    fn note_moved(&mut self, field: usize, moved: Moved) {
-        let owner = DocRef(moved.label);
-        self.segment_mut(owner.segment()).replace_vector_row(field, owner.doc(), moved.old_row, moved.new_row);
-    }
-
-    /// At least the slots of all documents.
-    pub fn slots(&self) -> &SlotSet {
-        &self.slots
-    }
-
-    /// The live document of a key.
-    pub fn find(&self, key: &[u8]) -> Option<DocRef> {
-        self.by_key.find(self.hasher.hash_one(key), |found| self.segment(found.segment()).key(found.doc()) == key)
+    /// Makes room for the fields that a definition has got.
+    pub fn add_fields(&mut self, definition: &Definition) {
+        let new = definition.fields[self.vectors.len()..].iter().map(|field| match field.kind {
+            FieldKind::Vector(vector) if field.is_indexed => Some((DocVectors::new(vector), GraphFile::default())),
+            _ => None,
+        });
+        self.vectors.extend(new);
     }
 
     /// How many live documents it has.
     pub fn docs_count(&self) -> usize {
-        self.docs_count
+        self.places.rows_count() as usize - self.free_ids.len()
     }
 
-    /// How many of its vectors are in their graphs, and how many wait for that.
-    pub fn linking(&self) -> (usize, usize) {
-        let counts = self.vectors.iter().flatten().map(|vectors| (vectors.linked_count(), vectors.unlinked_count()));
-        counts.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    /// The allocated bytes for each document, about.
+    pub fn doc_bytes(&self) -> usize {
+        self.doc_bytes.0
     }
 
-    /// Whether a graph has work, and whether one of these need not wait for its file.
-    pub(super) fn graph_work(&self) -> (bool, bool) {
-        let graphs = self.vectors.iter().zip(&self.graph_files);
-        let busy = graphs.filter(|(vectors, _)| vectors.as_ref().is_some_and(VectorIndex::has_work));
-        busy.fold((false, false), |(_, can_work), (_, file)| (true, can_work || !file.is_awaited()))
-    }
-
-    /// Makes `record` the document of a key. If the fingerprint is the same as before, the document keeps its sequence
-    /// number, and stays where it is unless it `must_move`.
-    pub fn put(
-        &mut self,
-        definition: &Definition,
-        (key, slot): (&[u8], Slot),
-        record: &Record,
-        mut facts: DocFacts,
-        must_move: bool,
-    ) {
-        self.slots.insert(slot);
-        let mut old_rows = Vec::new();
-        if let Some(old) = self.find(key) {
-            let old_facts = self.segment(old.segment()).facts(old.doc());
-            if old_facts.fingerprint == facts.fingerprint {
-                facts = old_facts;
-                if !must_move {
-                    return self.segment_mut(old.segment()).set_expiry(old.doc(), record.expiry);
+    /// Makes the document of a key what an extract says. It gets this sequence number, unless its values stay the same.
+    pub fn update(&mut self, definition: &Definition, extract: &Extract, sequence: u64) {
+        let hash = self.hasher.hash_one(&*extract.key);
+        let old = self.by_key.find(hash, |id| self.key_of(id).0 == &*extract.key);
+        match (&extract.outcome, old) {
+            (Ok(record), _) => {
+                let facts = DocFacts { sequence, fingerprint: record.fingerprint() };
+                let id = old.unwrap_or_else(|| self.new_id(hash));
+                self.expiries.set(id, record.expiry);
+                if old.map(|id| self.doc(id)).is_some_and(|(it, doc)| it.facts(doc).fingerprint == facts.fingerprint) {
+                    return;
                 }
-            } else {
-                facts = facts.after(old_facts);
+                old.into_iter().for_each(|id| self.unlink(id, false));
+                self.append(definition, (&extract.key, extract.slot, id), facts, record);
             }
-            old_rows = self.unlink(key, old);
+            (Err(_), Some(id)) => self.remove(id, extract.cause == Cause::Eviction),
+            (Err(_), None) => return,
         }
-        let number = self.open_segment(definition);
-        let Part { segments, vectors, .. } = self;
-        let segment = segments[number].as_mut().expect("it is open");
-        let new = DocRef::new(number, segment.len() as Doc);
-        segment.add(definition, (key, slot), facts, record, &mut |field, bytes| {
-            let vectors = vectors[field].as_mut().expect("a vector field has its vectors");
-            let same = old_rows.iter().position(|(old_field, row)| *old_field == field && vectors.bytes(*row) == bytes);
-            let Some((_, row)) = same.map(|at| old_rows.swap_remove(at)) else { return vectors.insert(bytes, new.0) };
-            vectors.set_label(row, new.0);
-            row
-        });
-        self.by_key.insert(self.hasher.hash_one(key), new);
-        self.docs_count += 1;
-        self.remove_vectors(&old_rows);
-    }
-
-    /// Removes the document of a key, if there is one.
-    pub fn remove(&mut self, key: &[u8]) {
-        if let Some(old) = self.find(key) {
-            let rows = self.unlink(key, old);
-            self.remove_vectors(&rows);
-        }
-    }
-
-    /// Like [`Part::remove`], for a key that was evicted. Its segment is repacked sooner than usual, because each byte that
-    /// removed documents keep costs other keys their place.
-    pub fn evict(&mut self, key: &[u8]) {
-        let Some(number) = self.find(key).map(DocRef::segment) else { return };
-        self.remove(key);
-        let segment = self.segment(number);
-        let (live_count, removed_count) = (segment.live().count(), segment.len() - segment.live().count());
-        // A long query keeps the retired segments, so small ones must not become many.
-        let is_worth_it = segment.len() >= REPACKED_DOCS_MIN || self.retired.len() < RETIRED_SMALL_SEGMENTS_MAX;
-        if is_worth_it && live_count > 0 && live_count <= REPACKED_PER_EVICTION * removed_count {
-            self.make_sparse(number);
-        }
-    }
-
-    /// The bytes of removed documents that will be freed without further removals, about.
-    pub fn waste_bytes(&self) -> usize {
-        let numbers = self.sparse.iter().chain(self.retired.iter().map(|(number, _)| number));
-        let of_removed = |segment: &Segment| {
-            segment.sizes().memory_bytes() / segment.len().max(1) * (segment.len() - segment.live().count())
+        self.doc_bytes = match self.doc_bytes {
+            (_, 0) => (self.sizes().memory_bytes() / self.docs_count().max(1), self.docs_count() / 16),
+            (bytes, changes_count) => (bytes, changes_count - 1),
         };
-        let of_vectors = self.vectors.iter().flatten().map(VectorIndex::waste_bytes);
-        numbers.map(|number| of_removed(self.segment(*number))).chain(of_vectors).sum()
     }
 
-    /// Notes that the keys of these slots may have gone.
-    pub fn invalidate(&mut self, slots: &SlotSet) {
-        if self.slots.overlaps(slots) {
-            self.stale.get_or_insert_default().extend(slots.common(&self.slots).iter());
+    /// Removes some documents whose keys have expired before `now`. Those with an expired field go to `stale`.
+    pub fn expire_some(&mut self, now: UnixMillis, stale: &mut Vec<(Box<[u8]>, Slot)>) {
+        for (id, expiry) in self.expiries.take_due(now) {
+            let (key, slot) = self.key_of(id);
+            match expiry {
+                Expiry::Key(_) => self.remove(id, false),
+                Expiry::Field(_) => stale.push((key.into(), slot)),
+            }
         }
     }
 
-    /// Whether the part may have documents whose keys have gone.
-    pub fn is_stale(&self) -> bool {
-        self.stale.is_some() || self.sweep.is_some()
+    /// Removes some documents of these slots, from an id on. Returns where to go on, or `None` if none is left.
+    pub fn sweep(&mut self, slots: &SlotSet, first: DocId) -> Option<DocId> {
+        let end = self.places.rows_count().min(first.saturating_add(SWEPT_PER_STEP));
+        for id in first..end {
+            if self.places.row(id)[0] != Place::NONE && slots.contains(self.key_of(id).1) {
+                self.remove(id, false);
+            }
+        }
+        if end < self.places.rows_count() {
+            return Some(end);
+        }
+        self.contents.make_mut().slots = self.contents.slots.without(slots);
+        None
     }
 
-    /// Takes a step of the sweep. Returns a document whose key must be looked at again, if the step has found one.
-    pub fn sweep(&mut self) -> Option<DocRef> {
-        let mut sweep = self.sweep.take().or_else(|| {
-            let slots = *self.stale.take()?;
-            // A document that stays enters its slot again.
-            self.slots = self.slots.without(&slots);
-            Some(Box::new(Sweep { slots, next: DocRef(0) }))
-        })?;
-        let number = sweep.next.segment();
-        let found = self.segments.get(number)?.as_ref().and_then(|segment| {
-            segment.live().docs().iter_from(sweep.next.doc()).find(|doc| sweep.slots.contains(segment.slot(*doc)))
-        });
-        let found = found.map(|doc| DocRef::new(number, doc));
-        sweep.next = found.map_or(DocRef::new(number + 1, 0), |found| DocRef(found.0 + 1));
-        self.sweep = Some(sweep);
-        found
+    /// The vectors as they are now. That takes time for each of their pages, unless nothing has changed.
+    pub fn snapshot(&mut self) -> Immutable<Vectors> {
+        let fields = self.vectors.iter_mut().map(|field| field.as_mut().map(|(vectors, _)| vectors.snapshot()));
+        self.snapshots.get_or_take(|| Vectors { fields: fields.collect(), places: self.places.share() })
     }
 
-    /// A document that should move out of a sparse segment.
-    pub fn next_to_repack(&self) -> Option<DocRef> {
-        let number = *self.sparse.last()?;
-        self.segment(number).live().docs().iter().next().map(|doc| DocRef::new(number, doc))
+    /// Changes the vectors of each field that has some, and measures what that leaves to views.
+    pub fn change_vectors(&mut self, mut change: impl FnMut(usize, &mut DocVectors)) {
+        let excess_bytes = |part: &Part| data_bytes() - part.vectors_bytes() as i64;
+        let before_bytes = self.snapshots.retire().then(|| excess_bytes(self));
+        self.graphs_mut().for_each(|(field, vectors, _)| change(field, vectors));
+        self.snapshots.note_left(before_bytes.map_or(0, |before_bytes| excess_bytes(self) - before_bytes));
     }
 
-    /// Whether there are segments to sweep, repack or free.
-    pub fn has_upkeep(&self) -> bool {
-        self.is_stale() || !self.sparse.is_empty() || !self.retired.is_empty()
+    /// The vectors of all fields that have some, with the indexes of these and the state of their files.
+    pub fn graphs(&self) -> impl Iterator<Item = (usize, &DocVectors, &GraphFile)> {
+        self.vectors
+            .iter()
+            .enumerate()
+            .filter_map(|(field, it)| it.as_ref().map(|(vectors, file)| (field, vectors, file)))
     }
 
-    /// Gives the retired segments to `garbage` that no query can read any more. Queries have numbers: `last_query` is that
-    /// of the last one to begin, and `oldest_query` that of the oldest one that has not ended.
-    pub fn free_retired(&mut self, last_query: u64, oldest_query: Option<u64>, garbage: &mut Garbage) {
-        self.retired.retain_mut(|(number, last_reader)| {
-            let last_reader = *last_reader.get_or_insert(last_query);
-            let is_read = oldest_query.is_some_and(|oldest| oldest <= last_reader);
-            self.segments[*number].take_if(|_| !is_read).into_iter().for_each(|segment| garbage.add_segment(segment));
-            is_read
-        });
+    /// Like [`Part::graphs`], for changes that touch no page.
+    pub fn graphs_mut(&mut self) -> impl Iterator<Item = (usize, &mut DocVectors, &mut GraphFile)> {
+        self.snapshots.retire();
+        let fields = self.vectors.iter_mut().enumerate();
+        fields.filter_map(|(field, it)| it.as_mut().map(|(vectors, file)| (field, vectors, file)))
+    }
+
+    /// Whether [`Part::merge_some`] may have work.
+    pub fn wants_merge(&self) -> bool {
+        self.may_merge || self.merge.is_some()
+    }
+
+    /// Merges segments, for an effort as in [`Merge::advance`].
+    pub fn merge_some(&mut self, definition: &Definition, mut effort: usize, garbage: &mut Garbage) {
+        while effort > 0 {
+            if self.merge.is_none() && std::mem::take(&mut self.may_merge) {
+                let members = &self.contents.members;
+                self.merge = merge::choose(members).map(|range| Box::new(Merge::new(&members[range], definition)));
+                self.sparse_bytes = (0..members.len()).map(|at| self.sparse_bytes_of(at)).sum();
+                effort = effort.saturating_sub(members.len()).max(1);
+            }
+            let Some(merge) = self.merge.take_if(|merge| merge.advance(&mut effort)) else { return };
+            self.end_merge(*merge, garbage);
+        }
+    }
+
+    /// The bytes that will be freed without further removals, about.
+    pub fn waste_bytes(&self) -> usize {
+        let pinned_bytes = Some(self.snapshots.pinned_bytes())
+            .filter(|bytes| *bytes > 0)
+            .map_or(0, |bytes| bytes.min(self.vectors_bytes()));
+        let copied_bytes = self.merge.as_ref().map_or(0, |merge| merge.target.sizes().memory_bytes());
+        self.sparse_bytes
+            + copied_bytes
+            + pinned_bytes
+            + self.graphs().map(|(_, vectors, _)| vectors.index.waste_bytes()).sum::<usize>()
     }
 
     /// Gives all of the part to `garbage`.
     pub fn discard(self, garbage: &mut Garbage) {
-        self.segments.into_iter().flatten().for_each(|segment| garbage.add_segment(segment));
-        self.vectors.into_iter().flatten().for_each(|vectors| garbage.add_vectors(vectors));
-    }
-
-    /// Prepares the part for being read by several cores. Returns the slots whose documents may lack their keys.
-    pub(super) fn freeze(&mut self) -> SlotSet {
-        self.retired.iter_mut().for_each(|(_, last_reader)| *last_reader = None);
-        self.graph_files.iter_mut().for_each(GraphFile::forget_request);
-        let stale = self.stale.take().map_or_else(SlotSet::new, |slots| *slots);
-        self.sweep.take().map_or(stale.clone(), |sweep| stale.with(&sweep.slots))
-    }
-
-    /// Notes that all documents are in these slots.
-    pub(super) fn set_slots(&mut self, slots: SlotSet) {
-        self.slots = slots;
+        self.contents.members.iter().for_each(|member| garbage.add_segment(member.segment.clone()));
+        self.merge.into_iter().for_each(|merge| garbage.add_segment(Immutable::new(merge.target)));
+        self.vectors.into_iter().flatten().for_each(|(vectors, _)| garbage.add_vectors(vectors.index));
     }
 
     /// What it has, removed documents included. Visits all segments.
     pub fn sizes(&self) -> Sizes {
+        let tables_bytes = self.places.memory_bytes() + self.expiries.memory_bytes() + size_of_val(&self.free_ids[..]);
         let mut sizes = Sizes {
-            docs_bytes: size_of::<Part>() + self.segments.capacity() * size_of::<Option<Segment>>(),
+            docs_bytes: size_of::<Part>() + size_of::<Contents>() + size_of_val(&self.vectors[..]) + tables_bytes,
             keys_bytes: self.by_key.memory_bytes(),
-            vectors_bytes: self.vectors.iter().flatten().map(VectorIndex::memory_bytes).sum(),
-            unlinked_count: self.linking().1,
+            vectors_bytes: self.vectors_bytes(),
+            unlinked_count: self.graphs().map(|(_, vectors, _)| vectors.index.unlinked_count()).sum(),
             ..Sizes::default()
         };
-        sizes.docs_bytes += size_of_val(&self.vectors[..]) + size_of_val(&self.graph_files[..]);
-        self.segments().for_each(|(_, segment)| sizes.add(segment.sizes()));
+        self.contents.members.iter().for_each(|member| sizes.add(member.segment.sizes()));
         sizes
     }
 
-    /// Removes a document, and returns the fields and rows of its vectors, which stay.
-    fn unlink(&mut self, key: &[u8], old: DocRef) -> Vec<(usize, u32)> {
-        let number = old.segment();
-        self.by_key.remove(self.hasher.hash_one(key), old);
-        self.docs_count -= 1;
-        self.segment_mut(number).remove(old.doc());
-        self.review(number);
-        let fields = (0..self.vectors.len()).filter(|field| self.vectors[*field].is_some());
-        fields
-            .flat_map(|field| self.segment(number).vector_rows(field, old.doc()).map(move |row| (field, row)))
-            .collect()
+    fn vectors_bytes(&self) -> usize {
+        self.graphs().map(|(_, vectors, _)| vectors.memory_bytes()).sum()
     }
 
-    fn remove_vectors(&mut self, rows: &[(usize, u32)]) {
-        rows.iter().for_each(|(field, row)| self.vectors[*field].iter_mut().for_each(|vectors| vectors.remove(*row)));
+    fn doc(&self, id: DocId) -> (&Segment, Doc) {
+        let DocRef { member, doc } = self.contents.locate(self.places.row(id)[0]);
+        (&self.contents.members[member].segment, doc)
     }
 
-    /// Retires a segment that is empty, and notes one that is sparse.
-    fn review(&mut self, number: usize) {
-        let segment = self.segment(number);
-        let (live_count, docs_count) = (segment.live().count(), segment.len());
-        let is_small_and_open = self.open == Some(number) && docs_count < REPACKED_DOCS_MIN;
-        // Otherwise each write to a part's only document would retire a segment, and a long query would keep them all.
-        let stays = live_count > 0 || self.retired.len() >= RETIRED_SMALL_SEGMENTS_MAX;
-        if live_count * 2 >= docs_count || is_small_and_open && stays {
-            return;
+    fn key_of(&self, id: DocId) -> (&[u8], Slot) {
+        let (segment, doc) = self.doc(id);
+        (segment.key(doc), segment.slot(doc))
+    }
+
+    fn new_id(&mut self, hash: u64) -> DocId {
+        self.snapshots.retire();
+        let id = self.free_ids.pop().unwrap_or_else(|| self.places.push());
+        self.by_key.insert(hash, id);
+        id
+    }
+
+    fn append(
+        &mut self,
+        definition: &Definition,
+        (key, slot, id): (&[u8], Slot, DocId),
+        facts: DocFacts,
+        record: &Record,
+    ) {
+        self.change_vectors(|field, vectors| vectors.replace(id, record.bytes_of(field)));
+        let contents = self.contents.make_mut();
+        contents.slots.insert(slot);
+        let last = contents.members.last_mut().and_then(|last| last.segment.get_mut());
+        if last.as_ref().is_none_or(|last| last.fields_count() < definition.fields.len() || last.fill() >= 1.0) {
+            last.into_iter().for_each(Segment::shrink);
+            let segment = Immutable::new(Segment::new(definition));
+            let new = Member { number: contents.free_number(), segment, live: Immutable::default() };
+            contents.splice(contents.members.len()..contents.members.len(), Some(new));
+            self.may_merge = true;
         }
-        if live_count > 0 {
-            return self.make_sparse(number);
-        }
-        self.open.take_if(|open| *open == number);
-        self.sparse.retain(|other| *other != number);
-        self.retired.push((number, None));
+        let Member { number, segment, live } = contents.members.last_mut().expect("a segment is open");
+        let doc = segment.get_mut().expect("no view has it").add(definition, (key, slot, id), facts, record);
+        live.make_mut().insert(doc, segment.weights(doc).length);
+        self.places.row_mut(id)[0] = Place::new(*number, doc);
     }
 
-    fn make_sparse(&mut self, number: usize) {
-        self.open.take_if(|open| *open == number);
-        if !self.sparse.contains(&number) {
-            self.sparse.push(number);
+    fn remove(&mut self, id: DocId, is_evicted: bool) {
+        self.change_vectors(|_, vectors| vectors.replace(id, std::iter::empty()));
+        self.by_key.remove(self.hasher.hash_one(self.key_of(id).0), id);
+        self.unlink(id, is_evicted);
+        self.expiries.set(id, None);
+        self.places.row_mut(id)[0] = Place::NONE;
+        self.free_ids.push(id);
+    }
+
+    /// Marks a document as removed in its segment. Its id and its vectors stay.
+    fn unlink(&mut self, id: DocId, is_evicted: bool) {
+        let DocRef { member, doc } = self.contents.locate(self.places.row(id)[0]);
+        let before_bytes = self.sparse_bytes_of(member);
+        let Member { segment, live, .. } = &mut self.contents.make_mut().members[member];
+        let live = live.make_mut();
+        live.remove(doc, segment.weights(doc).length);
+        live.has_evicted |= is_evicted;
+        let bytes = self.sparse_bytes_of(member);
+        self.sparse_bytes += bytes - before_bytes;
+        self.may_merge |= bytes > 0;
+    }
+
+    /// The bytes of the removed documents of the member with this index, if it is sparse.
+    fn sparse_bytes_of(&self, at: usize) -> usize {
+        let member @ Member { segment, live, .. } = &self.contents.members[at];
+        match merge::is_sparse(member, at + 1 == self.contents.members.len()) {
+            true => segment.sizes().memory_bytes() / segment.len() * (segment.len() - live.count()),
+            false => 0,
         }
     }
 
-    fn open_segment(&mut self, definition: &Definition) -> usize {
-        if let Some(number) = self.open {
-            if !self.segment(number).is_full() {
-                return number;
+    /// Puts the target of a complete merge in the place of its sources.
+    fn end_merge(&mut self, Merge { sources, numbers, mut target, mut live, .. }: Merge, garbage: &mut Garbage) {
+        self.snapshots.retire();
+        self.may_merge = true;
+        let number = sources[0].number;
+        let start = self.contents.index_of(number);
+        let range = start..start + sources.len();
+        self.sparse_bytes = self.sparse_bytes.saturating_sub(range.clone().map(|at| self.sparse_bytes_of(at)).sum());
+        for ((then, now), numbers) in sources.iter().zip(&self.contents.members[start..]).zip(&numbers) {
+            let mut removed = then.live.docs().clone();
+            removed.subtract(now.live.docs());
+            live.has_evicted |= now.live.has_evicted && !removed.is_empty();
+            for doc in removed.iter().filter_map(|doc| numbers[usize::from(doc)]) {
+                live.remove(doc, target.weights(doc).length);
             }
-            self.open = None;
-            self.segment_mut(number).shrink();
-            self.review(number);
         }
-        let number = self.segments.iter().position(Option::is_none).unwrap_or(self.segments.len());
-        self.segments.resize_with(self.segments.len().max(number + 1), || None);
-        self.segments[number] = Some(Segment::new(definition));
-        *self.open.insert(number)
+        live.docs().iter().for_each(|doc| self.places.row_mut(target.id(doc))[0] = Place::new(number, doc));
+        target.shrink();
+        let new =
+            (target.len() > 0).then(|| Member { number, segment: Immutable::new(target), live: Immutable::new(live) });
+        drop(sources);
+        self.contents.make_mut().splice(range, new).into_iter().for_each(|old| garbage.add_segment(old.segment));
     }
 }

@@ -93,6 +93,20 @@ impl Postings {
         }
     }
 
+    /// Each document with the units of its occurrences.
+    pub fn entries(&self) -> impl Iterator<Item = (Doc, &[u16])> {
+        self.units().chunk_by(|_, next| *next < IS_DOC).map(|units| (units[0] & !IS_DOC, &units[1..]))
+    }
+
+    /// Appends occurrences from [`Postings::entries`] to the last document. Returns how many they are, and by how many bytes
+    /// the allocation has grown.
+    #[inline]
+    pub fn push_occurrences(&mut self, units: &[u16]) -> (usize, usize) {
+        units
+            .iter()
+            .fold((0, 0), |(count, bytes), unit| (count + usize::from(*unit < IS_HIGH), bytes + self.push(*unit)))
+    }
+
     /// How many documents and occurrences it has, about.
     pub fn units_count(&self) -> usize {
         self.units().len()

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
 
-use crate::base::clock::UnixMillis;
+use super::expiries::Expiry;
 use crate::base::geo::Position;
 use crate::base::hash::SeededState;
 use crate::search::document::{Composite, Document, Item, KeyType};
@@ -36,7 +36,7 @@ pub enum Rejection {
     Invalid(usize, String),
 }
 
-/// The values of one document. It is used again for the next one.
+/// The values of one document.
 #[derive(Debug, Default)]
 pub struct Record {
     /// With the indexes of their fields, in that order.
@@ -45,21 +45,36 @@ pub struct Record {
     pub score: f64,
     /// That of LANGUAGE_FIELD, if the document names a known one.
     pub language: Option<Language>,
-    pub expiry: Option<UnixMillis>,
+    pub expiry: Option<Expiry>,
 }
 
 impl Record {
-    /// Replaces the values with those of a document.
+    /// Reads a document.
     ///
     /// # Errors
     /// The document does not belong in the index.
-    pub fn read(&mut self, definition: &Definition, key: &[u8], document: &dyn Document) -> Result<(), Rejection> {
-        if self.bytes.capacity() > 1 << 20 {
-            *self = Record::default();
-        }
-        self.pieces.clear();
-        self.bytes.clear();
-        self.expiry = document.expiry();
+    pub fn of(definition: &Definition, key: &[u8], document: &dyn Document) -> Result<Record, Rejection> {
+        let of_field = document.field_expiry().filter(|time| document.expiry().is_none_or(|of_key| *time < of_key));
+        let expiry = of_field.map(Expiry::Field).or(document.expiry().map(Expiry::Key));
+        let mut record =
+            Record { pieces: Vec::with_capacity(definition.fields.len().min(16)), expiry, ..Record::default() };
+        record.read(definition, key, document).map(|()| record)
+    }
+
+    /// The texts or vectors of the field with this index.
+    pub fn bytes_of(&self, field: usize) -> impl Iterator<Item = &[u8]> {
+        self.pieces.iter().filter_map(move |(own, piece)| match piece {
+            Piece::Bytes(range) if *own == field => Some(&self.bytes[range.clone()]),
+            _ => None,
+        })
+    }
+
+    /// Allocated bytes, about.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + size_of_val(&self.pieces[..])
+    }
+
+    fn read(&mut self, definition: &Definition, key: &[u8], document: &dyn Document) -> Result<(), Rejection> {
         if definition.filter.as_ref().is_some_and(|filter| excludes(filter, definition, key, document)) {
             return Err(Rejection::Unwanted);
         }

@@ -1,16 +1,16 @@
-//! Up to [`DOCS_MAX`] documents with all their fields.
+//! Up to [`DOCS_MAX`] documents with all their fields but vectors, in the order of their sequence numbers.
 //!
-//! Documents are only appended. One that changes is marked as removed, and appended anew. So a query that has noted which
-//! documents were live can go on later, and a segment is the most that a query looks at in one step.
+//! Documents are only appended, and only while no view has the segment. One that changes is appended anew. A segment lacks the
+//! fields that FT.ALTER has added since it was begun, and so do its documents.
 
 use super::dictionary::Dictionary;
 use super::doc_set::{Doc, DocSet};
-use super::live::Live;
+
 use super::numbers::Numbers;
 use super::record::{Piece, Record};
 use super::sizes::Sizes;
 use super::sort_texts::SortTexts;
-use crate::base::clock::UnixMillis;
+
 use crate::base::slot::Slot;
 use crate::search::schema::{Definition, Field, FieldKind};
 use crate::search::text::{Language, for_each_word, make_lowercase, sound_term, stem_term};
@@ -23,7 +23,8 @@ const TERMS_MAX: usize = 100_000;
 /// The positions that are left out between two texts of a document, so that no phrase spans them.
 const GAP: u32 = 100;
 
-const NEVER: UnixMillis = UnixMillis(i64::MAX);
+/// Names the document of a key for as long as the index has one. It is also the label of its vectors.
+pub type DocId = u32;
 
 /// What is known of a document beside its fields.
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +47,6 @@ pub struct Weights {
 pub enum Column {
     Terms(Dictionary),
     Numbers(Numbers),
-    /// Rows of the part's vectors, with their documents, in the order of these.
-    Vectors(Vec<(Doc, u32)>),
     Unindexed,
 }
 
@@ -57,26 +56,16 @@ pub struct Segment {
     keys: Vec<u8>,
     key_ends: Vec<u32>,
     slots: Vec<Slot>,
+    ids: Vec<DocId>,
     facts: Vec<DocFacts>,
-    /// These three end with the last document that needs them.
+    /// These two end with the last document that needs them.
     weights: Vec<Weights>,
     scores: Vec<f64>,
-    expiries: Vec<UnixMillis>,
+
     /// By field, with the documents that have it if INDEXMISSING needs them.
     columns: Vec<(Column, DocSet)>,
     /// With the indexes of their fields.
     sort_texts: Vec<(usize, SortTexts)>,
-    live: Live,
-    /// Some document has a lower sequence number than the one before it.
-    is_shuffled: bool,
-}
-
-impl DocFacts {
-    /// The facts of a document that replaces one with other values. Its sequence number must differ, even if upkeep has found
-    /// the change before the queue has brought it: a page takes a document with the same number for unchanged.
-    pub(super) fn after(self, old: DocFacts) -> DocFacts {
-        DocFacts { sequence: self.sequence.max(old.sequence + 1), ..self }
-    }
 }
 
 impl Segment {
@@ -85,7 +74,7 @@ impl Segment {
             _ if !field.is_indexed => Column::Unindexed,
             FieldKind::Text { .. } | FieldKind::Tag { .. } => Column::Terms(Dictionary::default()),
             FieldKind::Numeric | FieldKind::Geo => Column::Numbers(Numbers::default()),
-            FieldKind::Vector(_) => Column::Vectors(Vec::new()),
+            FieldKind::Vector(_) => Column::Unindexed,
         };
         let sortable = (0..definition.fields.len()).filter(|field| definition.has_sort_texts(*field));
         Segment {
@@ -95,22 +84,15 @@ impl Segment {
         }
     }
 
-    /// Appends a document. `store_vector` returns the row for a vector of the field with this index.
+    /// Appends a document, and returns its number.
     pub fn add(
         &mut self,
         definition: &Definition,
-        (key, slot): (&[u8], Slot),
+        names: (&[u8], Slot, DocId),
         facts: DocFacts,
         record: &Record,
-        store_vector: &mut dyn FnMut(usize, &[u8]) -> u32,
-    ) {
-        let doc = self.len() as Doc;
-        self.keys.extend_from_slice(key);
-        self.key_ends.push(self.keys.len() as u32);
-        self.slots.push(slot);
-        self.is_shuffled |= self.facts.last().is_some_and(|last| last.sequence > facts.sequence);
-        self.facts.push(facts);
-        self.set_expiry(doc, record.expiry);
+    ) -> Doc {
+        let doc = self.push(names, facts);
         if definition.score_path.is_some() {
             self.scores.push(record.score);
         }
@@ -131,47 +113,58 @@ impl Segment {
                     terms.add(field, &record.bytes[range.clone()], dictionary)
                 }
                 (Column::Numbers(numbers), Piece::Number(number)) => numbers.add(*number, doc),
-                (Column::Vectors(rows), Piece::Bytes(range)) => {
-                    rows.push((doc, store_vector(*index, &record.bytes[range.clone()])))
-                }
                 _ => {}
             }
         }
-        if terms.weights.length > 0.0 {
+        self.set_weights(doc, terms.weights);
+        doc
+    }
+
+    /// Appends a document of another segment without its terms, and returns its new number.
+    pub(super) fn copy_doc(&mut self, source: &Segment, old: Doc) -> Doc {
+        let doc = self.push((source.key(old), source.slot(old), source.id(old)), source.facts(old));
+        self.scores.extend(source.score(old));
+        self.set_weights(doc, source.weights(old));
+        for ((column, present), (old_column, old_present)) in self.columns.iter_mut().zip(&source.columns) {
+            present.extend(old_present.contains(old).then_some(doc));
+            if let (Column::Numbers(numbers), Column::Numbers(old_numbers)) = (column, old_column) {
+                old_numbers.all(old).for_each(|number| numbers.add(number, doc));
+            }
+        }
+        for ((_, texts), (_, old_texts)) in self.sort_texts.iter_mut().zip(&source.sort_texts) {
+            old_texts.get(old).into_iter().for_each(|text| texts.add(doc, text, false));
+        }
+        doc
+    }
+
+    fn push(&mut self, (key, slot, id): (&[u8], Slot, DocId), facts: DocFacts) -> Doc {
+        assert!(self.len() < DOCS_MAX && self.facts.last().is_none_or(|last| last.sequence < facts.sequence));
+        self.keys.extend_from_slice(key);
+        self.key_ends.push(self.keys.len() as u32);
+        self.slots.push(slot);
+        self.ids.push(id);
+        self.facts.push(facts);
+        self.len() as Doc - 1
+    }
+
+    fn set_weights(&mut self, doc: Doc, weights: Weights) {
+        if weights.length > 0.0 {
             self.weights.resize(doc.into(), Weights::default());
-            self.weights.push(terms.weights);
-        }
-        self.live.insert(doc, terms.weights.length);
-    }
-
-    /// Marks a live document as removed.
-    pub fn remove(&mut self, doc: Doc) {
-        self.live.remove(doc, self.weights(doc).length);
-        self.set_expiry(doc, None);
-    }
-
-    pub fn set_expiry(&mut self, doc: Doc, expiry: Option<UnixMillis>) {
-        if let Some(expiry) = expiry {
-            self.expiries.resize(self.expiries.len().max(usize::from(doc) + 1), NEVER);
-            self.live.note_expiry(expiry);
-        }
-        if let Some(own) = self.expiries.get_mut(usize::from(doc)) {
-            *own = expiry.unwrap_or(NEVER);
+            self.weights.push(weights);
         }
     }
 
-    pub fn expiry(&self, doc: Doc) -> Option<UnixMillis> {
-        self.expiries.get(usize::from(doc)).copied().filter(|expiry| *expiry != NEVER)
+    pub fn fields_count(&self) -> usize {
+        self.columns.len()
     }
 
-    /// By document, up to the last one that has an expiry.
-    pub(super) fn expiries(&self) -> &[UnixMillis] {
-        &self.expiries
+    /// How many documents have a lower sequence number.
+    pub fn count_before(&self, sequence: u64) -> usize {
+        self.facts.partition_point(|facts| facts.sequence < sequence)
     }
 
-    /// As [`Live::take_expired`].
-    pub fn take_expired(&mut self, now: UnixMillis) -> Vec<Doc> {
-        self.live.take_expired(&self.expiries, now)
+    pub fn id(&self, doc: Doc) -> DocId {
+        self.ids[usize::from(doc)]
     }
 
     /// How many documents it has, removed ones included.
@@ -179,19 +172,11 @@ impl Segment {
         self.facts.len()
     }
 
-    /// Whether the next document must go into a new segment.
-    pub fn is_full(&self) -> bool {
+    /// How near it is to its limits. From 1 on, the next document must go into a new segment.
+    pub fn fill(&self) -> f64 {
         let sizes = self.sizes();
-        self.len() == DOCS_MAX || sizes.terms_count >= TERMS_MAX || sizes.memory_bytes() >= BYTES_MAX
-    }
-
-    pub fn live(&self) -> &Live {
-        &self.live
-    }
-
-    /// Whether the sequence numbers grow with the documents' numbers.
-    pub fn is_in_sequence(&self) -> bool {
-        !self.is_shuffled
+        let shares = [(self.len(), DOCS_MAX), (sizes.terms_count, TERMS_MAX), (sizes.memory_bytes(), BYTES_MAX)];
+        shares.into_iter().map(|(count, max)| count as f64 / max as f64).fold(0.0, f64::max)
     }
 
     pub fn key(&self, doc: Doc) -> &[u8] {
@@ -217,18 +202,22 @@ impl Segment {
     }
 
     /// The documents that have a field with INDEXMISSING.
-    pub fn having(&self, field: usize) -> &DocSet {
-        &self.columns[field].1
+    pub fn having(&self, field: usize) -> Option<&DocSet> {
+        Some(&self.columns.get(field)?.1)
     }
 
     /// `None` unless the field is an indexed text or tag.
     pub fn dictionary(&self, field: usize) -> Option<&Dictionary> {
-        if let Column::Terms(dictionary) = &self.columns[field].0 { Some(dictionary) } else { None }
+        if let Column::Terms(dictionary) = &self.columns.get(field)?.0 { Some(dictionary) } else { None }
+    }
+
+    pub(super) fn dictionary_mut(&mut self, field: usize) -> Option<&mut Dictionary> {
+        if let Column::Terms(dictionary) = &mut self.columns[field].0 { Some(dictionary) } else { None }
     }
 
     /// `None` unless the field is an indexed number or place.
     pub fn numbers(&self, field: usize) -> Option<&Numbers> {
-        if let Column::Numbers(numbers) = &self.columns[field].0 { Some(numbers) } else { None }
+        if let Column::Numbers(numbers) = &self.columns.get(field)?.0 { Some(numbers) } else { None }
     }
 
     /// What a document is sorted by in a field for which [`Definition::has_sort_texts`] holds.
@@ -236,29 +225,11 @@ impl Segment {
         self.sort_texts.iter().find(|(own, _)| *own == field)?.1.get(doc)
     }
 
-    /// The rows of a live document's vectors in a field.
-    pub fn vector_rows(&self, field: usize, doc: Doc) -> impl Iterator<Item = u32> {
-        let rows = if let Column::Vectors(rows) = &self.columns[field].0 { &rows[..] } else { &[] };
-        // Mostly each document has one vector.
-        let at = usize::from(doc);
-        let is_first_at = rows.get(at).is_some_and(|row| row.0 == doc) && (at == 0 || rows[at - 1].0 < doc);
-        let first = if is_first_at { at } else { rows.partition_point(|row| row.0 < doc) };
-        rows[first..].iter().take_while(move |row| row.0 == doc).map(|row| row.1)
-    }
-
-    /// Notes that a vector of a live document has another row.
-    pub fn replace_vector_row(&mut self, field: usize, doc: Doc, old_row: u32, new_row: u32) {
-        let Column::Vectors(rows) = &mut self.columns[field].0 else { unreachable!("the field has vectors") };
-        let first = rows.partition_point(|row| row.0 < doc);
-        rows[first..].iter_mut().find(|row| **row == (doc, old_row)).expect("a row's label is its document").1 =
-            new_row;
-    }
-
     /// What it has, removed documents included.
     pub fn sizes(&self) -> Sizes {
         let mut sizes = Sizes {
-            docs_bytes: self.facts.capacity() * (size_of::<DocFacts>() + size_of::<u32>() + size_of::<Slot>())
-                + 8 * (self.weights.capacity() + self.scores.capacity() + self.expiries.capacity())
+            docs_bytes: self.facts.capacity() * (size_of::<DocFacts>() + 2 * size_of::<u32>() + size_of::<Slot>())
+                + 8 * (self.weights.capacity() + self.scores.capacity())
                 + size_of_val(&self.columns[..]),
             keys_bytes: self.keys.capacity(),
             sort_texts_bytes: self.sort_texts.iter().map(|(_, texts)| texts.memory_bytes()).sum(),
@@ -276,7 +247,6 @@ impl Segment {
                     sizes.records_count += numbers.count();
                     sizes.columns_bytes += numbers.memory_bytes();
                 }
-                Column::Vectors(rows) => sizes.vectors_bytes += rows.capacity() * size_of::<(Doc, u32)>(),
                 Column::Unindexed => {}
             }
         }
@@ -290,7 +260,7 @@ impl Segment {
             match column {
                 Column::Terms(dictionary) => dictionary.shrink(),
                 Column::Numbers(numbers) => numbers.shrink(),
-                Column::Vectors(_) | Column::Unindexed => {}
+                Column::Unindexed => {}
             }
         }
     }

@@ -45,10 +45,4 @@ impl Sizes {
     pub fn add(&mut self, mut other: Sizes) {
         self.all_mut().into_iter().zip(other.all_mut()).for_each(|(sum, figure)| *sum = sum.saturating_add(*figure));
     }
-
-    /// Multiplies all figures by a share from 0 to 1.
-    pub fn scaled(mut self, share: f64) -> Sizes {
-        self.all_mut().into_iter().for_each(|figure| *figure = (*figure as f64 * share).ceil() as usize);
-        self
-    }
 }

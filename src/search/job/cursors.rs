@@ -1,6 +1,7 @@
 //! The rows of FT.AGGREGATE that wait for FT.CURSOR READ. Core 0 has them, so any connection can read a cursor.
 //!
 //! A row has its key and the columns that steps have needed. What only the reply shows is loaded for one page at a time.
+//! A `stream` has no rows at all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -8,8 +9,11 @@ use std::rc::Rc;
 
 use super::gather::ClusterCall;
 use super::port::Port;
+use super::stream::Position;
+use crate::base::immutable::Immutable;
 use crate::search::catalog::Version;
 use crate::search::error::{SearchError, SearchResult};
+use crate::search::index::View;
 use crate::search::plan::{CursorOptions, Output, Plan};
 use crate::search::rows::{ROWS_BYTES_MAX, Row};
 
@@ -27,7 +31,9 @@ pub struct Cursor {
     pub(super) id: u64,
     index: Version,
     pub(super) output: Output,
-    pub(super) total: u64,
+    pub(super) total: Cell<u64>,
+    /// That of a stream.
+    pub(super) position: Cell<Option<Position>>,
     pub(super) unloaded: Option<Unloaded>,
     rows: RefCell<VecDeque<Row>>,
     /// The rows of a page, at least 1.
@@ -43,7 +49,9 @@ pub struct Cursor {
 /// How the shown columns of rows are loaded.
 #[derive(Debug)]
 pub(super) struct Unloaded {
-    pub plan: Plan,
+    pub plan: Immutable<Plan>,
+    /// `None` if other shards have documents too.
+    pub view: Option<View>,
     /// In a cluster: the command that has opened the cursor.
     pub call: Option<ClusterCall>,
 }
@@ -73,7 +81,8 @@ impl Cursor {
             id,
             index,
             output,
-            total: 0,
+            total: 0.into(),
+            position: None.into(),
             unloaded,
             rows: RefCell::default(),
             page_count: count.into(),
@@ -92,7 +101,7 @@ impl Cursor {
             port.pace().await;
         }
         self.rows = rows.into();
-        self.total = total;
+        self.total.set(total);
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -110,11 +119,12 @@ impl Cursor {
         page
     }
 
-    /// Removes the rows of the next page.
-    pub(super) fn drop_page(&self) {
+    /// Goes on behind a page with so many rows.
+    pub(super) fn end_page(&self, count: usize, position: Option<Position>) {
+        self.position.set(position);
         let mut rows = self.rows.borrow_mut();
-        let count = rows.len().min(self.page_count.get());
         self.has_ended.set(count < self.page_count.get());
+        let count = count.min(rows.len());
         let dropped_bytes: usize = rows.drain(..count).map(|row| bytes_of(&row)).sum();
         self.memory_bytes.set(self.memory_bytes.get().saturating_sub(dropped_bytes));
         if rows.len() < rows.capacity() / 2 {
@@ -185,6 +195,16 @@ impl Cursors {
             |cursor: &Rc<Cursor>, end_ms: u64| (now_ms > end_ms || !has_index(cursor.index)) && !is_being_read(cursor);
         let ended = self.open.extract_if(.., |_, (cursor, end_ms)| is_over(cursor, *end_ms));
         self.garbage.extend(ended.map(|(_, (cursor, _))| cursor));
+    }
+
+    /// Ends the stream with the oldest view, because views keep too many replaced segments.
+    pub fn close_oldest_stream(&mut self) {
+        let streams =
+            self.open.values().filter(|(cursor, _)| cursor.position.get().is_some() && !is_being_read(cursor));
+        let oldest = streams
+            .filter_map(|(cursor, _)| Some((cursor.unloaded.as_ref()?.view.as_ref()?.moment.cut, cursor.id)))
+            .min();
+        oldest.into_iter().for_each(|(_, id)| self.close(id));
     }
 
     pub fn has_garbage(&self) -> bool {

@@ -1,7 +1,8 @@
-//! The work of core 0 for a command: it orders shares from the cores and shards, merges them, and writes the reply.
+//! The work of core 0 for a command: it takes a view, orders shares from a core and the shards, merges them, and writes the reply.
 //!
 //! A [`Job`] asks for all that it needs through its `port`. `gather` gets the shares for an `order`, `wire` has what shards say to each
-//! other, and `exchange` keeps their catalogs equal. `replies`, `spelling` and `info` write, and `cursors` keeps what is left.
+//! other, and `exchange` keeps their catalogs equal. `replies`, `spelling` and `info` write, and `cursors` keeps what is left,
+//! or the position of a `stream`.
 
 mod cursors;
 mod exchange;
@@ -11,6 +12,7 @@ mod order;
 mod port;
 mod replies;
 mod spelling;
+mod stream;
 mod wire;
 
 use std::collections::VecDeque;
@@ -25,11 +27,13 @@ pub use info::{Described, Uses};
 pub use order::{Order, SeriesOrder};
 use port::Port;
 pub use port::{Answers, Job, Member, Need, Round, Stand, Supply, Topology};
+use stream::Position;
 use wire::Answer;
 pub use wire::{Asker, Part, Question};
 
 use super::catalog::Version;
 use super::error::SearchError;
+use super::index::{View, Wish};
 use super::plan::{Output, Plan, Request};
 use super::rows::{Collect, Collector, Row, Stage, check_bytes};
 use super::scan::{self, Figures, Share, Statistics, Work};
@@ -40,6 +44,8 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// The most rows whose shown columns one round loads.
 const LOADED_ROWS_MAX: usize = 4096;
+/// So often a command begins again because a row cannot get the values that it was found with. Then the row is left out.
+pub const STRICT_ATTEMPTS: u32 = 3;
 
 /// How a job ends well.
 pub enum Outcome {
@@ -79,23 +85,54 @@ pub struct Subject {
     pub resp: RespVersion,
     /// `None` outside of a cluster.
     pub cluster: Option<ClusterCall>,
-    /// One core has all documents.
-    pub is_on_one_core: bool,
+    /// The view of all rounds, if this node has all documents. Otherwise each round takes its own on each shard.
+    view: Option<View>,
+    is_strict: bool,
 }
 
 /// Rows in their order, and how many there were before a limit.
 type Table = (VecDeque<Row>, u64);
 
 impl Subject {
+    /// `attempts_count` tells how often the command has begun before.
+    pub fn new(index: Version, resp: RespVersion, cluster: Option<ClusterCall>, attempts_count: u32) -> Subject {
+        Subject { index, resp, cluster, view: None, is_strict: attempts_count < STRICT_ATTEMPTS }
+    }
+
+    /// Takes one view for all plans of a request, if this node has all documents.
+    async fn take_view(&mut self, port: &Port, request: &Request) -> Result<(), Stop> {
+        let topology = if self.cluster.is_some() { Some(port.topology().await) } else { None };
+        if topology.as_ref().is_none_or(|topology| topology.is_alone()) {
+            let wish = request
+                .plans
+                .iter()
+                .fold(Wish { index: self.index, ..Wish::default() }, |wish, plan| plan.add_needs(wish));
+            let view = port.view(wish).await?;
+            let mut slots = view.slots.iter().flat_map(|slots| slots.iter());
+            let is_whole = topology.is_none_or(|it| {
+                view.contents.slots.without(&it.own_slots).is_empty()
+                    && slots.all(|slots| slots.served == it.own_slots && slots.leaving.is_empty())
+            });
+            drop(slots);
+            self.view = is_whole.then_some(view);
+        }
+        Ok(())
+    }
+
     async fn gather(&self, port: &Port, work: Work, part: Part) -> Result<Vec<Share>, Stop> {
-        let order = Order::Index(scan::Order { index: self.index, work, scope: None });
-        Gather { port, order, part, cluster: self.cluster.as_ref() }.run().await
+        let is_strict = self.is_strict && (self.view.is_some() || matches!(work, Work::Rows(..)));
+        let order = Order::Index(scan::Order {
+            view: self.view.clone(),
+            is_strict,
+            ..scan::Order::new(self.index, work, None)
+        });
+        Gather { port, order, part, cluster: self.cluster.as_ref().filter(|_| self.view.is_none()) }.run().await
     }
 
     /// Runs the plan with this index everywhere. Without `has_shown`, the rows lack their shown columns.
     async fn table(&self, port: &Port, index: usize, mut plan: Plan, has_shown: bool) -> Result<Table, Stop> {
         let mut statistics = None;
-        if plan.needs_statistics() && !self.is_on_one_core {
+        if plan.needs_statistics() && self.view.is_none() {
             let shares = self.gather(port, Work::Count(plan.query.clone()), Part::Count(index)).await?;
             let sum: &mut Statistics = statistics.insert(Statistics::default());
             shares.iter().flat_map(|share| &share.rows).for_each(|row| sum.add_row(row));
@@ -103,17 +140,17 @@ impl Subject {
         let collect = plan.stage.collect.clone();
         let part = (if has_shown { Part::Rows } else { Part::Keys })(index, statistics.clone().unwrap_or_default());
         plan.shown.retain(|_| has_shown);
-        let shares = self.gather(port, Work::Rows(Box::new(plan), statistics), part).await?;
-        let Share { rows, total, .. } = merge(port, &collect, shares, true).await?;
+        let shares = self.gather(port, Work::Rows(Immutable::new(plan), statistics), part).await?;
+        let Share { rows, total, .. } = merge(port, &collect, shares).await?;
         Ok(limited(port, &collect, rows, total).await)
     }
 
     /// Runs the plans of a request. Also returns the plan whose shown columns the rows still lack, if they do.
-    async fn first_table(&self, port: &Port, request: &mut Request) -> Result<(Table, Option<Plan>), Stop> {
+    async fn first_table(&self, port: &Port, request: &mut Request) -> Result<(Table, Option<Immutable<Plan>>), Stop> {
         if request.defers_loading() {
             match self.table(port, 0, request.plans[0].clone(), false).await {
                 Err(Stop::OlderShard) => {}
-                table => return Ok((table?, request.plans.pop())),
+                table => return Ok((table?, request.plans.pop().map(Immutable::new))),
             }
         }
         let mut table = Table::default();
@@ -132,15 +169,18 @@ impl Subject {
     }
 
     /// Returns the rows with their shown columns. A row is left out if its key has gone, or does not match any more.
-    async fn load(&self, port: &Port, plan: &Plan, mut rows: VecDeque<Row>) -> Result<VecDeque<Row>, Stop> {
+    async fn load(&self, port: &Port, plan: &Immutable<Plan>, mut rows: VecDeque<Row>) -> Result<VecDeque<Row>, Stop> {
         let mut loaded = VecDeque::new();
         let mut loaded_bytes = 0;
         while !rows.is_empty() {
             let count = rows.len().min(LOADED_ROWS_MAX);
-            let name = |row: &Row| Row { sequence: row.sequence, key: row.key.clone(), ..Row::default() };
+            let name = |row: &Row| Row {
+                key: row.key.clone(),
+                values: if plan.checks.is_empty() { Vec::new() } else { row.values.clone() },
+                ..*row
+            };
             let wanted: Immutable<[Row]> = rows.iter().take(count).map(name).collect();
-            let shares =
-                self.gather(port, Work::Load(Box::new(plan.clone()), wanted.clone()), Part::Load(wanted)).await?;
+            let shares = self.gather(port, Work::Load(plan.clone(), wanted.clone()), Part::Load(wanted)).await?;
             let found = shares.into_iter().flat_map(|share| share.rows);
             let mut found: HashMap<Box<[u8]>, Row> = found.map(|mut row| (std::mem::take(&mut row.key), row)).collect();
             for mut row in rows.drain(..count) {
@@ -157,18 +197,31 @@ impl Subject {
     }
 
     /// Writes the next rows of a cursor. If the job stops before that, the cursor still has them.
-    async fn page(&self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
-        let mut rows = cursor.peek_page(port).await;
+    async fn page(mut self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
+        self.is_strict = false;
+        self.view = cursor.unloaded.as_ref().and_then(|unloaded| unloaded.view.clone());
+        let (mut rows, mut next) = (cursor.peek_page(port).await, None);
+        if let Some((position, Unloaded { plan, .. })) = cursor.position.get().zip(cursor.unloaded.as_ref()) {
+            let (table, behind) = position.read(&self, port, plan, cursor.page_count.get()).await?;
+            (rows, next) = (table.0, Some(behind));
+            cursor.total.update(|total| total.max(table.1));
+        }
+        let count = rows.len();
         // As in Redis, the read behind the last row counts none.
-        let total = if rows.is_empty() { 0 } else { cursor.total };
-        if let Some(Unloaded { plan, .. }) = &cursor.unloaded {
+        let total = if rows.is_empty() { 0 } else { cursor.total.get() };
+        if let Some(Unloaded { plan, .. }) = cursor.unloaded.as_ref().filter(|unloaded| !unloaded.plan.shown.is_empty())
+        {
+            if self.cluster.is_some() && !port.topology().await.is_alone() {
+                // The keys may be on another node by now.
+                self.view = None;
+            }
             rows = self.load(port, plan, rows).await?;
         }
         let mut buffer = ReplyBuffer::new();
         let mut reply = Reply::new(&mut buffer, self.resp);
         reply.array(2);
         replies::write_rows(port, &mut reply, &cursor.output, total, &mut rows).await;
-        cursor.drop_page();
+        cursor.end_page(count, next);
         reply.integer(if cursor.has_ended() { 0 } else { cursor.id.cast_signed() });
         Ok(Outcome::Page(buffer, cursor))
     }
@@ -176,9 +229,15 @@ impl Subject {
 
 impl Job {
     /// A command that reads documents. `cursor_id` is that of its cursor, if it gets one.
-    pub fn query(subject: Subject, mut request: Request, cursor_id: u64) -> Job {
+    pub fn query(mut subject: Subject, mut request: Request, cursor_id: u64) -> Job {
         Job::new(async move |port| {
-            let (mut table, unloaded) = subject.first_table(&port, &mut request).await?;
+            subject.take_view(&port, &request).await?;
+            let has_cursor = matches!(request.output, Output::Aggregate { cursor: Some(_), .. });
+            let is_stream = has_cursor && subject.view.is_some() && request.is_stream();
+            let (mut table, unloaded) = match is_stream {
+                true => (Table::default(), request.plans.pop().map(Immutable::new)),
+                false => subject.first_table(&port, &mut request).await?,
+            };
             let Request { fusion, stages, output, mut profile, .. } = request;
             profile.iter_mut().for_each(|profile| profile.note_stage(table.0.len()));
             for stage in &stages {
@@ -187,14 +246,19 @@ impl Job {
             }
             let (mut rows, mut total) = table;
             if let Output::Aggregate { cursor: Some(options), .. } = output {
-                let unloaded = unloaded.map(|plan| Unloaded { plan, call: subject.cluster.clone() });
+                let view = subject.view.take().map(|view| if is_stream { view } else { view.without_documents() });
+                let unloaded = unloaded.map(|plan| Unloaded { plan, view, call: subject.cluster.clone() });
                 let mut cursor = Cursor::new(cursor_id, subject.index, output, options, unloaded);
                 cursor.fill(&port, rows, total).await;
+                cursor.position.set(is_stream.then(Position::default));
                 return subject.page(&port, Rc::new(cursor)).await;
             }
             if let Some(plan) = unloaded {
                 let count = rows.len();
                 rows = subject.load(&port, &plan, rows).await?;
+                if rows.len() < count && subject.is_strict {
+                    return Err(Stop::Interrupted);
+                }
                 total = total.saturating_sub((count - rows.len()) as u64);
             }
             let mut buffer = ReplyBuffer::new();
@@ -308,25 +372,20 @@ impl Job {
     }
 }
 
-/// The shares of this node's cores as one.
+/// The shares of this node as one. Only time series have several.
 async fn node_share(port: &Port, order: Order) -> Result<Share, Stop> {
-    let collect = match &order {
-        Order::Index(scan::Order { work: Work::Rows(plan, _), .. }) => Some(plan.stage.collect.clone()),
-        _ => None,
-    };
     let mut shares = gather::own_shares(port, order).await?;
     let coverage = Some(Box::new(gather::take_coverage(&mut shares)));
-    Ok(match collect {
-        Some(collect) => Share { coverage, ..merge(port, &collect, shares, false).await? },
-        None => Share { coverage, rows: shares.into_iter().flat_map(|share| share.rows).collect(), ..Share::default() },
-    })
+    let mut all = Share { coverage, ..shares.pop().unwrap_or_default() };
+    all.rows.extend(shares.into_iter().flat_map(|share| share.rows));
+    Ok(all)
 }
 
-/// Merges the partial rows of shares. They stay partial unless the result `is_final`.
-async fn merge(port: &Port, collect: &Collect, mut shares: Vec<Share>, is_final: bool) -> Result<Share, Stop> {
+/// Merges the partial rows of shares.
+async fn merge(port: &Port, collect: &Collect, mut shares: Vec<Share>) -> Result<Share, Stop> {
     let total = shares.iter().map(|share| share.total).fold(0, u64::saturating_add);
     shares.retain(|share| !share.rows.is_empty());
-    if shares.len() <= 1 && (matches!(collect, Collect::Sort(_)) || !is_final) {
+    if shares.len() <= 1 && matches!(collect, Collect::Sort(_)) {
         return Ok(Share { total, ..shares.pop().unwrap_or_default() });
     }
     let mut collector = Collector::default();
@@ -334,12 +393,12 @@ async fn merge(port: &Port, collect: &Collect, mut shares: Vec<Share>, is_final:
         collector.merge(collect, row)?;
         port.pace().await;
     }
-    Ok(Share { rows: drain(port, collect, collector, is_final).await, total, ..Share::default() })
+    Ok(Share { rows: drain(port, collect, collector).await, total, ..Share::default() })
 }
 
-async fn drain(port: &Port, collect: &Collect, mut collector: Collector, is_final: bool) -> VecDeque<Row> {
+async fn drain(port: &Port, collect: &Collect, mut collector: Collector) -> VecDeque<Row> {
     let mut rows = VecDeque::new();
-    while collector.drain_one(collect, is_final, &mut rows) {
+    while collector.drain_one(collect, true, &mut rows) {
         port.pace().await;
     }
     rows
@@ -367,5 +426,5 @@ async fn run_stage(port: &Port, stage: &Stage, rows: VecDeque<Row>) -> Result<Ta
         fed_count += u64::from(stage.feed(&mut row, &mut collector)?);
         port.pace().await;
     }
-    Ok(limited(port, &stage.collect, drain(port, &stage.collect, collector, true).await, fed_count).await)
+    Ok(limited(port, &stage.collect, drain(port, &stage.collect, collector).await, fed_count).await)
 }

@@ -3,10 +3,10 @@
 use crate::resp::ArgsBuf;
 use crate::search::scan::{self, Scope, Work};
 
-/// One core's work for a round.
+/// A node's work for a round.
 #[derive(Clone, Debug)]
 pub enum Order {
-    /// Work on the documents of an index.
+    /// Work on a view of an index, which one core does.
     Index(scan::Order),
     Series(SeriesOrder),
 }
@@ -29,14 +29,6 @@ impl Order {
     /// Whether it deletes keys.
     pub fn deletes(&self) -> bool {
         matches!(self, Order::Index(scan::Order { work: Work::Delete, .. }))
-    }
-
-    /// Whether it only reads, and can stop soon at any time.
-    pub fn has_short_steps(&self) -> bool {
-        match self {
-            Order::Index(order) => order.has_short_steps(),
-            Order::Series(_) => true,
-        }
     }
 
     /// Whether the keys that are on their way to another node must be found. The figures of FT.INFO need not count them.

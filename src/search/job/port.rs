@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use super::{Order, Outcome, Stop};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::search::index::{View, Wish};
 use crate::search::scan::{Failure, Share};
 
 /// The rows that a job handles between two offers to pause.
@@ -44,6 +45,13 @@ pub struct Topology {
     pub is_down: bool,
 }
 
+impl Topology {
+    /// Whether this node is the only primary, and serves reads.
+    pub fn is_alone(&self) -> bool {
+        self.members.is_empty() && !self.is_down
+    }
+}
+
 /// Work for this node's cores and for other nodes, which all do it at the same time.
 #[derive(Debug, Default)]
 pub struct Round {
@@ -58,7 +66,7 @@ pub struct Round {
 /// The results of a round.
 #[derive(Debug, Default)]
 pub struct Answers {
-    /// One for each core.
+    /// One for an index, and one of each core for time series.
     pub own: Vec<Result<Share, Failure>>,
     /// In the order of the members: the bulk string of its reply, or its error, or why there is no reply.
     pub members: Vec<Result<Vec<u8>, String>>,
@@ -75,6 +83,7 @@ pub enum Need {
     Topology,
     /// The node's encoded catalog.
     Catalog,
+    View(Wish),
     Round(Box<Round>),
 }
 
@@ -85,6 +94,8 @@ pub enum Supply {
     Nothing,
     Topology(Box<Topology>),
     Catalog(Vec<u8>),
+    /// `None` if the index has gone.
+    View(Option<View>),
     Answers(Answers),
 }
 
@@ -165,7 +176,22 @@ impl Port {
         catalog
     }
 
-    pub async fn round(&self, round: Round) -> Answers {
+    /// # Errors
+    /// The index has gone.
+    pub async fn view(&self, wish: Wish) -> Result<View, Stop> {
+        let Supply::View(view) = self.ask(Need::View(wish)).await else { unreachable!("each need has its supply") };
+        view.ok_or(Stop::Interrupted)
+    }
+
+    pub async fn round(&self, mut round: Round) -> Answers {
+        if let Some(Order::Index(order)) = &mut round.own
+            && order.view.is_none()
+        {
+            let Ok(view) = self.view(order.wish()).await else {
+                return Answers { own: vec![Err(Failure::Interrupted)], members: Vec::new() };
+            };
+            order.view = Some(view);
+        }
         let Supply::Answers(answers) = self.ask(Need::Round(Box::new(round))).await else {
             unreachable!("each need has its supply")
         };

@@ -4,7 +4,7 @@ use super::options::Options;
 use super::pipeline::{Pipeline, Stages};
 use super::{CursorOptions, Output, Plan, Request, Source};
 use crate::search::error::SearchResult;
-use crate::search::rows::{Collect, SortKey, Sorting};
+use crate::search::rows::{Collect, SortKey, Sorting, Step};
 use crate::search::schema::Definition;
 use crate::search::words::{Words, unknown_option};
 
@@ -35,7 +35,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         let Some(name) = &clause.name else { continue };
         let column = pipeline.add_column(name, Some(Source::Distance(index)), true)?;
         if clause.count.is_some() {
-            // The nearest documents are chosen first, among those of all cores.
+            // The nearest documents are chosen first, among those of all shards.
             let keys = vec![SortKey { column, is_descending: false }];
             pipeline.close_stage(Collect::Sort(Sorting { keys, kept_count: clause.count, ..Sorting::default() }));
         }
@@ -47,6 +47,10 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         pipeline.read(&option, &mut arguments)?;
     }
     let Stages { early, late, shown, mut stages, layout } = pipeline.finish(true);
+    let ungrouped =
+        stages.split_inclusive(|stage| matches!(stage.collect, Collect::Group(_))).next().unwrap_or_default();
+    let steps = ungrouped.iter().flat_map(|stage| &stage.steps);
+    let checks = if steps.clone().any(Step::is_filter) { steps.cloned().collect() } else { Vec::new() };
     let stage = stages.remove(0);
     // `LIMIT 0 0` asks for nothing but the total.
     let counts_all =
@@ -57,6 +61,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         late,
         shown,
         counts_all,
+        checks,
         ..Plan::new(query, stage)
     };
     Ok(Request {

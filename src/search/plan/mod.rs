@@ -1,4 +1,4 @@
-//! What a command asks for: the [`Plan`] that each core runs, and what becomes of the rows then.
+//! What a command asks for: the [`Plan`] that each shard runs, and what becomes of the rows then.
 //!
 //! `search`, `aggregate` and `hybrid` read the three commands with rows. They share `options`, and the last two the
 //! `pipeline`. `terms` reads the commands that list the terms of an index, and `profile` has FT.PROFILE.
@@ -20,6 +20,7 @@ pub use terms::{Spelling, TERM_COLUMNS, term_row};
 
 use super::catalog::Vocabulary;
 use super::error::SearchResult;
+use super::index::Wish;
 use super::load::{Content, Load};
 use super::query::{Leaf, Query};
 use super::rows::{Collect, Stage, Step};
@@ -56,7 +57,7 @@ pub struct Request {
     pub profile: Option<Box<Profile>>,
 }
 
-/// What a core does with its documents.
+/// What a shard does with its documents.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub query: Query,
@@ -73,6 +74,10 @@ pub struct Plan {
     pub counts_all: bool,
     /// If set, the rows are not those of documents, but a [`term_row`] for each term of theirs that one of these leaves has.
     pub terms: Option<Vec<Leaf>>,
+    /// The steps of all stages before the first groups, if there is a filter among them. A key that has changed must pass them again.
+    pub checks: Vec<Step>,
+    /// Documents with a lower sequence number are left out. A cursor goes on from here.
+    pub first_sequence: u64,
 }
 
 /// Where the value of a column comes from.
@@ -178,6 +183,16 @@ impl Request {
         }
     }
 
+    /// Whether a cursor can find its rows page by page.
+    pub fn is_stream(&self) -> bool {
+        let [plan] = &self.plans[..] else { return false };
+        self.stages.is_empty()
+            && plan.is_in_sequence()
+            && plan.late.is_empty()
+            && plan.query.vectors.is_empty()
+            && plan.counts_unread_rows().is_some()
+    }
+
     /// Whether the shown columns should be loaded in a round of their own, because a reply shows only a few of the rows
     /// that the cores keep.
     pub fn defers_loading(&self) -> bool {
@@ -207,16 +222,40 @@ impl Plan {
             shown: Vec::new(),
             counts_all: false,
             terms: None,
+            checks: Vec::new(),
+            first_sequence: 0,
         }
     }
 
     /// Whether the total counts a document that is not read because it comes too late for the limit. `None` if each must
-    /// be read. Only a filter that needs the key makes the total inexact.
+    /// be read.
     pub fn counts_unread_rows(&self) -> Option<bool> {
-        if !self.stage.steps.iter().any(|step| matches!(step, Step::Filter(_))) {
-            return Some(true);
+        match self.stage.steps.iter().any(Step::is_filter) {
+            true => (!self.counts_all).then_some(false),
+            false => Some(self.first_sequence == 0),
         }
-        (!self.counts_all && self.early.iter().any(|(_, source)| source.needs_document())).then_some(false)
+    }
+
+    /// Whether its rows keep the order of their documents.
+    pub fn is_in_sequence(&self) -> bool {
+        matches!(&self.stage.collect, Collect::Sort(sorting) if sorting.keys.is_empty())
+    }
+
+    /// Adds what it needs of a view.
+    pub fn add_needs(&self, wish: Wish) -> Wish {
+        let mut sources = self.early.iter().chain(&self.late).chain(&self.shown).map(|(_, source)| source);
+        let of_columns = sources.clone().filter_map(|source| match source {
+            Source::Number(field) | Source::SortText(field) => Some(*field),
+            _ => None,
+        });
+        let of_leaves = [&self.query.leaves].into_iter().chain(&self.terms).map(|leaves| last_field_of(leaves));
+        let fields = of_columns.chain(of_leaves).chain(self.query.vectors.iter().map(|clause| clause.field));
+        Wish {
+            last_field: fields.max().max(wish.last_field),
+            reads_keys: wish.reads_keys || !self.query.phrases.is_empty() || sources.any(Source::needs_document),
+            reads_vectors: wish.reads_vectors || !self.query.vectors.is_empty(),
+            ..wish
+        }
     }
 
     /// Whether scores depend on how many documents of the whole index have each word.
@@ -240,4 +279,17 @@ impl Source {
     pub fn needs_document(&self) -> bool {
         matches!(self, Source::Field(_) | Source::Stored(_) | Source::Content(_))
     }
+}
+
+/// The last field that must have all documents before these leaves are looked up. Words wait only for the first of their
+/// fields, so that a new text field stops no query that does not name it.
+pub fn last_field_of(leaves: &[Leaf]) -> usize {
+    let field_of = |leaf: &Leaf| match leaf {
+        Leaf::Text { fields, .. } => fields.iter().copied().min(),
+        Leaf::Tags { field, .. } | Leaf::Numbers { field, .. } | Leaf::Area { field, .. } | Leaf::Missing { field } => {
+            Some(*field)
+        }
+        Leaf::Near(_) | Leaf::Keys(_) => None,
+    };
+    leaves.iter().filter_map(field_of).max().unwrap_or(0)
 }

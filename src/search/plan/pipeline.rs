@@ -1,6 +1,7 @@
 //! Reads LOAD, APPLY, FILTER, GROUPBY, SORTBY and LIMIT, and makes stages of them.
 
 use super::{Layout, ShownColumn, Source};
+use crate::base::sorting::CompactSort;
 use crate::search::document::KeyType;
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::expression::{self, Expression};
@@ -26,6 +27,8 @@ struct Column {
     is_computed: bool,
     /// Its values are those of documents.
     is_stored: bool,
+    /// Where it stands in the reply.
+    place: usize,
 }
 
 /// A column that a document has from the start.
@@ -93,7 +96,14 @@ impl<'d> Pipeline<'d> {
             return Err(SearchError::too_many("properties", COLUMNS_MAX));
         }
         let is_stored = matches!(source, Some(Source::Number(_) | Source::Field(_)));
-        self.columns.push(Column { name: name.into(), is_shown, array: None, is_computed: false, is_stored });
+        self.columns.push(Column {
+            name: name.into(),
+            is_shown,
+            array: None,
+            is_computed: false,
+            is_stored,
+            place: column,
+        });
         let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
         self.loaded.extend(source.map(|source| Loaded { column, source, is_early, is_used: false }));
         Ok(column)
@@ -170,9 +180,9 @@ impl<'d> Pipeline<'d> {
         }
         let columns_count = self.columns.len();
         let mut columns = Vec::new();
-        for (index, Column { name, array, is_computed, is_stored, .. }) in
-            self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown)
-        {
+        let mut in_reply = Vec::from_iter(self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown));
+        in_reply.compact_sort_by_key(|(_, it)| it.place);
+        for (index, Column { name, array, is_computed, is_stored, .. }) in in_reply {
             let array = array.filter(|_| !is_computed);
             let column = if array.is_some() { columns_count + index } else { index };
             shown.extend(array.map(|load| (column, Source::Field(load))));
@@ -191,7 +201,25 @@ impl<'d> Pipeline<'d> {
     }
 
     fn existing(&self, name: &[u8]) -> Option<usize> {
-        self.columns.iter().position(|column| *column.name == *name)
+        self.columns.iter().rposition(|column| *column.name == *name)
+    }
+
+    /// If a step has taken a column from the index in lower case, later steps and the reply get the stored value in its place.
+    fn load_as_stored(&mut self, column: usize) -> SearchResult<usize> {
+        let is_lowercased =
+            self.loaded.iter().filter(|loaded| loaded.column == column).any(|loaded| match &loaded.source {
+                Source::SortText(field) => self.definition.fields[*field].is_normalized(),
+                Source::Field(load) => load.is_lowercased,
+                _ => false,
+            });
+        let old = &mut self.columns[column];
+        if !is_lowercased || old.is_computed || !std::mem::take(&mut old.is_shown) {
+            return Ok(column);
+        }
+        let name = old.name.clone();
+        let new = self.add_column(&name, Some(Source::Field(Load::named(self.definition, &name))), true)?;
+        self.columns[new].place = column;
+        Ok(new)
     }
 
     /// The column that a step reads. A field of the index needs no LOAD, and after `LOAD *` no field of a hash does.
@@ -233,6 +261,7 @@ impl<'d> Pipeline<'d> {
             refuse!("LOAD cannot be applied after projectors or reducers");
         }
         if words.take("*") {
+            (0..self.columns.len()).try_for_each(|column| self.load_as_stored(column).map(drop))?;
             let source = Source::Content(Content::whole(self.definition.key_type, self.selects_all));
             self.content = Some(self.add_column(b"", Some(source), false)?);
             return Ok(());
@@ -244,7 +273,10 @@ impl<'d> Pipeline<'d> {
             let load = Load::named(self.definition, name);
             let array = (self.selects_all && !load.path.is_empty()).then(|| Load { selects_all: true, ..load.clone() });
             let source = if name == b"__key" { Source::Key } else { Source::Field(load) };
-            let column = self.existing(shown).map_or_else(|| self.add_column(shown, Some(source), true), Ok)?;
+            let column = match self.existing(shown) {
+                Some(column) => self.load_as_stored(column)?,
+                None => self.add_column(shown, Some(source), true)?,
+            };
             self.show(column);
             self.columns[column].array = self.columns[column].array.take().or(array);
         }

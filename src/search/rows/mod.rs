@@ -1,6 +1,6 @@
 //! Rows, and the stages that they pass.
 //!
-//! A stage computes and filters each row, and gives it to a `sorter` or to `groups`. Each core runs the first stage of a
+//! A stage computes and filters each row, and gives it to a `sorter` or to `groups`. Each shard runs the first stage of a
 //! command over its own documents. The results are *partial* rows, which the same kind of collector merges. All methods do
 //! the work of one row, so the caller can pause anywhere.
 
@@ -31,7 +31,7 @@ pub struct Row {
     pub sequence: u64,
     /// Empty for a group.
     pub key: Box<[u8]>,
-    /// That of the document as it was indexed. It does not leave its core.
+    /// That of the document as it was indexed. It does not leave its node.
     pub fingerprint: u64,
     /// By column. Those beyond the end are missing.
     pub values: Vec<Value>,
@@ -102,6 +102,12 @@ impl Row {
     }
 }
 
+impl Step {
+    pub fn is_filter(&self) -> bool {
+        matches!(self, Step::Filter(_))
+    }
+}
+
 impl Stage {
     /// A stage that only sorts.
     pub fn sorting(sorting: Sorting) -> Stage {
@@ -114,18 +120,8 @@ impl Stage {
     /// # Errors
     /// An expression has failed, or the rows take too much memory.
     pub fn feed(&self, row: &mut Row, collector: &mut Collector) -> SearchResult<bool> {
-        let mut computed_bytes = 0;
-        for step in &self.steps {
-            match step {
-                Step::Apply(column, expression) => {
-                    let value = expression.evaluate(&row.values)?.into_owned();
-                    computed_bytes += value.memory_bytes();
-                    check_bytes(computed_bytes)?;
-                    row.set(*column, value);
-                }
-                Step::Filter(expression) if !expression.evaluate(&row.values)?.is_true() => return Ok(false),
-                Step::Filter(_) => {}
-            }
+        if !run_steps(&self.steps, row)? {
+            return Ok(false);
         }
         match &self.collect {
             Collect::Sort(sorting) => collector.sorter.offer(sorting, row),
@@ -166,6 +162,28 @@ impl Collector {
     pub fn memory_bytes(&self) -> usize {
         self.sorter.memory_bytes + self.groups.memory_bytes
     }
+}
+
+/// Runs steps for a row. Returns false if a filter drops it.
+///
+/// # Errors
+/// An expression has failed, or its values take too much memory.
+#[inline]
+pub fn run_steps(steps: &[Step], row: &mut Row) -> SearchResult<bool> {
+    let mut computed_bytes = 0;
+    for step in steps {
+        match step {
+            Step::Apply(column, expression) => {
+                let value = expression.evaluate(&row.values)?.into_owned();
+                computed_bytes += value.memory_bytes();
+                check_bytes(computed_bytes)?;
+                row.set(*column, value);
+            }
+            Step::Filter(expression) if !expression.evaluate(&row.values)?.is_true() => return Ok(false),
+            Step::Filter(_) => {}
+        }
+    }
+    Ok(true)
 }
 
 /// Refuses results that take more than [`ROWS_BYTES_MAX`].

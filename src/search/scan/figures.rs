@@ -1,6 +1,6 @@
-//! What FT.INFO shows of the documents of an index. Each core counts its own, and the counts are added.
+//! What FT.INFO shows of the documents of an index. Each shard counts its own, and the counts are added.
 
-use crate::search::index::{Index, Indexes, Sizes};
+use crate::search::index::{Sizes, Status};
 use crate::search::rows::Row;
 use crate::search::value::Value;
 
@@ -26,12 +26,11 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Those of one core, which has counted its documents.
-    pub fn of(indexes: &Indexes, index: &Index, docs_count: usize) -> Figures {
-        let unindexed_share = indexes.unwalked_share(index);
-        let mut figures =
-            Figures { docs_count: docs_count as f64, sizes: index.sizes(), unindexed_share, failures: Vec::new() };
-        figures.failures.extend(index.failures.iter().map(|failures| FieldFailures {
+    /// Those of one node, which has counted its documents.
+    pub fn of(status: &Status, docs_count: usize) -> Figures {
+        let Status { sizes, unindexed_share, .. } = *status;
+        let mut figures = Figures { docs_count: docs_count as f64, sizes, unindexed_share, failures: Vec::new() };
+        figures.failures.extend(status.failures.iter().map(|failures| FieldFailures {
             count: failures.count as f64,
             last_sequence: failures.last_sequence as f64,
             last_reason: failures.last_reason.clone().into_bytes(),

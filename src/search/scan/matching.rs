@@ -1,14 +1,14 @@
 //! Combines the leaves of a query into the documents of one segment that match it.
 
 use super::terms::{FoundTerm, TermCursor, find_docs};
-use crate::search::index::{Doc, DocSet, Occurrence, Segment, doc_of};
+use crate::search::index::{DocSet, Occurrence, Segment, doc_of};
 use crate::search::query::{Leaf, Node, Proximity};
 use crate::search::schema::Definition;
 
 /// One step reads about so many documents and positions of postings.
 const STEP_UNITS: usize = if cfg!(test) { 16 } else { 256 << 10 };
 /// A step handles at least so many documents, because each one has to find them in the postings.
-const STEP_DOCS_MIN: usize = if cfg!(test) { 1 } else { 256 };
+const STEP_DOCS_MIN: usize = if cfg!(test) { 1 } else { 16 };
 
 /// What the leaves of a query are in one segment, as far as they have been looked up.
 #[derive(Debug, Default)]
@@ -27,8 +27,8 @@ pub struct Matcher<'a> {
     /// All of the query's.
     pub leaves: &'a Leaves,
     pub segment: &'a Segment,
-    /// Whether a document has the query's phrase with this index.
-    pub has_phrase: &'a dyn Fn(usize, Doc) -> bool,
+    /// For each phrase of the query: those of the documents that have it, as far as [`Leaves::add_checked`] has named them.
+    pub phrases: &'a [DocSet],
 }
 
 impl Leaves {
@@ -67,6 +67,22 @@ impl Leaves {
         }
     }
 
+    /// Adds those of `among` to `checked` whose texts decide a phrase within this node.
+    pub fn add_checked(&self, node: &Node, among: &DocSet, segment: &Segment, checked: &mut DocSet) {
+        match node {
+            Node::Checked(_, words) => {
+                checked.unite(&Matcher { leaves: self, segment, phrases: &[] }.matching(words, among))
+            }
+            Node::And(nodes, _) | Node::Or(nodes) => {
+                nodes.iter().for_each(|node| self.add_checked(node, among, segment, checked))
+            }
+            Node::Not(node) | Node::Optional(node) | Node::Weighted(_, node) => {
+                self.add_checked(node, among, segment, checked)
+            }
+            Node::Nothing | Node::All | Node::Leaf(_) => {}
+        }
+    }
+
     /// How many of `docs_count` documents one step may match or score, if each takes as long as reading `doc_units` of
     /// postings, beside its share of the words' own.
     pub fn docs_per_step(&self, docs_count: usize, doc_units: usize) -> usize {
@@ -90,7 +106,7 @@ impl Matcher<'_> {
             Node::Weighted(_, node) => self.keep_matching(node, docs),
             Node::Checked(phrase, node) => {
                 self.keep_matching(node, docs);
-                docs.retain(|doc| (self.has_phrase)(*phrase, doc));
+                docs.intersect(&self.phrases[*phrase]);
             }
             Node::Not(node) => docs.subtract(&self.matching(node, docs)),
             Node::Or(nodes) => {

@@ -1,8 +1,8 @@
-//! Finds the documents of one part that are near a vector: in the graph where that is quicker, and else one by one.
+//! Finds the documents of a view that are near a vector: in the graph where that is quicker, and else one by one.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use crate::search::index::{Doc, DocRef, DocSet, Part};
+use crate::search::index::{Doc, DocRef, DocSet, View};
 use crate::search::query::VectorClause;
 use crate::search::vectors::{Found, Vector, VectorIndex};
 
@@ -13,35 +13,31 @@ const VISITED_ELEMENTS_MAX: usize = 16 << 20;
 const VISITS_MAX: usize = 65_536;
 /// The elements that one step of the exact search compares.
 const STEP_ELEMENTS: usize = 64 << 10;
-/// With more vectors outside of the graph, it takes too long to list them.
-const UNLINKED_MAX: usize = 100_000;
 /// The candidates of the first search for a radius.
 const FIRST_WIDTH: usize = 32;
 
 /// One search.
 #[derive(Debug, Default)]
 pub struct Nearest {
-    /// The documents that are still to be compared, by the number of their segment.
+    /// The documents that are still to be compared, by member.
     pending: Candidates,
     /// The first of these in the last segment.
     next_doc: Doc,
     /// The documents found so far, with their distances.
     pub found: BTreeMap<DocRef, f64>,
-    /// The documents whose keys have gone before they were compared.
-    pub gone: Vec<DocRef>,
     /// For KNN: the same, by distance and then by sequence number.
-    farthest: BinaryHeap<(i64, u64, DocRef)>,
+    farthest: BinaryHeap<(i64, DocRef)>,
 }
 
 impl Nearest {
-    /// Begins a search among these documents. They were live when the query began.
-    pub fn begin(clause: &VectorClause, part: &Part, candidates: Candidates) -> Nearest {
+    /// Begins a search among these documents.
+    pub fn begin(clause: &VectorClause, view: &View, candidates: Candidates) -> Nearest {
         let mut nearest = Nearest::default();
-        let Some(vectors) = part.vectors(clause.field).filter(|_| clause.count != Some(0)) else { return nearest };
-        nearest.pending = match search_graph(clause, part, vectors, &candidates) {
+        let Some(vectors) = view.vectors_of(clause.field).filter(|_| clause.count != Some(0)) else { return nearest };
+        nearest.pending = match search_graph(clause, view, &vectors.index, &candidates) {
             None => candidates,
             Some((found, rest)) => {
-                found.into_iter().for_each(|one| nearest.offer(clause, part, DocRef(one.label), one.distance));
+                found.into_iter().for_each(|one| nearest.offer(clause, view.owner_of(one.label), one.distance));
                 rest
             }
         };
@@ -49,33 +45,26 @@ impl Nearest {
     }
 
     /// Compares some documents. Returns true when the search is complete.
-    pub fn step(&mut self, clause: &VectorClause, part: &Part) -> bool {
-        let Some((vectors, (number, docs))) = part.vectors(clause.field).zip(self.pending.pop()) else { return true };
-        let segment = part.segment(number);
+    pub fn step(&mut self, clause: &VectorClause, view: &View) -> bool {
+        let Some((vectors, docs)) = view.vectors_of(clause.field).zip(self.pending.pop()) else { return true };
+        let member = self.pending.len();
+        let segment = view.segment(member);
         let query = Vector::new(clause.options.format, &clause.vector);
         let mut rest = docs.iter_from(self.next_doc);
         for doc in rest.by_ref().take(STEP_ELEMENTS / clause.options.format.dimensions.max(64)) {
-            // The vectors of a document that has changed since belong to its successor.
-            let own = DocRef::new(number, doc);
-            let Some(current) =
-                (if segment.live().docs().contains(doc) { Some(own) } else { part.find(segment.key(doc)) })
-            else {
-                self.gone.push(own);
-                continue;
-            };
-            let rows = part.segment(current.segment()).vector_rows(clause.field, current.doc());
-            if let Some(distance) = rows.map(|row| vectors.distance(query, row)).reduce(f64::min) {
-                self.offer(clause, part, own, distance);
+            let rows = vectors.rows(segment.id(doc));
+            if let Some(distance) = rows.map(|row| vectors.index.distance(query, row)).reduce(f64::min) {
+                self.offer(clause, DocRef { member, doc }, distance);
             }
         }
         let next_doc = rest.next();
         drop(rest);
         self.next_doc = next_doc.unwrap_or(0);
-        self.pending.extend(next_doc.map(|_| (number, docs)));
+        self.pending.extend(next_doc.map(|_| docs));
         self.pending.is_empty()
     }
 
-    fn offer(&mut self, clause: &VectorClause, part: &Part, doc: DocRef, distance: f64) {
+    fn offer(&mut self, clause: &VectorClause, doc: DocRef, distance: f64) {
         let is_full = clause.count.is_some_and(|count| self.farthest.len() >= count);
         let is_too_far = is_full && self.farthest.peek().is_some_and(|last| ordered(distance) > last.0);
         if distance > clause.radius || is_too_far || self.found.contains_key(&doc) {
@@ -83,9 +72,9 @@ impl Nearest {
         }
         self.found.insert(doc, distance);
         if clause.count.is_some() {
-            self.farthest.push((ordered(distance), part.segment(doc.segment()).facts(doc.doc()).sequence, doc));
+            self.farthest.push((ordered(distance), doc));
         }
-        if let Some((_, _, last)) = is_full.then(|| self.farthest.pop()).flatten() {
+        if let Some((_, last)) = is_full.then(|| self.farthest.pop()).flatten() {
             self.found.remove(&last);
         }
     }
@@ -98,36 +87,40 @@ pub fn ordered(number: f64) -> i64 {
     bits ^ ((bits >> 63).cast_unsigned() >> 1).cast_signed()
 }
 
-/// Documents of a part, with the numbers of their segments.
-type Candidates = Vec<(usize, DocSet)>;
+/// Documents of a view, by member.
+type Candidates = Vec<DocSet>;
 
-/// Returns what the graph has, and the candidates that it cannot find: those that are not linked yet, or have changed.
+/// Returns what the graph has, and the candidates that it cannot find, which are not linked yet.
 /// `None` if all must be compared one by one.
 fn search_graph(
     clause: &VectorClause,
-    part: &Part,
+    view: &View,
     vectors: &VectorIndex,
-    candidates: &[(usize, DocSet)],
+    candidates: &[DocSet],
 ) -> Option<(Vec<Found>, Candidates)> {
-    let candidates_count: usize = candidates.iter().map(|(_, docs)| docs.count()).sum();
+    let candidates_count: usize = candidates.iter().map(DocSet::count).sum();
     let visits_max = candidates_count.min(VISITS_MAX).min(VISITED_ELEMENTS_MAX / clause.options.format.dimensions);
     // A filter makes the search pass through so many more vectors.
     let dilution = (vectors.linked_count() / candidates_count.max(1)).max(1);
     let is_quicker = |width: usize| width.saturating_mul(VISITS_PER_CANDIDATE).saturating_mul(dilution) < visits_max;
     let mut width = clause.count.map_or(FIRST_WIDTH, |count| count.max(clause.options.search_width));
-    if clause.is_exact || !is_quicker(width) || vectors.unlinked_count() > UNLINKED_MAX.min(vectors.linked_count()) {
+    if clause.is_exact || !is_quicker(width) {
         return None;
     }
-    let mut rest: Candidates = candidates.to_vec();
-    rest.iter_mut().for_each(|(number, docs)| docs.subtract(part.segment(*number).live().docs()));
-    let mut places = vec![None; candidates.iter().map(|(number, _)| number + 1).max()?];
-    candidates.iter().enumerate().for_each(|(at, (number, _))| places[*number] = Some(at));
-    let place_of =
-        |doc: DocRef| places.get(doc.segment()).copied().flatten().filter(|at| candidates[*at].1.contains(doc.doc()));
-    for doc in vectors.unlinked_labels().map(DocRef) {
-        place_of(doc).into_iter().for_each(|at| rest[at].1.insert(doc.doc()));
+    let has = |docs: &[DocSet], found: DocRef| docs[found.member].contains(found.doc);
+    let mut rest = vec![DocSet::default(); if vectors.unlinked_count() > 0 { candidates.len() } else { 0 }];
+    for found in vectors.unlinked_labels().map(|label| view.owner_of(label)).filter(|found| has(candidates, *found)) {
+        rest[found.member].insert(found.doc);
     }
-    let accepts = |label| place_of(DocRef(label)).is_some_and(|at| !rest[at].1.contains(DocRef(label).doc()));
+    // Finding the document of a vector costs a cache miss.
+    let takes_all =
+        rest.is_empty() && candidates_count == view.contents.members.iter().map(|it| it.live.count()).sum::<usize>();
+    let accepts = |label| {
+        takes_all || {
+            let found = view.owner_of(label);
+            has(candidates, found) && (rest.is_empty() || !has(&rest, found))
+        }
+    };
     let query = Vector::new(clause.options.format, &clause.vector);
     let found = loop {
         let found = vectors.search(query, width, visits_max, &accepts)?;
@@ -141,6 +134,6 @@ fn search_graph(
         }
         width = Some(width * 4).filter(|width| is_quicker(*width))?;
     };
-    rest.retain(|(_, docs)| !docs.is_empty());
+
     Some((found, rest))
 }

@@ -6,19 +6,10 @@
 use crate::base::hash::HashSet;
 use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::search::codec::{Reader, put_bytes, put_list, put_number};
-use crate::search::index::{DocSet, Segment};
+use crate::search::index::{DocSet, Segment, SlotView};
 
 /// Keys, in no order.
 pub type Keys = HashSet<Box<[u8]>>;
-
-/// The slots that one core has keys of at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct SlotView {
-    pub served: SlotSet,
-    /// Those of the served ones whose keys are moving to another node one by one, and those whose keys come here so.
-    pub leaving: SlotSet,
-    pub arriving: SlotSet,
-}
 
 /// What a coordinator asks for.
 #[derive(Clone, Debug, Default)]
@@ -45,17 +36,19 @@ pub struct Coverage {
     pub keys: MovedKeys,
 }
 
-/// The scope of a query on one core, and what the core has seen of it.
+/// The scope of a query on one node, and what the node has seen of it.
 #[derive(Debug)]
-pub struct CoreScope {
+pub struct NodeScope {
     scope: Scope,
     pub coverage: Coverage,
+    /// Some documents may be outside of the scope, or must be named.
+    is_selective: bool,
 }
 
-impl CoreScope {
-    /// A slot counts if the core has served it both when the query arrived and when it began. So its keys were queued
-    /// before the query, and have not been dropped.
-    pub fn new(scope: Scope, at_arrival: &SlotView, at_start: &SlotView) -> CoreScope {
+impl NodeScope {
+    /// A slot counts if the node has served it both when the query arrived and when it began. So its keys were queued
+    /// before the query, and have not been dropped. `indexed` has the slots of all documents.
+    pub fn new(scope: Scope, [at_arrival, at_start]: &[SlotView; 2], indexed: &SlotSet) -> NodeScope {
         let coverage = match scope.moved {
             Some(_) => Coverage { searched: at_start.served.with(&at_start.arriving), ..Coverage::default() },
             None => {
@@ -63,22 +56,20 @@ impl CoreScope {
                 Coverage { leaving: searched.common(&at_start.leaving), searched, keys: MovedKeys::default() }
             }
         };
-        CoreScope { scope, coverage }
-    }
-
-    /// Whether some documents of these slots may be outside of the scope, or must be named.
-    pub fn concerns(&self, slots: &SlotSet) -> bool {
-        self.scope.moved.is_some()
-            || slots.overlaps(&self.coverage.leaving)
-            || !slots.without(&self.coverage.searched).is_empty()
+        let is_selective = scope.moved.is_some()
+            || indexed.overlaps(&coverage.leaving)
+            || !indexed.without(&coverage.searched).is_empty();
+        NodeScope { scope, coverage, is_selective }
     }
 
     /// Keeps the matching documents that are in the scope, and notes those that may be about to leave.
     pub fn narrow(&mut self, segment: &Segment, docs: &mut DocSet) {
-        docs.retain(|doc| self.admit(segment.key(doc), segment.slot(doc)));
+        if self.is_selective {
+            docs.retain(|doc| self.admit(segment.key(doc), segment.slot(doc)));
+        }
     }
 
-    /// Like [`CoreScope::narrow`], for one key. Returns whether it is in the scope.
+    /// Like [`NodeScope::narrow`], for one key. Returns whether it is in the scope.
     pub fn admit(&mut self, key: &[u8], slot: Slot) -> bool {
         if self.coverage.leaving.contains(slot) {
             self.coverage.keys.counted.insert(key.into());

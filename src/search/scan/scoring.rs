@@ -5,7 +5,7 @@
 
 use super::matching::Matcher;
 use super::terms::{FoundTerm, TermCursor};
-use crate::search::index::{Doc, DocSet, Index, Live, Segment, doc_of};
+use crate::search::index::{Doc, DocSet, Live, Member, Segment, View, doc_of};
 use crate::search::plan::Scorer;
 use crate::search::query::{Leaf, Node, Query};
 use crate::search::rows::Row;
@@ -18,7 +18,7 @@ const B: f64 = 0.75;
 /// BM25STD.TANH divides by this first.
 const TANH_FACTOR: f64 = 4.0;
 
-/// Counts over all documents of an index. Those of all cores and shards are added, so a score does not depend on where its
+/// Counts over all documents of an index. Those of all shards are added, so a score does not depend on where its
 /// document is.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Statistics {
@@ -26,25 +26,24 @@ pub struct Statistics {
     counts: Vec<f64>,
 }
 
-/// Counts the statistics of one core, a segment at a time.
+/// Counts the statistics of a view, a segment at a time.
 #[derive(Debug, Default)]
 pub struct Census {
-    /// The numbers of the parts and segments that are left.
-    places: Vec<(usize, usize)>,
+    /// The members that are left are the first ones.
+    left_count: usize,
     pub statistics: Statistics,
 }
 
 impl Census {
-    pub fn begin(index: &Index) -> Census {
-        let places = index.parts().flat_map(|(part, view)| view.segments().map(move |(segment, ..)| (part, segment)));
-        Census { places: places.collect(), statistics: Statistics::default() }
+    pub fn begin(view: &View) -> Census {
+        Census { left_count: view.contents.members.len(), statistics: Statistics::default() }
     }
 
     /// Counts a segment. Returns true if none was left.
-    pub fn step(&mut self, query: &Query, index: &Index) -> bool {
-        let Some((part, segment)) = self.places.pop() else { return true };
-        let view = index.part(part);
-        self.statistics.add_segment(query, view.part.segment(segment), view.live(segment), &index.definition);
+    pub fn step(&mut self, query: &Query, view: &View) -> bool {
+        let Some(Member { segment, live, .. }) = view.contents.members[..self.left_count].last() else { return true };
+        self.left_count -= 1;
+        self.statistics.add_segment(query, segment, live, &view.moment.definition);
         false
     }
 }
@@ -52,7 +51,7 @@ impl Census {
 impl From<Statistics> for Census {
     /// A census that has ended.
     fn from(statistics: Statistics) -> Census {
-        Census { places: Vec::new(), statistics }
+        Census { left_count: 0, statistics }
     }
 }
 

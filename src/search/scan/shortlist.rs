@@ -54,7 +54,7 @@ impl Shortlist {
     /// Returns those of `docs` that are among the best so far. `scores` are theirs, or none.
     pub fn pick(&mut self, segment: &Segment, docs: &DocSet, scores: &[f64]) -> Vec<Hit> {
         let numbers = if let Key::Number { field } = self.key { segment.numbers(field) } else { None };
-        let is_sorted = self.count == 0 || self.key == Key::None && !self.is_newest_first && segment.is_in_sequence();
+        let is_sorted = self.count == 0 || self.key == Key::None && !self.is_newest_first;
         let worst = self.best.peek().copied().filter(|_| self.best.len() == self.count).unwrap_or((i64::MAX, u64::MAX));
         let mut ranked: Vec<(Rank, Hit)> = Vec::new();
         docs.iter().take(if is_sorted { self.count } else { usize::MAX }).enumerate().for_each(|(at, doc)| {

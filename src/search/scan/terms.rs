@@ -101,7 +101,7 @@ pub fn find_docs(leaf: &Leaf, segment: &Segment) -> DocSet {
         }
         Leaf::Missing { field } => {
             docs = DocSet::below(segment.len());
-            docs.subtract(segment.having(*field));
+            segment.having(*field).into_iter().for_each(|having| docs.subtract(having));
         }
         _ => {}
     }

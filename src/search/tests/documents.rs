@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, key_slot};
-use crate::search::document::{Document, Documents, Item, KeyType};
+use crate::search::document::{Document, Documents, Item, KeyType, SavedValue};
 
 pub const WORDS: [&str; 6] = ["alpha", "alps", "beta", "belt", "gamma", "delta"];
 pub const TAGS_COUNT: u64 = 4;
@@ -105,6 +105,24 @@ impl Document for Hash {
     fn write_json(&self, _: &[u8], _: &mut Vec<u8>) {}
 }
 
+impl SavedValue for Hash {
+    fn read(&self, _: KeyType, _: UnixMillis, visit: &mut dyn FnMut(&dyn Document)) {
+        visit(self);
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Hash>()
+    }
+
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    fn free_some(&mut self) -> bool {
+        false
+    }
+}
+
 /// The hashes of one core by slot and id, expired ones included.
 pub struct Keys {
     pub hashes: BTreeMap<(Slot, usize), Hash>,
@@ -118,8 +136,8 @@ impl Keys {
 }
 
 impl Documents for Keys {
-    fn read(&self, key: &[u8], slot: Slot, _: KeyType, visit: &mut dyn FnMut(&dyn Document)) {
-        if let Some(hash) = self.hashes.get(&(slot, id_of(key))).filter(|hash| !hash.has_expired(self.now)) {
+    fn read(&self, key: &[u8], slot: Slot, _: KeyType, _: UnixMillis, visit: &mut dyn FnMut(&dyn Document)) {
+        if let Some(hash) = self.hashes.get(&(slot, id_of(key))) {
             visit(hash);
         }
     }

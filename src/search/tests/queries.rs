@@ -100,8 +100,7 @@ struct Verdict {
 }
 
 impl Query {
-    /// A key that changes during a query may have its newer vector compared. So `is_quiet` must be true for a radius to
-    /// stand within NOT or OR.
+    /// With several versions of a key, neither a later page nor a radius within NOT or OR can be judged. They need `is_quiet`.
     pub fn any(random: &mut Random, is_quiet: bool) -> Query {
         let is_all = random.below(6) == 0;
         let count = 1 + random.below(30) as usize;
@@ -125,11 +124,14 @@ impl Query {
         let words = self.words();
         let command = if let Shape::Groups = self.shape { QueryCommand::Aggregate } else { QueryCommand::Search };
         let reply = world.query(command, &words);
+        // On one node, only the versions of one moment count.
+        let all_versions = world.viewed.take().map(|viewed| std::mem::replace(&mut world.versions, viewed));
         let verdicts = world.versions.iter().enumerate().filter_map(|(id, versions)| Some((id, self.judge(versions)?)));
         let result = match self.shape {
             Shape::Groups => check_groups(&reply, &verdicts.collect(), world),
             _ => self.check_hits(&reply, &verdicts.collect(), world),
         };
+        all_versions.into_iter().for_each(|versions| world.versions = versions);
         result.unwrap_or_else(|why| panic!("{why}\n{words:?}\n{reply:?}"));
     }
 

@@ -1,35 +1,29 @@
 //! Cores with their keys and indexes, which run jobs step by step. In a cluster, each core is a node.
 
-use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::documents::{Hash, Keys, SLOTS_COUNT, id_of, key_of, schema, slot_of};
+use super::documents::{Hash, SLOTS_COUNT, id_of, schema, slot_of};
+use super::node::{Core, Node};
 use crate::base::clock::UnixMillis;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
 use crate::base::immutable::Immutable;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use crate::resp::{ArgsBuf, RespVersion};
 use crate::search::catalog::{Defined, Definitions, Version, Vocabulary};
-use crate::search::index::Indexes;
+use crate::search::index::{Indexes, Lack, View, Wish};
 use crate::search::job::{
-    Answers, Asker, ClusterCall, Job, Member, Need, Order, Outcome, Part, Question, Round, Stand, Stop, Subject,
-    Supply, Topology,
+    Answers, Asker, ClusterCall, Cursor, Job, Member, Need, Order, Outcome, Part, Question, Round, Stand, Stop,
+    Subject, Supply, Topology,
 };
 use crate::search::plan::{Defaults, Plan, QueryCommand, Request};
-use crate::search::scan::{self, Failure, Progress, Share, Slice, SlotView, Task, Work};
+use crate::search::scan::{self, Failure, Fetched, Holdings, Progress, Share, Slice, Task, Work};
 use crate::search::schema::Definition;
 use crate::search::words::Words;
 
 pub const INDEX: Version = Version { time_ms: 1, random: 0 };
 const DEFAULTS: Defaults = Defaults { dialect: 2 };
-
-pub struct Core {
-    pub keys: Keys,
-    pub indexes: Indexes,
-    view: SlotView,
-    /// That of the task which runs.
-    query_number: Option<u64>,
-}
 
 /// A slot on its way from one node to another, and the steps that are left, the next one last.
 struct Move {
@@ -54,6 +48,14 @@ enum Step {
 pub struct World {
     pub random: Random,
     pub cores: Vec<Core>,
+    /// By node.
+    pub indexes: Vec<Indexes>,
+    /// Outside of a cluster: each key at the moment of the last view.
+    pub viewed: Option<Vec<Vec<Option<Hash>>>>,
+    pub versions_bytes_max: usize,
+    pub drops_slots: bool,
+    /// The steps of all scans.
+    pub steps_count: usize,
     /// For each key, its versions since the last command began. The last one is the present one.
     pub versions: Vec<Vec<Option<Hash>>>,
     /// Something happens after so many of 100 steps of a command.
@@ -63,39 +65,10 @@ pub struct World {
     definition: Definition,
     is_cluster: bool,
     now: UnixMillis,
-    layouts_count: u64,
+
     moving: Option<Move>,
     /// No slot changes its node twice during one command.
     moved_slots: SlotSet,
-}
-
-impl Core {
-    fn put(&mut self, id: usize, hash: Option<Hash>) {
-        let slot = slot_of(id);
-        match hash {
-            Some(hash) => self.keys.hashes.insert((slot, id), hash),
-            None => self.keys.hashes.remove(&(slot, id)),
-        };
-        self.indexes.note_change(&key_of(id), slot, self.keys.now);
-    }
-
-    fn drop_slot(&mut self, slot: Slot) {
-        self.keys.hashes.retain(|(other, _), _| *other != slot);
-        self.indexes.remove_slot(slot);
-    }
-
-    /// Indexes all writes, and does all upkeep.
-    pub fn settle(&mut self) {
-        while self.indexes.index_next(&self.keys) {}
-        self.indexes.review_portions();
-        for _ in 0..1_000_000 {
-            if !self.indexes.has_upkeep() {
-                return;
-            }
-            self.indexes.keep_up(&self.keys, None);
-        }
-        panic!("the upkeep does not end");
-    }
 }
 
 impl World {
@@ -104,14 +77,8 @@ impl World {
         println!("seed {seed}");
         let now = UnixMillis(1_000_000);
         let words: ArgsBuf = schema(if seed % 2 == 1 { "HNSW" } else { "FLAT" }).split(' ').collect();
-        let core = |index| Core {
-            keys: Keys { hashes: BTreeMap::new(), now },
-            indexes: Indexes::default(),
-            view: SlotView {
-                served: Slot::all().filter(|slot| group_of(*slot) % cores_count == index).collect(),
-                ..SlotView::default()
-            },
-            query_number: None,
+        let core = |index| {
+            Core::new(Slot::all().filter(|slot| group_of(*slot) % cores_count == index).collect(), is_cluster, now)
         };
         let mut world = World {
             random: Random::new(seed),
@@ -122,15 +89,61 @@ impl World {
             definition: Definition::parse(Words(words.as_args())).unwrap(),
             is_cluster,
             now,
-            layouts_count: 0,
+            indexes: (0..if is_cluster { cores_count } else { 1 }).map(|_| Indexes::default()).collect(),
+            viewed: None,
+            versions_bytes_max: usize::MAX,
+            drops_slots: !is_cluster,
+            steps_count: 0,
             moving: None,
             moved_slots: SlotSet::new(),
         };
         (0..keys_count).for_each(|id| world.write(id));
-        let defined = Defined { definition: Immutable::new(world.definition.clone()), revision: 1 };
+        let defined = Defined::new(Immutable::new(world.definition.clone()), 1);
         let definitions = Immutable::new(Definitions::new(1, [(INDEX, defined)].into_iter()));
-        world.cores.iter_mut().for_each(|core| core.indexes.follow(definitions.clone()));
+        (0..world.indexes.len()).for_each(|node| world.node(node).follow(&definitions));
         world
+    }
+
+    /// The node of a core.
+    pub fn node(&mut self, core: usize) -> Node<'_> {
+        let cores = if self.is_cluster { core..core + 1 } else { 0..self.cores.len() };
+        Node { indexes: &mut self.indexes[cores.start], cores: &mut self.cores[cores] }
+    }
+
+    /// Waits for a view, while things happen.
+    pub fn view(&mut self, node: usize, wish: Wish) -> View {
+        let (time, bytes_max) = (self.now, self.versions_bytes_max);
+        let at_arrival = self.cores[node].view.clone();
+        let claim = self.indexes[node].claim(wish, time, None);
+        self.note_viewed(time);
+        loop {
+            self.indexes[node].inbox.end_cut();
+            match self.indexes[node].view(&claim) {
+                Ok(view) => {
+                    return View { slots: Some(Immutable::new([at_arrival, self.cores[node].view.clone()])), ..view };
+                }
+                Err(Lack::Cut) if !self.indexes[node].inbox.is_cutting() => {
+                    self.note_viewed(time);
+                    self.node(node).cut(bytes_max);
+                }
+                Err(_) => self.stir(),
+            }
+            let mut node = self.node(node);
+            (0..8 * node.cores.len()).for_each(|core| _ = node.index_some(core % node.cores.len()));
+        }
+    }
+
+    fn note_viewed(&mut self, time: UnixMillis) {
+        let mut viewed = vec![vec![None]; self.versions.len()];
+        let hashes = self.cores.iter().flat_map(|core| &core.keys.hashes).filter(|(_, hash)| !hash.has_expired(time));
+        hashes.for_each(|((_, id), hash)| viewed[*id][0] = Some(hash.clone()));
+        self.viewed = (!self.is_cluster).then_some(viewed);
+    }
+
+    fn stir(&mut self) {
+        if self.random.below(100) < self.unrest_percent {
+            (0..1 << self.pick(5)).for_each(|_| self.act());
+        }
     }
 
     pub fn pick(&mut self, count: usize) -> usize {
@@ -170,13 +183,13 @@ impl World {
             0..300 if self.has_writers => self.write(id),
             300..350 if self.has_writers => self.set(id, None),
             350..360 if self.has_writers => self.pass_time(),
-            360 if self.has_writers && !self.is_cluster => self.drop_slot(slot_of(id)),
+            360 if self.has_writers && self.drops_slots => self.drop_slot(slot_of(id)),
             361..364 if !self.is_cluster => self.relocate(id, core),
             364..650 if self.is_cluster => self.advance_move(),
             _ => {
-                let Core { keys, indexes, query_number, .. } = &mut self.cores[core];
-                indexes.index_next(keys);
-                indexes.keep_up(keys, *query_number);
+                let mut node = self.node(core);
+                node.index_some(core % node.cores.len());
+                node.keep_up();
             }
         }
     }
@@ -210,10 +223,10 @@ impl World {
         let goes = |other: &Slot| *other == slot || is_whole && group_of(*other) == group_of(slot);
         let slots: SlotSet = source.view.served.iter().filter(goes).collect();
         target.keys.hashes.extend(source.keys.hashes.extract_if(.., |(slot, _), _| slots.contains(*slot)));
-        target.indexes.put_slots(&slots, source.indexes.take_slots(&slots));
+        target.delta.put_slots(&slots, Some(source.delta.take_slots(&slots)), true);
         source.view.served = source.view.served.without(&slots);
         target.view.served = target.view.served.with(&slots);
-        self.layouts_count += 1;
+        self.indexes[0].set_cores(CoreSet::first(self.cores.len()));
     }
 
     fn begin_move(&mut self) {
@@ -263,16 +276,24 @@ impl World {
 
     /// Runs FT.SEARCH or FT.AGGREGATE with the words behind the index. Returns the numbers and texts of the reply.
     pub fn query(&mut self, command: QueryCommand, words: &[String]) -> Vec<String> {
+        lines_of(self.ask(command, words)).0
+    }
+
+    /// Like [`World::query`] for FT.AGGREGATE with WITHCURSOR.
+    pub fn open_cursor(&mut self, words: &[String]) -> (Vec<String>, Rc<Cursor>) {
+        let (page, cursor) = lines_of(self.ask(QueryCommand::Aggregate, words));
+        (page, cursor.unwrap())
+    }
+
+    pub fn read_cursor(&mut self, cursor: &Rc<Cursor>) -> Vec<String> {
+        lines_of(self.command(None, |subject| Job::read_cursor(subject, cursor.clone()))).0
+    }
+
+    fn ask(&mut self, command: QueryCommand, words: &[String]) -> Outcome {
         let words: ArgsBuf = words.iter().collect();
         let request =
             Request::parse(command, Words(words.as_args()), &self.definition, DEFAULTS, Vocabulary::default()).unwrap();
-        let Outcome::Reply(reply) = self.command(Some(&request), |subject| Job::query(subject, request.clone(), 1))
-        else {
-            panic!("a query ends with its reply")
-        };
-        let reply = String::from_utf8(reply.into_vec()).unwrap();
-        let lines = reply.lines().filter(|line| !line.starts_with(['*', '$']));
-        lines.map(|line| line.trim_start_matches(':').to_owned()).collect()
+        self.command(Some(&request), |subject| Job::query(subject, request.clone(), 1))
     }
 
     /// The first half of FT.DROPINDEX DD.
@@ -285,16 +306,16 @@ impl World {
 
     /// Runs new jobs until one is not interrupted.
     fn command(&mut self, request: Option<&Request>, job: impl Fn(Subject) -> Job) -> Outcome {
+        let mut attempts_count = 0;
         loop {
             self.versions.iter_mut().for_each(|versions| drop(versions.drain(..versions.len() - 1)));
             self.moved_slots = self.moving.iter().map(|moving| moving.slot).collect();
             let asker = Asker { user: Box::default(), resp: RespVersion::V2, defaults: DEFAULTS, digest: 0 };
             let call = ClusterCall { asker, command: ArgsBuf::default(), reads_replica: false };
             let cluster = self.is_cluster.then_some(call);
-            let subject =
-                Subject { index: INDEX, resp: RespVersion::V2, cluster, is_on_one_core: self.cores.len() == 1 };
+            let subject = Subject::new(INDEX, RespVersion::V2, cluster, attempts_count);
             match self.run_job(job(subject), 0, request) {
-                Err(Stop::Interrupted) => {}
+                Err(Stop::Interrupted) => attempts_count += u32::from(self.is_cluster),
                 result => return result.unwrap(),
             }
         }
@@ -306,6 +327,7 @@ impl World {
             supply = match job.resume(std::mem::take(&mut supply)) {
                 Stand::Ended(result) => return result,
                 Stand::Needs(Need::Round(round)) => Supply::Answers(self.run_round(*round, node, request)),
+                Stand::Needs(Need::View(wish)) => Supply::View(Some(self.view(node, wish))),
                 Stand::Needs(Need::Topology) => Supply::Topology(Box::new(self.topology())),
                 Stand::Needs(Need::Sleep { .. }) => {
                     self.advance_move();
@@ -330,18 +352,15 @@ impl World {
     }
 
     fn run_round(&mut self, round: Round, node: usize, request: Option<&Request>) -> Answers {
-        let layouts_count = self.layouts_count;
         let mut answers = Answers { own: Vec::new(), members: vec![Ok(Vec::new()); round.members.len()] };
         let first = self.pick(round.members.len() + 1);
         for turn in (first..=round.members.len()).chain(0..first) {
             if let Some(member) = round.members.get(turn) {
                 answers.members[turn] = Ok(self.ask_shard(member.port.into(), &round.request, request));
             } else if let Some(order) = &round.own {
-                let cores = if self.is_cluster { node..node + 1 } else { 0..self.cores.len() };
-                answers.own.extend(cores.map(|core| self.run_task(core, order.clone())));
+                answers.own.push(self.run_task(node, order.clone()));
             }
         }
-        answers.own.extend((layouts_count != self.layouts_count).then_some(Err(Failure::Interrupted)));
         answers
     }
 
@@ -350,38 +369,45 @@ impl World {
         let work = match part {
             Part::Count(plan) => Work::Count(request.unwrap().plans[plan].query.clone()),
             Part::Rows(plan, statistics) => {
-                Work::Rows(Box::new(request.unwrap().plans[plan].clone()), Some(statistics))
+                Work::Rows(Immutable::new(request.unwrap().plans[plan].clone()), Some(statistics))
             }
             Part::Keys(plan, statistics) => {
                 let plan = Plan { shown: Vec::new(), ..request.unwrap().plans[plan].clone() };
-                Work::Rows(Box::new(plan), Some(statistics))
+                Work::Rows(Immutable::new(plan), Some(statistics))
             }
-            Part::Load(rows) => Work::Load(Box::new(request.unwrap().plans[0].clone()), rows),
+            Part::Load(rows) => Work::Load(Immutable::new(request.unwrap().plans[0].clone()), rows),
             Part::MayDelete => Work::Nothing,
             _ => Work::Delete,
         };
-        let job = Job::answer(Ok(Some(Order::Index(scan::Order { index: INDEX, work, scope: Some(Box::new(scope)) }))));
+        let job = Job::answer(Ok(Some(Order::Index(scan::Order::new(INDEX, work, Some(scope))))));
         let Ok(Outcome::Reply(reply)) = self.run_job(job, node, None) else { panic!("a shard always answers") };
         last_bulk(&reply.into_vec(), 1).to_vec()
     }
 
-    fn run_task(&mut self, core: usize, order: Order) -> Result<Share, Failure> {
+    /// Each step runs on any core of the node.
+    pub fn run_task(&mut self, node: usize, order: Order) -> Result<Share, Failure> {
         let Order::Index(order) = order else { panic!("this world has no time series") };
         let mut task = Task::new(order);
         loop {
-            if self.random.below(100) < self.unrest_percent {
-                (0..1 << self.pick(5)).for_each(|_| self.act());
-            }
-            let Core { keys, indexes, view, query_number } = &mut self.cores[core];
-            let progress = task.run(Slice { indexes, documents: keys, slots: &|| view.clone(), is_over: &|| true });
-            *query_number = task.query_number();
-            match progress {
-                Progress::Paused => {}
-                Progress::Delete(keys) => keys.iter().for_each(|key| self.cores[core].put(id_of(key), None)),
-                Progress::Done(result) => {
-                    *query_number = None;
-                    return result;
+            self.stir();
+            self.steps_count += 1;
+            let runner = if self.is_cluster { node } else { self.pick(self.cores.len()) };
+            let keys = &self.cores[runner];
+            let owner_of = &|slot| CoreId::new(if keys.has(slot) { runner } else { self.owner_of(slot) });
+            let batches = match task.run(Slice { keys, owner_of, slots: &|| keys.view.clone(), is_over: &|| true }) {
+                Progress::Paused => continue,
+                Progress::Fetch(batches) => batches,
+                Progress::Done(result) => return result,
+            };
+            for (owner, mut fetch) in batches {
+                self.stir();
+                let owner = &mut self.cores[owner.index()];
+                while let fetched @ (Fetched::Loaded | Fetched::Doomed(_)) = fetch.step(owner) {
+                    if let Fetched::Doomed(key) = fetched {
+                        owner.put(id_of(&key), None);
+                    }
                 }
+                task.supply(fetch);
             }
         }
     }
@@ -395,4 +421,16 @@ fn group_of(slot: Slot) -> usize {
 /// The bulk string at the end of a message, whose content follows so many lines.
 fn last_bulk(message: &[u8], lines_count: usize) -> &[u8] {
     message.splitn(lines_count + 1, |byte| *byte == b'\n').last().unwrap().strip_suffix(b"\r\n").unwrap()
+}
+
+/// The numbers and texts of a reply, and its cursor.
+fn lines_of(outcome: Outcome) -> (Vec<String>, Option<Rc<Cursor>>) {
+    let (reply, cursor) = match outcome {
+        Outcome::Reply(reply) => (reply, None),
+        Outcome::Page(reply, cursor) => (reply, Some(cursor)),
+        _ => panic!("a query ends with its reply"),
+    };
+    let reply = String::from_utf8(reply.into_vec()).unwrap();
+    let lines = reply.lines().filter(|line| !line.starts_with(['*', '$']));
+    (lines.map(|line| line.trim_start_matches(':').to_owned()).collect(), cursor)
 }

@@ -32,6 +32,10 @@ use stored::Adoption;
 pub use stored::GraphWriter;
 pub use walk::{Neighbor, Walk};
 
+use crate::base::sharing::Share;
+
+/// With more vectors outside of the graph, it takes too long to list them for a search.
+const UNLINKED_MAX: usize = 100_000;
 /// One step of an insertion reads about so many bytes of vectors.
 const STEP_BYTES: usize = 3 << 20;
 /// Beside its bytes, each vector costs as much as reading so many.
@@ -128,8 +132,19 @@ impl VectorIndex {
         self.rows.vector(row).bytes
     }
 
-    pub fn set_label(&mut self, row: u32, label: u32) {
-        self.rows.facts_mut(row).label = label;
+    /// A copy for searching, which shares all pages until they change. It has no graph while that lacks too many vectors.
+    pub fn snapshot(&mut self) -> VectorIndex {
+        let graph = self.graph.as_mut().filter(|_| self.unlinked.len() <= UNLINKED_MAX.min(self.linked_count));
+        VectorIndex {
+            rows: self.rows.share(),
+            unlinked: if graph.is_some() { self.unlinked.clone() } else { BTreeSet::new() },
+            graph: graph.map(Share::share),
+            insertion: None,
+            adoption: None,
+            removed: BTreeSet::new(),
+            free: BTreeSet::new(),
+            ..*self
+        }
     }
 
     /// The distance of the vector in this row from `query`.

@@ -6,6 +6,7 @@ use super::graph::Space;
 use super::pages::Pages;
 use super::sketch::{estimate, sketch_bytes, write_sketch};
 use super::walk::Neighbor;
+use crate::base::sharing::Share;
 use crate::base::vectors::{prefetch_beginning, prefetch_rest};
 
 /// Fewer estimates do not show whether they are good.
@@ -130,6 +131,13 @@ impl Rows {
     /// Allocated bytes.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.memory_bytes() + self.facts.memory_bytes() + self.sketches.as_ref().map_or(0, Pages::memory_bytes)
+    }
+}
+
+impl Share for Rows {
+    fn share(&mut self) -> Rows {
+        let sketches = self.sketches.as_mut().map(Share::share);
+        Rows { format: self.format, bytes: self.bytes.share(), sketches, facts: self.facts.share() }
     }
 }
 

@@ -60,3 +60,21 @@ fn a_graph_is_stored_and_may_be_damaged_and_goes_with_its_index() {
     server.connect().must("FT.DROPINDEX i");
     assert!(holds_within(PATIENCE, || !server.dir.join("dump.rdb.graphs").exists()));
 }
+
+#[test]
+fn the_files_of_an_earlier_release_stay_until_the_whole_graph_is_stored() {
+    // Version 0.10 wrote these for two cores, and the last one for one core.
+    const NAMES: [&str; 3] = ["627d17c2885d5f78.graph", "ab1325e3f9a83d37.graph", "e3fc191e2716b302.graph"];
+    let server = Server::slotcore(&["--cores", "2"]);
+    let client = &mut server.connect();
+    client.must("FT.CREATE i SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 EF_CONSTRUCTION 16");
+    let folder = server.dir.join("dump.rdb.graphs");
+    for (round, names) in [&NAMES[..2], &NAMES[2..]].into_iter().enumerate() {
+        // The node removes the folder while that is empty.
+        let write = |name: &str| fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(name), "")).is_ok();
+        names.iter().chain(&["unused.graph"]).for_each(|name| assert!(holds_within(PATIENCE, || write(name))));
+        client.must(&format!("FT.CREATE other{round} SCHEMA n NUMERIC"));
+        assert!(holds_within(PATIENCE, || files(&server).len() == names.len()));
+        assert!(names.iter().all(|name| folder.join(name).exists()));
+    }
+}

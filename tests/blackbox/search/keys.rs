@@ -142,7 +142,7 @@ fn cursors_and_pages_load_only_their_rows() {
 }
 
 #[test]
-fn a_cursor_leaves_out_what_has_stopped_matching_and_gives_its_memory_back() {
+fn a_cursor_shows_the_values_of_its_moment_and_gives_its_memory_back() {
     let server = Server::slotcore(&[]);
     let client = &mut server.connect();
     client.must(CREATE);
@@ -153,10 +153,12 @@ fn a_cursor_leaves_out_what_has_stopped_matching_and_gives_its_memory_back() {
         let info = client.must("INFO search").text();
         info_field(&info, "search_used_memory_results").expect("a size").parse().expect("a number")
     };
-    assert!(holds_within(Duration::from_secs(20), || results_bytes(client) > 100_000));
+    assert!(results_bytes(client) < 10_000);
     client.pipeline(&write_all("done"));
-    let page = client.must(&format!("FT.CURSOR READ i {cursor} COUNT 2990"));
-    assert_eq!((page.items()[0].items().len(), page.items()[1].integer()), (1, cursor), "{page}");
+    assert!(results_bytes(client) > 100_000);
+    let page = client.must(&format!("FT.CURSOR READ i {cursor} COUNT 3000"));
+    let open_count = page.items()[0].items().iter().filter(|row| row.to_string() == "['c', 'open']").count();
+    assert_eq!((open_count, page.items()[1].integer()), (2999, 0), "{page}");
     assert!(holds_within(Duration::from_secs(20), || results_bytes(client) < 10_000));
 }
 

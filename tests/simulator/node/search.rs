@@ -27,3 +27,105 @@ fn a_small_query_wakes_no_sleeping_core_and_sees_every_write() {
     (1..4).for_each(|core| node.release(core));
     node.expect(client, &format!("DEL {}\n{COUNT}", node.key(3, "k")), &[":1", "[:2]"]);
 }
+
+#[test]
+fn a_query_after_a_write_asks_only_the_core_of_that_write() {
+    let mut node = TestNode::new(4, "cluster-enabled no");
+    let client = node.client(0);
+    node.expect(client, &format!("FT.CREATE i SCHEMA n NUMERIC\n{COUNT}"), &["+OK", "[:0]"]);
+    node.settle();
+    (2..4).for_each(|core| node.hold(core));
+    node.expect(client, &format!("HSET {} n 1\n{COUNT}", node.key(1, "k")), &[":1", "[:1]"]);
+    (2..4).for_each(|core| node.release(core));
+}
+
+#[test]
+fn a_query_waits_for_the_other_half_of_a_transaction() {
+    let mut node = TestNode::new(4, "cluster-enabled no");
+    let (reader, writer) = (node.client(0), node.client(1));
+    node.expect(reader, &format!("FT.CREATE i SCHEMA n NUMERIC\n{COUNT}"), &["+OK", "[:0]"]);
+    node.settle();
+    node.hold(2);
+    node.send(writer, &format!("MULTI\nHSET {} n 1\nHSET {} n 2\nEXEC", node.key(1, "k"), node.key(2, "k")));
+    node.settle();
+    node.send(reader, COUNT);
+    node.settle();
+    assert!(node.frames(reader).is_empty());
+    node.release(2);
+    assert_eq!(node.reply(reader).to_string(), "[:2]");
+}
+
+#[test]
+fn a_cursor_keeps_its_moment_through_writes_a_new_field_and_other_layouts() {
+    for directives in ["cluster-enabled no", ""] {
+        let mut node = TestNode::new(4, directives);
+        let client = node.client(0);
+        node.expect(client, "FT.CREATE i SCHEMA n NUMERIC", &["+OK"]);
+        let keys = [0, 1, 2, 3].map(|core| node.key(core, "k"));
+        (0..4).for_each(|at| node.expect(client, &format!("HSET {} n 1 t old{at}", keys[at]), &[":2"]));
+        let cursor = node.call(client, "FT.AGGREGATE i * LOAD 1 t WITHCURSOR COUNT 1").items()[1].integer();
+        let changes = [
+            format!("HSET {} t new\nCONFIG SET active-cores 1", keys[1]),
+            format!("FT.ALTER i SCHEMA ADD t TAG\nSET {} text", keys[2]),
+            format!("PEXPIRE {} 1\nCONFIG SET active-cores 4", keys[3]),
+        ];
+        for (at, change) in (1..).zip(changes) {
+            change.lines().for_each(|line| assert!(!node.call(client, line).is_error(), "{line}"));
+            node.advance(Duration::from_secs(1));
+            node.expect(
+                client,
+                &format!("FT.CURSOR READ i {cursor}"),
+                &[&format!("[[:4, ['t', 'old{at}']], :{cursor}]")],
+            );
+        }
+        node.expect(client, "FT.SEARCH i @t:{new|old0|old2|old3} LIMIT 0 0", &["[:2]"]);
+    }
+}
+
+#[test]
+fn merged_segments_answer_like_those_that_were_written_at_once() {
+    let queries = ["run WITHSCORES", "'\"dogs run\"'", "@n:[103,105]", "ismissing(@g)", "@g:{g1} SORTBY n DESC"];
+    let [plain, merged] = [false, true].map(|has_views| {
+        let mut node = TestNode::new(1, "cluster-enabled no");
+        let client = node.client(0);
+        let schema = "$.t AS t TEXT $.n AS n NUMERIC $.g AS g TAG INDEXMISSING";
+        node.expect(client, &format!("FT.CREATE i ON JSON SCHEMA {schema}"), &["+OK"]);
+        for n in 0..40 {
+            let text = ["running dogs", "dogs run", "cats", "runs runs"][n % 4];
+            let name = if n % 3 == 0 { "other" } else { "g" };
+            let document = format!(r#"{{"t":"{text}","n":[{n},{}],"{name}":"g{}"}}"#, 100 + n, n % 2);
+            node.expect(client, &format!("JSON.SET d{n} $ '{document}'"), &["+OK"]);
+            has_views.then(|| node.call(client, "FT.AGGREGATE i * WITHCURSOR COUNT 1"));
+        }
+        queries.map(|query| node.call(client, &format!("FT.SEARCH i {query} NOCONTENT LIMIT 0 40 DIALECT 2")))
+    });
+    assert_eq!(plain.each_ref().map(|reply| reply.items()[0].integer()), [30, 10, 3, 14, 13]);
+    assert_eq!(plain.map(|reply| reply.to_string()), merged.map(|reply| reply.to_string()));
+}
+
+#[test]
+fn queries_that_arrive_together_run_on_several_cores() {
+    let mut node = TestNode::new(2, "cluster-enabled no");
+    let clients = [node.client(0), node.client(0)];
+    let nearest = "FT.SEARCH i '*=>[KNN 1 @v $q]' PARAMS 2 q aa NOCONTENT DIALECT 2";
+    let create = "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
+    node.expect(clients[0], &format!("{create}\nHSET k v ab\n{nearest}"), &["+OK", ":1", "[:1, 'k']"]);
+    node.settle();
+    node.hold(1);
+    clients.iter().for_each(|client| node.send(*client, nearest));
+    node.settle();
+    assert_eq!(clients.map(|client| node.frames(client)).concat(), ["[:1, 'k']"]);
+    node.release(1);
+    node.settle();
+    assert_eq!(clients.map(|client| node.frames(client)).concat(), ["[:1, 'k']"]);
+}
+
+#[test]
+fn a_load_behind_a_sorting_gives_the_stored_value() {
+    let mut node = TestNode::new(2, "cluster-enabled no");
+    let client = node.client(0);
+    node.expect(client, "FT.CREATE i SCHEMA c TAG SORTABLE\nHSET k c Xk", &["+OK", ":1"]);
+    for rest in ["LOAD 1 @c", "LOAD *", "LOAD 1 @c FILTER \"@c=='Xk'\""] {
+        node.expect(client, &format!("FT.AGGREGATE i * SORTBY 1 @c {rest}"), &["[:1, ['c', 'Xk']]"]);
+    }
+}

@@ -41,7 +41,6 @@ use super::batch::ReplyBatch;
 use super::heartbeat::Heartbeat;
 use super::loans::Loans;
 use super::order::Sequencer;
-use super::sleepers::{Sleepers, SleepingKeys};
 use super::tied_slots::TiedSlots;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::persistence::snapshots::cut::Cut;
@@ -137,7 +136,6 @@ impl<M: Mail> Mesh<M> {
     pub fn with_wakers(wakers: Wakers) -> Vec<Self> {
         let count = wakers.cores_count();
         let (heartbeat, tied_slots) = (Heartbeat::new(count), TiedSlots::default());
-        let sleepers = Sleepers::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
         let end = |(index, (((barrier, links), order), records))| Mesh {
             me: CoreId::new(index),
@@ -157,7 +155,7 @@ impl<M: Mail> Mesh<M> {
             filled: None,
             wakers: wakers.clone(),
             barrier,
-            loans: Loans::new(CoreId::new(index), wakers.clone(), sleepers.clone()),
+            loans: Loans::new(CoreId::new(index), wakers.clone()),
             tied_slots: tied_slots.clone(),
             heartbeat: heartbeat.clone(),
             beats: None,
@@ -196,18 +194,6 @@ impl<M: Mail> Mesh<M> {
     #[inline]
     pub fn state_version(&self) -> u64 {
         self.state_version
-    }
-
-    /// Takes the keys of a sleeping core, if it has this core's state and no message is on its way to it. They must go back
-    /// to `loans.sleepers` in this turn.
-    pub fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>> {
-        let keys = self.loans.sleepers.take(core)?;
-        if keys.state_version == self.state_version && !(self.addressed.contains(core) || self.order.has_mail_for(core))
-        {
-            return Some(keys);
-        }
-        self.loans.sleepers.put(core, keys);
-        None
     }
 
     /// Notes that this core has the state after the update with this number.

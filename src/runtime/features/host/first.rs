@@ -22,7 +22,6 @@ use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::last_stop::LastStop;
-use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
@@ -136,8 +135,6 @@ impl<H: Host> Cores for First<'_, H> {
         fn is_heartbeat_missing(&self) -> bool;
         fn is_heartbeat_fresh(&self) -> bool;
         fn watermark_lag_ms(&self) -> u64;
-        fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>>;
-        fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>);
         fn waker(&self) -> Waker;
         fn wakers(&self) -> Wakers;
         fn is_stopping(&self) -> bool;

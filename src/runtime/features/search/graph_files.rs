@@ -1,4 +1,4 @@
-//! The files of vector graphs, in the folder `{dbfilename}.graphs`. A disk thread of core 0 makes the calls for all cores.
+//! The files of vector graphs, in the folder `{dbfilename}.graphs`. A disk thread of core 0 makes the calls.
 //!
 //! The files are hints with checksums, so they are not synced. A node that keeps no data on disk writes none.
 
@@ -7,63 +7,65 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::{SearchDriver, SearchMessage, state, state_mut};
-use crate::base::core_id::CoreId;
+use super::{state, state_mut};
+
 use crate::base::hash::HashSet;
 use crate::base::immutable::Immutable;
 use crate::engine::core::Core;
-use crate::keyspace::search::{indexes, with_indexes};
-use crate::runtime::features::Driver;
-use crate::runtime::features::disk::{self, Queue, Task};
-use crate::runtime::features::host::{FirstHost, Host};
-use crate::search::catalog::Definitions;
-use crate::search::index::{CorePlace, GraphName, GraphRequest};
+use crate::engine::search::views::with_indexes;
 
-/// How often a core looks for graphs to write.
+use crate::runtime::features::disk::{self, Queue, Task};
+use crate::runtime::features::host::FirstHost;
+use crate::search::catalog::Definitions;
+use crate::search::index::{GraphName, GraphRequest};
+
+/// How often the node looks for graphs to write.
 const LOOK_EVERY_MS: u64 = 2000;
 const EXTENSION: &str = "graph";
 
-/// One core's state.
+/// The node's state.
 #[derive(Default)]
 pub struct GraphFiles {
     last_look_ms: u64,
-    /// Core 0 only: the files that are being read, and the cores that want them.
-    reads: VecDeque<(CoreId, GraphName, Task<Vec<u8>>)>,
+    /// The files that are being read.
+    reads: VecDeque<(GraphName, Task<Vec<u8>>)>,
 }
 
-/// Lets the indexes of this core look for graphs to write and for parts that others have let go, when that is due.
-pub fn tick(host: &mut impl Host) {
-    let now_ms = host.now_ms();
-    let (core, own) = host.split::<SearchDriver>();
-    let keeps_data = core.config.appendonly || !core.config.save.is_empty();
-    let is_due = now_ms.abs_diff(own.graph_files.last_look_ms) >= LOOK_EVERY_MS;
-    if is_due && indexes(&core.keyspace).is_some() {
-        own.graph_files.last_look_ms = now_ms;
-        let place = place_of(core);
-        with_indexes(&mut core.keyspace, |indexes, _| {
-            indexes.set_core_place(place);
-            indexes.review_portions();
-            keeps_data.then(|| indexes.find_graphs_to_write());
-        });
+/// Lets the indexes look for graphs to write, when that is due.
+pub fn tick(host: &mut impl FirstHost) {
+    let (now_ms, config) = (host.now_ms(), &host.core().config);
+    let keeps_data = config.appendonly || !config.save.is_empty();
+    if keeps_data && now_ms.abs_diff(state(host).graph_files.last_look_ms) >= LOOK_EVERY_MS {
+        state_mut(host).graph_files.last_look_ms = now_ms;
+        host.node_mut().search.indexes.find_graphs_to_write();
     }
 }
 
-/// Where a core stands among those with slots.
-pub fn place_of(core: &Core) -> CorePlace {
-    CorePlace { index: core.id.index(), count: core.owners.cores_count() }
+/// Gives what the indexes want done to the disk thread.
+pub fn carry_out_requests(host: &mut impl FirstHost) {
+    host.node_mut().search.indexes.take_graph_requests().into_iter().for_each(|request| carry_out(host, request));
 }
 
-/// Gives a request of the core `from` to the disk thread.
-pub fn carry_out(host: &mut impl FirstHost, from: CoreId, request: GraphRequest) {
+fn carry_out(host: &mut impl FirstHost, request: GraphRequest) {
     let folder = folder(host.core());
     match request {
         GraphRequest::Read(name) => {
-            let task = disk::run(host, Queue::Cleanup, move || fs::read(file(&folder, name)).unwrap_or_default());
-            state_mut(host).graph_files.reads.push_back((from, name, task));
+            let definitions = host.node().search.catalog.definitions().clone();
+            let spreads = earlier_spreads(host.core());
+            let task = disk::run(host, Queue::Cleanup, move || {
+                let parts =
+                    definitions.graph_names(&spreads).filter(|(whole, _)| *whole == name).flat_map(|(_, parts)| parts);
+                // The parts have no links to each other. So the largest is taken, and the other vectors are linked into it.
+                let largest = || {
+                    parts.map(|part| file(&folder, part)).max_by_key(|path| fs::metadata(path).map_or(0, |it| it.len()))
+                };
+                fs::read(file(&folder, name)).ok().or_else(|| fs::read(largest()?).ok()).unwrap_or_default()
+            });
+            state_mut(host).graph_files.reads.push_back((name, task));
         }
         GraphRequest::Write { bytes, is_first, completes } => {
             disk::run(host, Queue::Cleanup, move || {
-                let temporary = folder.join(format!("temp-{}", from.index()));
+                let temporary = folder.join("temp-0");
                 let written = write(&temporary, &bytes, is_first)
                     .and_then(|()| completes.map_or(Ok(()), |name| fs::rename(&temporary, file(&folder, name))));
                 // Without the file, the later pieces fail too, and the last complete graph stays.
@@ -81,30 +83,29 @@ pub fn carry_out(host: &mut impl FirstHost, from: CoreId, request: GraphRequest)
     }
 }
 
-/// Sends the files that have been read to their cores. Returns true if there were any.
-pub fn poll(host: &mut impl Host) -> bool {
-    let mut has_sent = false;
-    while let Some((core, name, task)) = state(host).graph_files.reads.front()
-        && let Some(bytes) = task.poll()
+/// Gives the indexes the files that have been read. Returns true if there were any.
+pub fn poll(host: &mut impl FirstHost) -> bool {
+    let mut has_read = false;
+    while let Some((name, bytes)) =
+        state(host).graph_files.reads.front().and_then(|(name, task)| Some((*name, task.poll()?)))
     {
-        let (core, name) = (*core, *name);
         state_mut(host).graph_files.reads.pop_front();
-        SearchDriver::send(host, core, SearchMessage::Graph(name, bytes.into()));
-        has_sent = true;
+        with_indexes(&mut host.first_core(), |indexes| indexes.adopt_graph(name, bytes));
+        has_read = true;
     }
-    has_sent
+    has_read
 }
 
-/// Removes the files of indexes that are gone. Those for each spread of the slots that the load may choose stay.
+/// Removes the files of indexes that are gone. The parts that an earlier release has written stay until the whole is there.
 pub fn remove_unused(host: &mut impl FirstHost, definitions: Immutable<Definitions>) {
     let core = host.core();
     let folder = folder(core);
-    let doubled =
-        std::iter::successors(Some(1), |count| Some(2 * count).filter(|count| *count < core.facts.cores_count));
-    let spreads: Vec<usize> = doubled.chain([core.owners.cores_count(), core.facts.cores_count]).collect();
+    let spreads = earlier_spreads(core);
     disk::run(host, Queue::Cleanup, move || {
         let Ok(entries) = fs::read_dir(&folder) else { return };
-        let names = spreads.iter().flat_map(|count| definitions.graph_names(*count));
+        let names = definitions.graph_names(&spreads).flat_map(|(whole, parts)| {
+            (!file(&folder, whole).exists()).then_some(parts).into_iter().flatten().chain([whole])
+        });
         let used: HashSet<PathBuf> = names.map(|name| file(&folder, name)).collect();
         for path in entries.flatten().map(|entry| entry.path()) {
             if path.extension().is_some_and(|extension| extension == EXTENSION) && !used.contains(&path) {
@@ -114,6 +115,13 @@ pub fn remove_unused(host: &mut impl FirstHost, definitions: Immutable<Definitio
         // This fails unless the folder is empty.
         _ = fs::remove_dir(folder);
     });
+}
+
+/// Over how many cores an earlier release may have spread the slots.
+fn earlier_spreads(core: &Core) -> Vec<usize> {
+    let doubled =
+        std::iter::successors(Some(2), |count| Some(2 * count).filter(|count| *count < core.facts.cores_count));
+    doubled.chain([core.owners.cores_count(), core.facts.cores_count]).collect()
 }
 
 fn folder(core: &Core) -> PathBuf {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::links::{self, Ask};
-use super::sleepers::Allowance;
+use super::tasks::{self, Assigned};
 use super::{SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::memory_limit;
 use crate::engine::scheduler::TimeSlice;
-use crate::engine::search::{self, Attempt, Deferred, Errand, Halt};
+use crate::engine::search::{self, Attempt, Deferred, Errand, Halt, views};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::RespVersion;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
@@ -21,7 +21,7 @@ use crate::runtime::features::host::FirstHost;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::process::pages;
 use crate::search::error::SearchError;
-use crate::search::job::{Answers, Job, Need, Outcome, Round, Stand, Stop, Supply};
+use crate::search::job::{Answers, Job, Need, Order, Outcome, Round, Stand, Stop, Supply};
 use crate::search::scan::{Failure, Share};
 
 /// The longest pause before a command runs again.
@@ -44,8 +44,10 @@ enum State {
     Ready(Supply),
     /// Until this monotonic time, in milliseconds.
     Asleep(u64),
-    /// So many answers are missing. The slots must stay on their cores meanwhile, which the last number tells.
-    InRound(Answers, usize, u64),
+    /// So many answers are missing. For time series the slots must stay on their cores, which the last number tells.
+    InRound(Answers, usize, Option<u64>),
+    /// Until it has a view.
+    Claiming,
     /// The command runs again from this time on.
     Retry(u64),
 }
@@ -87,7 +89,7 @@ impl Jobs {
         let works_here = |running: &Running| match running.state {
             State::Ready(_) | State::InRound(_, 0, _) => true,
             State::InRound(..) => running.tasks_count > 0,
-            State::Asleep(_) | State::Retry(_) => false,
+            State::Claiming | State::Asleep(_) | State::Retry(_) => false,
         };
         self.running.iter().find(|(_, running)| works_here(running)).map_or(0, |(number, _)| *number)
     }
@@ -166,7 +168,7 @@ impl Jobs {
         match state {
             State::Ready(_) | State::InRound(_, 0, _) => self.ready.push_back(job),
             State::Asleep(time_ms) | State::Retry(time_ms) => self.note_time(Some(time_ms)),
-            State::InRound(..) => {}
+            State::Claiming | State::InRound(..) => {}
         }
         self.running.get_mut(&job).expect("the job runs").state = state;
     }
@@ -200,13 +202,16 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let deadline_ms =
         timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
     let requester = Some(Requester { call: OwnedCall::new(call), target, attempt, forwarded_in });
-    let in_round = State::InRound(Answers::default(), 1, host.node().search.layouts_count);
+    let is_on_index = matches!(&stand, Halt::InTask(task, _) if task.on_index().is_some());
+    let in_round = State::InRound(Answers::default(), 1, (!is_on_index).then_some(host.node().search.layouts_count));
     let number = host.core().ledger.next_job_number();
     let own = state_mut(host);
     own.is_used = true;
     own.jobs.add(number, Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, tasks_count: 1 });
     match stand {
-        Halt::InTask(task) => own.tasks.add(number, *task, target.client, memory_bytes),
+        Halt::InTask(task, batches) => {
+            tasks::go_on(host, Assigned::new(number, *task, target.client, memory_bytes), batches)
+        }
         Halt::At(stand) => {
             own.jobs.note_growth(number, memory_bytes.cast_signed());
             follow(host, number, stand);
@@ -218,8 +223,10 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
 /// Runs the jobs that can go on, for a slice. Returns true if there were any.
 pub fn run(host: &mut impl FirstHost) -> bool {
     let now_ms = host.now_ms();
+    let granted = std::mem::take(&mut host.node_mut().search.claims.granted);
     let SearchDriver { jobs, links, .. } = state_mut(host);
     links.poll_names();
+    granted.into_iter().for_each(|(job, view)| jobs.set_state(job, State::Ready(Supply::View(view))));
     for (job, index, answer) in links.take_answers() {
         let bytes = answer.as_ref().map_or(0, |bytes| bytes.len() * DECODED_BYTES_FACTOR);
         jobs.take_answer(job, bytes, |answers| answers.members[index] = answer);
@@ -243,8 +250,13 @@ pub fn run(host: &mut impl FirstHost) -> bool {
 /// Ends the cursors that are due.
 pub fn tick(host: &mut impl FirstHost) {
     let now_ms = host.now_ms();
+    let pinned_bytes = views::with_indexes(&mut host.first_core(), |indexes| indexes.review_pinned());
+    let is_too_much = pinned_bytes > views::pinned_bytes_max(host.core());
     let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
     cursors.expire(now_ms, |index| catalog.definitions().get(index).is_some());
+    if is_too_much {
+        cursors.close_oldest_stream();
+    }
 }
 
 /// Handles the jobs whose pause or time limit is over. Returns true if there were any.
@@ -294,10 +306,10 @@ fn resume(host: &mut impl FirstHost, number: u64) {
             // Slots may have been searched on two cores, or on none.
             answers
                 .own
-                .extend((layout != layouts_count && !answers.own.is_empty()).then_some(Err(Failure::Interrupted)));
+                .extend(layout.is_some_and(|layout| layout != layouts_count).then_some(Err(Failure::Interrupted)));
             Supply::Answers(answers)
         }
-        State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
+        State::Claiming | State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
     };
     let before_bytes = core.memory.work_bytes();
     let stand = pages::in_query_heap(|| running.job.resume(supply));
@@ -317,6 +329,16 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
         Stand::Needs(Need::Sleep { duration_ms }) => State::Asleep(host.now_ms() + duration_ms),
         Stand::Needs(Need::Topology) => State::Ready(Supply::Topology(Box::new(cluster::topology(host)))),
         Stand::Needs(Need::Catalog) => State::Ready(Supply::Catalog(host.node().search.catalog.encode())),
+        Stand::Needs(Need::View(wish)) => {
+            let core = &mut host.first_core();
+            let claim = views::claim(core, wish);
+            views::try_view(core, &claim).map(|view| State::Ready(Supply::View(Some(view)))).unwrap_or_else(|_| {
+                let search = &mut core.node_mut().search;
+                search.claims.waiting.push((number, claim));
+                search.indexes.inbox.has_news = true;
+                State::Claiming
+            })
+        }
         Stand::Needs(Need::Round(round)) => return begin_round(host, number, *round),
         Stand::Ended(Ok(Outcome::Exchanged(exchanged))) => {
             let has_older_shard = exchanged.has_older_shard;
@@ -343,9 +365,10 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
 }
 
 fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, request, patience_ms }: Round) {
-    let cores_count = if own.is_some() { host.core().owners.cores_count() } else { 0 };
+    let layout = matches!(own, Some(Order::Series(_))).then_some(host.node().search.layouts_count);
+    let cores_count = if layout.is_some() { host.core().owners.cores_count() } else { own.iter().count() };
     let answers = Answers { own: Vec::new(), members: vec![Err(String::new()); members.len()] };
-    let in_round = State::InRound(answers, cores_count + members.len(), host.node().search.layouts_count);
+    let in_round = State::InRound(answers, cores_count + members.len(), layout);
     let deadline_ms = patience_ms.map(|patience_ms| host.now_ms() + patience_ms);
     let (core, SearchDriver { jobs, links, .. }) = host.split();
     jobs.set_state(number, in_round);
@@ -365,14 +388,13 @@ fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, req
         );
     }
     let client = jobs.running[&number].requester.as_ref().map(|requester| requester.target.client);
-    let is_alone = jobs.running.len() == 1;
+
     let Some((order, client)) = own.zip(client) else { return };
-    let mut allowance = Allowance::new(host, &order, is_alone);
-    for owner in (0..cores_count).map(CoreId::new) {
-        match allowance.run(host, owner, &order, client) {
-            Some(share) => state_mut(host).jobs.take_share(number, share),
-            None => SearchDriver::send(host, owner, SearchMessage::Order(number, Box::new(order.clone()), client)),
-        }
+    if layout.is_none() {
+        search::note_viewed(host.core_mut(), client);
+    }
+    for (owner, order) in std::iter::repeat_n(order, cores_count).enumerate() {
+        SearchDriver::send(host, CoreId::new(owner), SearchMessage::Order(number, Box::new(order), client));
     }
 }
 
@@ -407,6 +429,12 @@ fn remove(host: &mut impl FirstHost, number: u64) -> Option<Requester> {
     if matches!(state, State::InRound(_, 1.., _)) {
         links.cancel(|ask| ask.job == number, "");
         SearchDriver::send_to_working(host, || SearchMessage::Cancel(number));
+    }
+    let search::NodeSearch { claims, runners, .. } = &mut host.node_mut().search;
+    runners.release(number);
+    if matches!(state, State::Claiming) {
+        claims.waiting.retain(|(job, _)| *job != number);
+        claims.granted.retain(|(job, _)| *job != number);
     }
     requester
 }

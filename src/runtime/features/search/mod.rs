@@ -1,13 +1,13 @@
-//! The driver of search. Every core indexes its writes and runs `tasks`. Core 0 runs the `jobs` of commands, has the `links` to
-//! other shards, and keeps their catalogs equal (`cluster`). It also runs the short tasks of `sleepers`, and reads and writes the
-//! `graph_files`. A node that never has an index only tests one flag.
+//! The driver of search. Every core delivers its writes for `indexing`, and runs `tasks`. Core 0 runs the `jobs` of commands, has
+//! the `links` to other shards, keeps their catalogs equal (`cluster`), and reads and writes the `graph_files`. A node that never
+//! has an index only tests one flag.
 
 mod cluster;
 mod graph_files;
 mod indexing;
 mod jobs;
 mod links;
-mod sleepers;
+
 mod tasks;
 
 use cluster::Gossip;
@@ -16,7 +16,7 @@ pub use indexing::{index_writes, indexing_urgency, keep_indexes_up, upkeep_urgen
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
-use tasks::Tasks;
+use tasks::{Assigned, Tasks};
 
 use super::host::{FirstHost, Host};
 use super::{Driver, Feature};
@@ -24,14 +24,14 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
-use crate::engine::search::Task;
+use crate::engine::search::{Task, views};
 use crate::engine::spec::Group;
-use crate::keyspace::search::with_indexes;
+use crate::keyspace::search::delta_mut;
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::search::catalog::Definitions;
-use crate::search::index::{GraphName, GraphRequest};
+use crate::search::index::{Cut, Delivery, Receipt};
 use crate::search::job::Order;
-use crate::search::scan::{Failure, Share};
+use crate::search::scan::{Failure, Fetch, Share};
 
 /// What the cores tell each other about search. A number is that of a job.
 pub enum SearchMessage {
@@ -42,9 +42,14 @@ pub enum SearchMessage {
     Share(u64, Box<Result<Share, Failure>>),
     /// The client with this id has gone.
     Left(u64),
-    GraphFile(Box<GraphRequest>),
-    /// The content of a graph's file.
-    Graph(GraphName, Box<[u8]>),
+    /// A scan that goes on at the receiver, or a batch of one.
+    Task(Box<Assigned>),
+    Fetched(u64, Box<Fetch>),
+    Delivery(Immutable<Delivery>),
+    Receipt(Box<Receipt>),
+    Cut(Box<Cut>),
+    /// All cores are past the place of the cut with this number.
+    Settled(u64),
 }
 
 /// One core's state.
@@ -53,8 +58,8 @@ pub struct SearchDriver {
     /// The node has had an index or a job.
     is_used: bool,
     tasks: Tasks,
-    graph_files: GraphFiles,
     /// Core 0 only.
+    graph_files: GraphFiles,
     jobs: Jobs,
     links: Links,
     gossip: Gossip,
@@ -67,17 +72,24 @@ impl Feature for SearchDriver {
         let (core, own) = host.split::<Self>();
         own.is_used = true;
         match message {
-            SearchMessage::Follow(definitions) => {
-                with_indexes(&mut core.keyspace, |indexes, _| indexes.follow(definitions))
-            }
-            SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client, 0),
+            SearchMessage::Follow(definitions) => views::follow(core, &definitions),
+            SearchMessage::Order(job, order, client) => own.tasks.add(Assigned::new(job, Task::new(*order), client, 0)),
+            SearchMessage::Task(assigned) => own.tasks.add(*assigned),
+            SearchMessage::Fetched(job, fetch) => own.tasks.supply(job, *fetch),
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
-            SearchMessage::Share(job, share) => own.jobs.take_share(job, *share),
-            SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
-            SearchMessage::GraphFile(request) => host.on_first(|host| graph_files::carry_out(host, from, *request)),
-            SearchMessage::Graph(name, bytes) => {
-                with_indexes(&mut core.keyspace, |indexes, _| indexes.adopt_graph(name, bytes.into()))
+            SearchMessage::Share(job, share) => {
+                own.jobs.take_share(job, *share);
+                host.on_first(|host| host.node_mut().search.runners.release(job));
             }
+            SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
+            SearchMessage::Delivery(delivery) => {
+                host.on_first(|host| host.node_mut().search.indexes.inbox.receive(from, delivery))
+            }
+            SearchMessage::Receipt(receipt) => {
+                delta_mut(&mut core.keyspace).map_or((), |delta| delta.confirm(*receipt))
+            }
+            SearchMessage::Cut(cut) => indexing::on_cut(host, cut),
+            SearchMessage::Settled(number) => host.on_first(|host| host.node_mut().search.indexes.inbox.settle(number)),
         }
     }
 
@@ -93,8 +105,10 @@ impl Feature for SearchDriver {
         if !state(host).is_used {
             return;
         }
-        graph_files::tick(host);
+        delta_mut(&mut host.core_mut().keyspace).into_iter().for_each(|delta| delta.review_versions());
         if let Some(host) = &mut host.first() {
+            indexing::tick(host);
+            graph_files::tick(host);
             cluster::tick(host);
             jobs::tick(host);
         }
@@ -114,12 +128,11 @@ impl Feature for SearchDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
-        own.is_used && (own.tasks.has_work(host.core()) || own.jobs.has_work(host.core()) || own.links.has_work())
-    }
-
-    #[inline]
-    fn leaves_keys(host: &impl Host) -> bool {
-        sleepers::may_leave_keys(host)
+        own.is_used
+            && (own.tasks.has_work(host.core())
+                || own.jobs.has_work(host.core())
+                || own.links.has_work()
+                || indexing::has_work(host.core()))
     }
 
     #[inline]
@@ -147,13 +160,19 @@ fn state_mut(host: &mut impl Host) -> &mut SearchDriver {
     host.split().1
 }
 
-/// Jobs run before and after the tasks, so that a command whose keys are all on core 0 ends in one turn.
+/// Jobs run before and after indexing and the tasks, so that a command whose keys are all on core 0 ends in one turn.
 #[inline(never)]
 fn poll_used(host: &mut impl Host) -> bool {
     let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host));
     let has_run_jobs = run_jobs(host);
+    let has_indexed = indexing::poll(host);
+    has_indexed.then(|| run_jobs(host));
     let has_run_tasks = tasks::run(host);
-    let has_worked = (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host);
+    let has_worked = (has_run_tasks && run_jobs(host))
+        | has_run_tasks
+        | has_run_jobs
+        | has_indexed
+        | host.first().is_some_and(|mut host| graph_files::poll(&mut host));
     let (core, own) = host.split::<SearchDriver>();
     if core.id == CoreId::FIRST {
         core.ledger.set_oldest_query(own.jobs.oldest());

@@ -46,10 +46,16 @@ impl Walk {
         self.builds.front().is_some_and(|build| build.first_revision <= revision)
     }
 
-    /// The share of all slots that an index of this revision waits for, 0 to 1.
-    pub fn share_needed_by(&self, revision: u64) -> f64 {
-        let Some(build) = self.builds.iter().rfind(|build| build.first_revision <= revision) else { return 0.0 };
-        build.end.saturating_sub(self.position).min(self.pending.count() as u64).max(1) as f64 / ROUND as f64
+    /// The first revision whose indexes wait for the walk.
+    pub fn first_revision(&self) -> Option<u64> {
+        self.builds.front().map(|build| build.first_revision)
+    }
+
+    /// In ascending order: revisions, and the share of all slots that indexes from there on wait for, 0 to 1.
+    pub fn shares(&self) -> Vec<(u64, f64)> {
+        let left_count =
+            |build: &Build| build.end.saturating_sub(self.position).min(self.pending.count() as u64).max(1);
+        self.builds.iter().map(|build| (build.first_revision, left_count(build) as f64 / ROUND as f64)).collect()
     }
 
     /// The slots that it has not finished.

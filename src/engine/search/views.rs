@@ -1,0 +1,210 @@
+//! Brings the changes of the cores into the node's indexes, and gets commands their views (`search::index`).
+//!
+//! Whatever concerns keys at hand happens here. The driver carries the cuts, deliveries and receipts of other cores.
+
+use super::slot_view;
+use crate::base::core_id::CoreId;
+use crate::base::immutable::Immutable;
+use crate::engine::core::Core;
+use crate::engine::loans;
+use crate::engine::node::FirstCore;
+use crate::keyspace::search::{delta, delta_mut, with_delta};
+use crate::search::catalog::Definitions;
+use crate::search::index::{Claim, Cut, Delivery, Indexes, Lack, View, Wish};
+
+/// The lower bounds of [`pinned_bytes_max`], with a limit of work and without one.
+const PINNED_BYTES_MIN: usize = 4 << 20;
+const UNLIMITED_PINNED_BYTES_MIN: usize = 256 << 20;
+
+/// The jobs that have asked for a view, with their numbers.
+#[derive(Default)]
+pub struct Claims {
+    pub waiting: Vec<(u64, Claim)>,
+    /// `None` if the index has gone.
+    pub granted: Vec<(u64, Option<View>)>,
+}
+
+/// The most bytes that views may keep of old values, and again of old segments.
+pub fn pinned_bytes_max(core: &Core) -> usize {
+    let of_system =
+        usize::try_from(core.memory.system_bytes / 16).unwrap_or(usize::MAX).max(UNLIMITED_PINNED_BYTES_MIN);
+    (core.memory.work.limit_bytes() / 4).clamp(PINNED_BYTES_MIN, of_system)
+}
+
+/// Gives new definitions to the deltas at hand, and on core 0 to the indexes.
+pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
+    let cores_count = core.owners.cores_count();
+    for owner in loans::here(core) {
+        with_delta(core.keyspace.keyspace_of(owner), |delta, _| {
+            delta.cores_count = cores_count;
+            delta.follow(definitions);
+        });
+    }
+    core.first().iter_mut().for_each(|core| with_indexes(core, |indexes| indexes.follow(definitions)));
+}
+
+/// Notes that slots have changed their cores.
+pub fn follow_owners(core: &mut Core) {
+    let cores = core.slot_cores();
+    delta_mut(&mut core.keyspace).into_iter().for_each(|delta| delta.cores_count = core.owners.cores_count());
+    if let Some(core) = &mut core.first() {
+        core.node_mut().search.layouts_count += 1;
+        with_indexes(core, |indexes| indexes.set_cores(cores));
+    }
+}
+
+/// Changes the node's indexes, and shows the accounts of memory what they retain then.
+#[inline]
+pub fn with_indexes<R>(core: &mut FirstCore<'_>, change: impl FnOnce(&mut Indexes) -> R) -> R {
+    let indexes = &mut core.node_mut().search.indexes;
+    let result = change(indexes);
+    let bytes = indexes.retained_bytes();
+    delta_mut(&mut core.keyspace).into_iter().for_each(|delta| delta.indexes_retained_bytes = bytes);
+    result
+}
+
+/// Whether this core can deliver changes, or apply some.
+#[inline]
+pub fn has_work(core: &Core) -> bool {
+    can_deliver(core) || core.node.as_ref().is_some_and(|node| node.search.indexes.inbox.has_work())
+}
+
+/// Whether [`deliver`] has anything to do for this core's own keys.
+#[inline]
+pub fn can_deliver(core: &Core) -> bool {
+    delta(&core.keyspace).is_some_and(|delta| delta.can_deliver()) && core.slot_cores().contains(core.id)
+}
+
+/// As `Delta::deliver`, for this core or a lender.
+pub fn deliver(core: &mut Core, owner: CoreId) -> Option<Immutable<Delivery>> {
+    with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.deliver(documents))
+}
+
+/// Takes a step of indexing, and at the end of a cut gives the waiting jobs their views. Returns false if nothing is due.
+pub fn index_some(core: &mut FirstCore<'_>) -> bool {
+    let has_cut = core.node_mut().search.indexes.inbox.end_cut();
+    has_cut.then(|| grant(core));
+    has_cut || apply_some(core)
+}
+
+/// Notes the arrival of a wish.
+pub fn claim(core: &mut FirstCore<'_>, wish: Wish) -> Claim {
+    let slots = core.cluster.enabled.then(|| Box::new(slot_view(core, None)));
+    core.node().search.indexes.claim(wish, core.keyspace.expiry_time(), slots)
+}
+
+/// Gives views to the jobs that can have one. Returns true if some other waits for a cut.
+pub fn grant(core: &mut FirstCore<'_>) -> bool {
+    let mut lacks_cut = false;
+    let claims = &mut core.node_mut().search.claims;
+    for (job, claim) in std::mem::take(&mut claims.waiting) {
+        let view = try_view(core, &claim);
+        let claims = &mut core.node_mut().search.claims;
+        lacks_cut |= matches!(view, Err(Lack::Cut));
+        match view {
+            Ok(_) | Err(Lack::Index) => claims.granted.push((job, view.ok())),
+            Err(_) => claims.waiting.push((job, claim)),
+        }
+    }
+    lacks_cut
+}
+
+/// As `Indexes::view`.
+///
+/// # Errors
+/// What must happen first.
+pub fn try_view(core: &mut FirstCore<'_>, claim: &Claim) -> Result<View, Lack> {
+    let mut view = with_indexes(core, |indexes| indexes.view(claim))?;
+    view.slots = claim.slots.as_deref().map(|at_arrival| Immutable::new([at_arrival.clone(), slot_view(core, None)]));
+    Ok(view)
+}
+
+/// As `Indexes::begin_cut`.
+pub fn begin_cut(core: &mut FirstCore<'_>) -> Vec<(CoreId, Cut)> {
+    let bytes_max = pinned_bytes_max(core) / core.owners.cores_count();
+    let time = core.keyspace.expiry_time();
+    let stale = core.node_mut().search.indexes.take_stale();
+    let stale = stale.into_iter().map(|(key, slot)| (core.owners.owner(slot), key, slot)).collect();
+    core.node_mut().search.indexes.begin_cut(time, bytes_max, stale)
+}
+
+/// Takes this core's place in a cut: at once, or right behind the script that has its keys. If earlier requests wait
+/// (`is_stalled`), the cut is not exact, and is answered when they have run.
+pub fn pass(core: &mut Core, cut: Box<Cut>, is_stalled: bool) {
+    let must_wait = is_stalled || core.is_under_script();
+    with_delta(&mut core.keyspace, |delta, documents| match must_wait {
+        true => delta.defer(cut, !is_stalled),
+        false => delta.pass(*cut, true, documents),
+    });
+}
+
+/// Passes the cuts that have waited for the keys at hand. No script may have these, and nothing may have run since one had.
+#[inline]
+pub fn pass_deferred(core: &mut Core, is_stalled: bool) {
+    if delta(&core.keyspace).is_some_and(|delta| delta.has_deferred() || core.is_borrowing()) {
+        for owner in loans::here(core) {
+            with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.pass_deferred(is_stalled, documents));
+        }
+    }
+}
+
+/// Gets a view within a handler that has all keys. One that `is_in_unit` sees the earlier writes of its transaction or script.
+///
+/// # Errors
+/// The index has gone, or what is still missing when `Core::nanos` reads `end_ns`.
+pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, end_ns: u64) -> Result<View, Lack> {
+    if is_in_unit {
+        // A transaction may use an index before its definition has been sent to the cores.
+        let definitions = core.node().search.catalog.definitions().clone();
+        follow(core, &definitions);
+        core.node_mut().search.indexes.inbox.distrust();
+        for lender in loans::lenders(core) {
+            let sent: Vec<_> =
+                with_delta(core.keyspace.keyspace_of(lender), |delta, _| delta.unconfirmed().cloned().collect());
+            let indexes = &mut core.node_mut().search.indexes;
+            sent.into_iter().for_each(|delivery| indexes.inbox.receive(lender, delivery));
+            let receipt = indexes.inbox.last_receipt(lender);
+            with_delta(core.keyspace.keyspace_of(lender), |delta, _| delta.confirm(receipt));
+        }
+    }
+    let claim = claim(core, wish);
+    let view = loop {
+        match try_view(core, &claim) {
+            Err(Lack::Cut) if !core.node().search.indexes.inbox.is_cutting() => {
+                for (owner, cut) in begin_cut(core) {
+                    core.node_mut().search.indexes.inbox.settle(cut.number);
+                    with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.pass(cut, true, documents));
+                }
+            }
+            Err(Lack::Cut | Lack::Build) if core.nanos.now_ns() < end_ns => {
+                if !(core.node_mut().search.indexes.inbox.end_cut() || apply_some(core)) {
+                    break Err(Lack::Cut);
+                }
+            }
+            view => break view,
+        }
+    };
+    if is_in_unit {
+        // No other command may see this moment.
+        core.node_mut().search.indexes.inbox.distrust();
+    }
+    view
+}
+
+/// Applies a change, or else has a delta at hand deliver some. Returns false if none can.
+fn apply_some(core: &mut FirstCore<'_>) -> bool {
+    let now = core.clock.unix();
+    let here = loans::here(core).common(core.slot_cores());
+    let has_applied = with_indexes(core, |indexes| indexes.apply_next(now));
+    while let Some((owner, receipt)) = core.node_mut().search.indexes.receipts.pop_if(|(to, _)| here.contains(*to)) {
+        with_delta(core.keyspace.keyspace_of(owner), |delta, _| delta.confirm(receipt));
+    }
+    if has_applied {
+        return true;
+    }
+    let is_ready =
+        |(owner, keyspace): &(CoreId, _)| here.contains(*owner) && delta(*keyspace).is_some_and(|it| it.can_deliver());
+    let Some((owner, _)) = loans::keyspaces(core).find(is_ready) else { return false };
+    deliver(core, owner).into_iter().for_each(|delivery| core.node_mut().search.indexes.inbox.receive(owner, delivery));
+    true
+}

@@ -1,6 +1,7 @@
 //! Search in a cluster: each hit comes once while slots move and primaries fail, and all nodes get the same definitions.
 
 mod load;
+mod moments;
 
 use std::time::Duration;
 

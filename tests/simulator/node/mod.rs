@@ -1,6 +1,7 @@
 //! One real node with all its cores in one thread (`slotcore::runtime::simulation`).
 //!
-//! `oracle` compares random runs with a node that has one core. The other tests are scripts for single orders of events.
+//! `oracle` compares random runs with a node that has one core, and `query_oracle` those of search with a model. The
+//! other tests are scripts for single orders of events.
 
 mod accepting;
 mod all_keys;
@@ -15,8 +16,9 @@ mod oracle;
 mod order;
 mod projected;
 mod pushes;
+mod query_oracle;
 mod queues;
-#[expect(dead_code, reason = "the black-box tests use the rest")]
+#[allow(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../../blackbox/support/reply.rs"]
 mod reply;
 mod resting;

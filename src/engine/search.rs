@@ -408,7 +408,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
     };
     // Only the driver can let a task wait for memory.
-    let runs_tasks = !cx.core.cluster.enabled && !(may_defer && cx.core.memory.work.is_short());
+    let runs_tasks = !(cx.core.cluster.enabled || may_defer && cx.core.memory.work.is_short());
     let mut supply = Supply::Nothing;
     let before_bytes = cx.core.memory.work_bytes();
     let grown_bytes = |core: &Core| usize::try_from(core.memory.work_bytes() - before_bytes).unwrap_or(0);

@@ -8,6 +8,7 @@ use crate::base::immutable::Immutable;
 use crate::engine::core::Core;
 use crate::engine::loans;
 use crate::engine::node::FirstCore;
+use crate::keyspace::Keyspace;
 use crate::keyspace::search::{delta, delta_mut, with_delta};
 use crate::search::catalog::Definitions;
 use crate::search::index::{Claim, Cut, Delivery, Indexes, Lack, View, Wish};
@@ -202,8 +203,9 @@ fn apply_some(core: &mut FirstCore<'_>) -> bool {
     if has_applied {
         return true;
     }
-    let is_ready =
-        |(owner, keyspace): &(CoreId, _)| here.contains(*owner) && delta(*keyspace).is_some_and(|it| it.can_deliver());
+    let is_ready = |(owner, keyspace): &(CoreId, &Keyspace)| {
+        here.contains(*owner) && delta(keyspace).is_some_and(|it| it.can_deliver())
+    };
     let Some((owner, _)) = loans::keyspaces(core).find(is_ready) else { return false };
     deliver(core, owner).into_iter().for_each(|delivery| core.node_mut().search.indexes.inbox.receive(owner, delivery));
     true

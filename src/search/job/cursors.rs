@@ -4,7 +4,7 @@
 //! A `stream` has no rows at all.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::gather::ClusterCall;
@@ -197,14 +197,14 @@ impl Cursors {
         self.garbage.extend(ended.map(|(_, (cursor, _))| cursor));
     }
 
-    /// Ends the stream with the oldest view, because views keep too many replaced segments.
-    pub fn close_oldest_stream(&mut self) {
+    /// Ends the quarter of the streams that has the oldest views, because views keep too many replaced segments.
+    pub fn close_oldest_streams(&mut self) {
         let streams =
             self.open.values().filter(|(cursor, _)| cursor.position.get().is_some() && !is_being_read(cursor));
-        let oldest = streams
+        let by_age: BTreeSet<(u64, u64)> = streams
             .filter_map(|(cursor, _)| Some((cursor.unloaded.as_ref()?.view.as_ref()?.moment.cut, cursor.id)))
-            .min();
-        oldest.into_iter().for_each(|(_, id)| self.close(id));
+            .collect();
+        by_age.iter().take(by_age.len().div_ceil(4)).for_each(|(_, id)| self.close(*id));
     }
 
     pub fn has_garbage(&self) -> bool {

@@ -255,7 +255,7 @@ pub fn tick(host: &mut impl FirstHost) {
     let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
     cursors.expire(now_ms, |index| catalog.definitions().get(index).is_some());
     if is_too_much {
-        cursors.close_oldest_stream();
+        cursors.close_oldest_streams();
     }
 }
 

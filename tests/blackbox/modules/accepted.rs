@@ -50,7 +50,7 @@ fn a_replica_applies_the_series_of_its_primary() {
         ["", "TS.CREATE h CHUNK_SIZE 50 LABELS odd a,b empty ''", "TS.QUERYINDEX odd=a,b", "['h']"],
         ["", &format!("TS.CREATE i LABELS{labels}"), "TS.QUERYINDEX n1099=v", "['i']"],
         ["", &long_label, "TS.QUERYINDEX after=1", "['j']"],
-        [trimmed, "TS.DEL l 11 11", "TS.GET m", "[:0, +3]"],
+        [trimmed, "TS.DEL l 8 8", "TS.GET m", "[:0, +3]"],
         [
             &format!("TS.CREATE r;TS.CREATE s;{rules}"),
             "TS.CREATERULE r s AGGREGATION min 5",

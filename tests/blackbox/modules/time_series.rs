@@ -375,6 +375,17 @@ fn a_long_range_runs_in_slices_and_sees_the_series_as_it_was() {
 }
 
 #[test]
+fn a_trimmed_bucket_that_opens_again_goes_on_from_its_value() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.pipeline(&["TS.CREATE a RETENTION 5", "TS.CREATE b", "TS.CREATERULE a b AGGREGATION sum 10"]);
+    client.pipeline(&["TS.MADD a 1 1 a 8 2 a 11 4"]);
+    assert_eq!(client.must("TS.DEL a 11 11").integer(), 1);
+    client.pipeline(&["TS.MADD a 9 8 a 12 1"]);
+    assert_eq!(client.must("TS.GET b").to_string(), "[:0, +11]");
+}
+
+#[test]
 fn a_query_by_labels_counts_as_a_use_of_the_series_that_it_reads() {
     let server =
         Server::slotcore(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0", "--lfu-decay-time", "0"]);

@@ -97,9 +97,19 @@ pub fn link(cx: &mut DataContext<'_>, source: Key<'_>, rule: Rule) {
 pub fn deliver(cx: &mut DataContext<'_>, source: Key<'_>, updates: Vec<Update>) {
     for Update { destination, change } in updates {
         let destination = Key::new(&destination);
-        if is_in_force(cx, source, destination)
-            && edit(cx, destination, &mut |series| series.apply(change))
-            && !matches!(change, Change::Remove(..))
+        if !is_in_force(cx, source, destination) {
+            continue;
+        }
+        if let Change::Reopen(time) = change
+            && let Some(value) = existing(cx, destination).ok().and_then(|series| series.value_at(time))
+        {
+            edit(cx, source, &mut |series| {
+                series.resume_rule(destination.bytes, value);
+                true
+            });
+        }
+        if edit(cx, destination, &mut |series| series.apply(change))
+            && matches!(change, Change::Put(_) | Change::Amend(..))
         {
             notify(cx, "ts.add:dest", destination.bytes);
         }

@@ -97,8 +97,8 @@ pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (from, to) = parse_bounds(&args[2], &args[3]).map_err(refused)?;
     let key = cx.key(&args[1]);
     let checked_rules = if cx.obeys() { Vec::new() } else { links::rules_in_force(cx, key) };
-    let series = existing(cx, key)?;
-    if !checked_rules.iter().all(|rule| series.can_follow_removal(rule, from, to)) {
+    let floor = existing(cx, key)?.floor();
+    if checked_rules.iter().any(|rule| rule.is_trimmed(from, floor)) {
         return Err(UNKNOWN_BUCKET);
     }
     let mut updates = Vec::new();

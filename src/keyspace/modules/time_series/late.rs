@@ -7,7 +7,8 @@ use super::aggregation::{Area, Summary};
 use super::rules::NEW_SUMMARY;
 use super::{Direction, Rule, Sample, TimeSeries};
 use crate::config::time_series::Aggregator::{
-    self, Average, Count, CountAll, CountNan, First, Last, Max, Min, Range, Sum, TimeWeightedAverage,
+    self, Average, Count, CountAll, CountNan, First, Last, Max, Min, PopulationDeviation, PopulationVariance, Range,
+    SampleDeviation, SampleVariance, Sum, TimeWeightedAverage,
 };
 
 /// A stored sample that was not newer than all others.
@@ -70,6 +71,50 @@ impl Rule {
             _ => return false,
         }
         true
+    }
+
+    /// Lets a trimmed bucket that is open again go on from the `value` that it had while closed. What that does not tell, such
+    /// as the weight of an average, is that of the samples which are left.
+    pub(super) fn resume(&mut self, newest_time: i64, value: f64) {
+        let aggregator = self.aggregator;
+        let start = self.grid.start_of(newest_time);
+        let mut summary = self.open.map_or_else(|| summary_of(Sample { time: newest_time, value }), |(_, left)| left);
+        summary.area.take_if(|_| aggregator != TimeWeightedAverage);
+        match aggregator {
+            Sum => summary.sum = value,
+            Count | CountAll => summary = Summary { count: (value as u64).max(1), ..NEW_SUMMARY },
+            CountNan => summary.nan_count = (value as u64).max(1),
+            Min => summary.min = value,
+            Max => summary.max = value,
+            First => summary.first = value,
+            Last => summary.last = value,
+            Range => summary.max = summary.min + value,
+            Average => {
+                summary.sum = value * summary.count as f64;
+                summary.offsets_sum = summary.sum;
+            }
+            TimeWeightedAverage => {
+                if let Some(area) = &mut summary.area {
+                    area.begin_time = start.max(0);
+                    area.sum = value * (area.end.time - area.begin_time) as f64;
+                }
+            }
+            PopulationDeviation | SampleDeviation | PopulationVariance | SampleVariance => {
+                // One sample has no variance.
+                if summary.count == 1 && value > 0.0 {
+                    summary.add(summary.first);
+                }
+                let count = summary.count as f64;
+                let deviations = match aggregator {
+                    PopulationDeviation => value * value * count,
+                    SampleDeviation => value * value * (count - 1.0),
+                    PopulationVariance => value * count,
+                    _ => value * (count - 1.0),
+                };
+                summary.squares_sum = deviations + summary.offsets_sum * summary.offsets_sum / count;
+            }
+        }
+        self.open = Some((start, summary));
     }
 
     /// For a late sample of the closed, trimmed bucket at `start`.

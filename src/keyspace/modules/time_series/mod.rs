@@ -230,13 +230,19 @@ impl TimeSeries {
             }
             Change::Put(sample) => self.insert(sample, DuplicatePolicy::Last).is_ok(),
             Change::Amend(time, amendment) => {
-                let mut found = Vec::new();
-                self.samples.read(time, time, Direction::Forward, &mut found);
-                let value = amendment.applied_to(found.first().map(|sample| sample.value));
+                let value = amendment.applied_to(self.value_at(time));
                 value.is_some_and(|value| self.apply(Change::Put(Sample { time, value })))
             }
             Change::Remove(from, to) => self.remove(from, to, &mut Vec::new()) > 0,
+            Change::Reopen(time) => self.apply(Change::Remove(time, time)),
         }
+    }
+
+    /// The value of the sample at exactly this time.
+    pub fn value_at(&self, time: i64) -> Option<f64> {
+        let mut found = Vec::new();
+        self.samples.read(time.max(self.floor()), time, Direction::Forward, &mut found);
+        found.first().map(|sample| sample.value)
     }
 
     /// Allocated bytes, with the series's share of the label index.

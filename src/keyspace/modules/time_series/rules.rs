@@ -56,6 +56,9 @@ pub enum Change {
     Remove(i64, i64),
     /// Corrects the sample at this time.
     Amend(i64, Amendment),
+    /// Removes the sample at this time, whose trimmed bucket is open again. Its value must go to
+    /// [`TimeSeries::resume_rule`] of the source first.
+    Reopen(i64),
 }
 
 /// Redis's stored form has plain sums of squares, and a rule must go on from it to the bit.
@@ -117,12 +120,12 @@ impl Rule {
     }
 
     /// Whether the bucket of a time begins before `floor`, so that the source may lack some of its samples.
-    fn is_trimmed(&self, time: i64, floor: i64) -> bool {
+    pub fn is_trimmed(&self, time: i64, floor: i64) -> bool {
         self.grid.start_of(time).max(0) < floor
     }
 
     /// Computes the buckets anew that a change of the source between `from` and `to` concerns. Buckets that lie wholly
-    /// between those of the two times must have no samples. Trimmed buckets stay as they are.
+    /// between those of the two times must have no samples. Trimmed buckets keep their values.
     fn recompute(&mut self, source: &mut Source<'_>, from: i64, to: i64, updates: &mut Vec<Update>) {
         let newest = source.series.newest().map(|newest| newest.time);
         let mut times = vec![from, to];
@@ -151,6 +154,11 @@ impl Rule {
                 let removal = is_reopened.then(|| Change::Remove(start.max(0), start.max(0)));
                 updates.extend(change.or(removal).map(|change| self.update(change)));
             }
+        }
+        if let Some(time) = newest.filter(|time| is_reopened && self.is_trimmed(*time, source.floor)) {
+            let start = self.grid.start_of(time);
+            self.recompute_bucket(source, start, true);
+            updates.push(self.update(Change::Reopen(start.max(0))));
         }
     }
 
@@ -264,12 +272,13 @@ impl TimeSeries {
         is_whole
     }
 
-    /// Whether a rule can follow the removal of the samples from `from` to `to`. It cannot if that changes a trimmed bucket, or
-    /// opens one again.
-    pub fn can_follow_removal(&self, rule: &Rule, from: i64, to: i64) -> bool {
-        let removes_newest = self.newest().is_some_and(|newest| (from..=to).contains(&newest.time));
-        let next_newest = removes_newest.then(|| self.neighbour_where(from, Direction::Backward, &|_| true)).flatten();
-        !rule.is_trimmed(next_newest.map_or(from, |sample| sample.time), self.floor())
+    /// Gives the rule for `destination` the value that its bucket had before a [`Change::Reopen`].
+    pub fn resume_rule(&mut self, destination: &[u8], value: f64) {
+        let time = self.newest().unwrap_or_default().time;
+        let mut rules = self.links.iter_mut().flat_map(|links| &mut links.rules);
+        if let Some(rule) = rules.find(|rule| *rule.destination == *destination && !value.is_nan()) {
+            rule.resume(time, value);
+        }
     }
 
     /// Forgets the source or the destination with this key.

@@ -47,7 +47,7 @@ impl Clone for Summaries {
 }
 
 impl Summaries {
-    /// The summary of the bucket at `start`, with the area between its samples. The retention must have removed none of them.
+    /// The summary of the bucket at `start`, with the area between its samples. It must hold none that the retention has ended.
     pub fn of_bucket(&mut self, samples: &Samples, grid: Grid, start: i64) -> Summary {
         if self.buckets.len() > BUCKETS_MAX {
             *self = Summaries::default();

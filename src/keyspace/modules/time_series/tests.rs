@@ -195,6 +195,17 @@ impl Compaction {
         updates.into_iter().for_each(|update| _ = self.destination.apply(update.change));
     }
 
+    fn remove(&mut self, from: i64, to: i64) {
+        let mut updates = Vec::new();
+        self.source.remove(from, to, &mut updates);
+        for Update { destination, change } in updates {
+            if let Change::Reopen(time) = change {
+                self.source.resume_rule(&destination, self.destination.value_at(time).unwrap());
+            }
+            self.destination.apply(change);
+        }
+    }
+
     /// With the open one.
     fn buckets(&self) -> Vec<Sample> {
         all_of(&self.destination).into_iter().chain(self.source.rules()[0].latest()).collect()
@@ -258,14 +269,19 @@ fn a_closed_trimmed_bucket_is_corrected_exactly_or_stays() {
             let expected = if is_exact { all_of(&both[1].destination) } else { closed.clone() };
             assert_close(&all_of(&both[0].destination), &expected, &format!("{name}, time {time}"));
         }
-        let [Compaction { mut source, mut destination }, _] = both;
-        let can_remove = [(1000, 1000), (1010, 1010), (990, 990), (1000, 1010)]
-            .map(|(from, to)| source.can_follow_removal(&source.rules()[0], from, to));
-        assert_eq!(can_remove, [true, true, false, false]);
-        // A primary may have accepted it all the same.
-        let mut updates = Vec::new();
-        source.remove(990, 1010, &mut updates);
-        assert!(!updates.into_iter().any(|update| destination.apply(update.change)), "{name}");
+        let closed = all_of(&both[0].destination);
+        // Only a primary may ask for a removal within the trimmed bucket.
+        let mut replica = both[0].clone();
+        replica.remove(990, 1010);
+        assert_close(&replica.buckets(), &closed, name);
+        both.iter_mut().for_each(|each| each.remove(1000, 1010));
+        assert_close(&both[0].buckets(), &closed, name);
+        if is_exact {
+            for (time, value) in [(997, 5.0), (998, f64::NAN), (1020, 1.0)] {
+                both.iter_mut().for_each(|each| each.add(time, value));
+                assert_close(&both[0].buckets(), &both[1].buckets(), name);
+            }
+        }
     }
 }
 

@@ -50,6 +50,10 @@ fn a_replica_applies_the_series_of_its_primary() {
         ["", "TS.CREATE h CHUNK_SIZE 50 LABELS odd a,b empty ''", "TS.QUERYINDEX odd=a,b", "['h']"],
         ["", &format!("TS.CREATE i LABELS{labels}"), "TS.QUERYINDEX n1099=v", "['i']"],
         ["", &long_label, "TS.QUERYINDEX after=1", "['j']"],
+        ["", "TS.ALTER n LABELS lacked 1", "TS.QUERYINDEX lacked=1", "['n']"],
+        ["", "TS.DEL o 1 2", "EXISTS o", ":0"],
+        ["", "TS.DELETERULE b o", "EXISTS b o", ":1"],
+        ["", "TS.CREATERULE p q AGGREGATION sum 5", "EXISTS p q", ":2"],
         [trimmed, "TS.DEL l 8 8", "TS.GET m", "[:0, +3]"],
         [
             &format!("TS.CREATE r;TS.CREATE s;{rules}"),

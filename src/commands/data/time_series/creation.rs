@@ -2,7 +2,7 @@
 //!
 //! A new series is recorded with all its options, so that it does not depend on the directives of whoever replays it.
 
-use super::{OTHER_TYPE, existing, limits, links, notify, refused};
+use super::{OTHER_TYPE, existing, is_only_on_primary, limits, links, notify, refused};
 use crate::base::number::{parse_f64, parse_i64};
 use crate::config::time_series::{DefaultRule, is_chunk_size};
 use crate::config::{Config, DuplicatePolicy, SeriesEncoding};
@@ -36,6 +36,12 @@ pub fn alter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let old = existing(cx, key).map(TimeSeries::settings);
     // Wrong options are reported before a missing key.
     let (settings, labels) = parse_options(cx, "ts.alter", &args.skip(2), old.clone().unwrap_or(defaults(cx.config)))?;
+    if is_only_on_primary(cx, key) {
+        store(cx, key, settings, labels.unwrap_or_default());
+        notify(cx, "ts.alter", key.bytes);
+        cx.reply.ok();
+        return Ok(());
+    }
     let settings = Settings { encoding: old?.encoding, ..settings };
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.collection_mut::<TimeSeries>().ok().flatten().ok_or(OTHER_TYPE)?.set_settings(settings);
@@ -72,6 +78,12 @@ pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, 
         }
     }
     Ok(())
+}
+
+/// Creates an empty series with the default options, and records that. The key must be free.
+pub fn create_default(cx: &mut DataContext<'_>, key: Key<'_>) {
+    let settings = defaults(cx.config);
+    store(cx, key, settings, Labels::default());
 }
 
 /// Reads the policy behind the word `option`, if that is among the words.

@@ -4,7 +4,8 @@
 //! of a rule may arrive one by one, as in a slot migration. A destination is written like any key, so WATCH, client-side caches
 //! and snapshots see that. Only the command on the source is recorded: whoever replays it has the rule too.
 
-use super::{edit, existing, limits, notify, refused};
+use super::creation::create_default;
+use super::{edit, existing, is_only_on_primary, limits, notify, refused};
 use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -29,6 +30,11 @@ pub fn create_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let destination = cx.key(&args[2]);
     if source.bytes == destination.bytes {
         return refuse("the source key and destination key should be different");
+    }
+    for key in [source, destination] {
+        if is_only_on_primary(cx, key) {
+            create_default(cx, key);
+        }
     }
     existing(cx, source)?;
     if source_in_force(cx, source).is_some() {
@@ -58,8 +64,9 @@ pub fn create_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 pub fn delete_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let source = cx.key(&args[1]);
     let destination = cx.key(&args[2]);
-    existing(cx, source)?;
-    if !is_in_force(cx, source, destination) {
+    // A primary may have had a rule that this node lacks.
+    if !cx.obeys() && !is_in_force(cx, source, destination) {
+        existing(cx, source)?;
         return Err(CommandError::text_static("ERR TSDB: compaction rule does not exist"));
     }
     for (own, other, event) in [(source, destination, "ts.deleterule:src"), (destination, source, "ts.deleterule:dest")]

@@ -17,7 +17,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::time_series::{Limits, Refusal, TimeSeries};
-use crate::keyspace::{Key, Value};
+use crate::keyspace::{Key, Lookup, Value};
 
 const NO_KEY: CommandError = CommandError::text_static("ERR TSDB: the key does not exist");
 const OTHER_TYPE: CommandError =
@@ -48,6 +48,12 @@ fn edit(cx: &mut DataContext<'_>, key: Key<'_>, change: &mut dyn FnMut(&mut Time
 /// A primary or a file may have more than a client may ask for.
 fn limits(cx: &DataContext<'_>) -> Limits {
     if cx.obeys() { Limits::STORED } else { Limits::OF_CLIENTS }
+}
+
+/// Whether a replayed command names a key that this node lacks. Redis does not pass on the series that its
+/// `ts-compaction-policy` creates.
+fn is_only_on_primary(cx: &mut DataContext<'_>, key: Key<'_>) -> bool {
+    cx.obeys() && cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_none()
 }
 
 fn notify(cx: &mut DataContext<'_>, event: &'static str, key: &[u8]) {

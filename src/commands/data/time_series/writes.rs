@@ -1,7 +1,7 @@
 //! The commands that add and remove samples. Those that take the time from the clock are recorded with that time.
 
 use super::creation::{create_for_sample, parse_policy};
-use super::{OTHER_TYPE, edit, existing, links, notify, refused};
+use super::{OTHER_TYPE, edit, existing, is_only_on_primary, links, notify, refused};
 use crate::base::number::{parse_f64, parse_i64};
 use crate::config::DuplicatePolicy;
 use crate::engine::context::DataContext;
@@ -97,7 +97,7 @@ pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (from, to) = parse_bounds(&args[2], &args[3]).map_err(refused)?;
     let key = cx.key(&args[1]);
     let checked_rules = if cx.obeys() { Vec::new() } else { links::rules_in_force(cx, key) };
-    let floor = existing(cx, key)?.floor();
+    let floor = if is_only_on_primary(cx, key) { 0 } else { existing(cx, key)?.floor() };
     if checked_rules.iter().any(|rule| rule.is_trimmed(from, floor)) {
         return Err(UNKNOWN_BUCKET);
     }

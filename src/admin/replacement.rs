@@ -5,7 +5,7 @@
 //! newer than the tested ones, it reads one value of each type and encoding. The statistics do not tell which options a command had.
 //!
 //! Neither DUMP nor FT.INFO shows how the rules of time series and search indexes are stored. So a server with those is asked for
-//! a snapshot, and the node's own reader judges that.
+//! a snapshot, and the node's own reader judges that. If it sends none, series are judged by the version of one DUMP and by TS.INFO.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::ValueKind;
 use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::unsupported::{self, MODULE_RECORDS};
-use crate::persistence::rdb::{LoadLimits, payload};
+use crate::persistence::rdb::{LoadLimits, payload, series};
 
 /// The newest releases that slotcore is tested with, as major and minor version. Later ones are judged by their values.
 const NEWEST_TESTED: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
@@ -140,13 +140,19 @@ fn check_node(
         report.output.warning(&format!("{name} has several databases; start slotcore with cluster-databases {count}"));
     }
 
-    let series_count = if facts.is_replica() { 0 } else { check_types(client, &facts, release, report)? };
+    let mut samples = Samples::default();
+    let series_count = if facts.is_replica() { 0 } else { check_types(client, &facts, release, &mut samples, report)? };
     let counts = [("search indexes", indexes_count), ("time series", series_count)].into_iter();
     let contents: Vec<_> =
         counts.filter(|(_, count)| *count > 0).map(|(noun, count)| format!("{noun} ({count})")).collect();
     let has_checked_primary = facts.is_replica() && facts.is_set("cluster_enabled");
-    if !contents.is_empty() && program != "slotcore" && !has_checked_primary {
-        check_snapshot(client, &contents.join(" and "), credentials, report)?;
+    if contents.is_empty() || program == "slotcore" || has_checked_primary {
+        return Ok(());
+    }
+    let subject = format!("{name} has {}", contents.join(" and "));
+    let is_judged = check_snapshot(client, &subject, indexes_count, credentials, report)?;
+    if !is_judged && samples.has_unknown_rule_form {
+        check_rules(client, &facts, report)?;
     }
     Ok(())
 }
@@ -196,27 +202,58 @@ fn check_indexes(client: &mut Client, report: &mut Report<'_>) -> Result<(), Tro
     Ok(())
 }
 
-/// Says whether a node loads the snapshot of a server with these `contents`. If not, also what stands against an import.
+/// Says whether a node loads the snapshot of a server that `subject` describes. If not, also what stands against an import.
+/// Returns false if the server sends none and has no indexes, so that commands can tell.
 fn check_snapshot(
     client: &mut Client,
-    contents: &str,
+    subject: &str,
+    indexes_count: usize,
     credentials: &Credentials,
     report: &mut Report<'_>,
-) -> Result<(), Trouble> {
-    let subject = format!("{} has {contents}", client.name());
+) -> Result<bool, Trouble> {
     // A certificate may name only the host.
     let host = client.name().rsplit_once(':').map_or("", |(host, _)| host);
     let node = HostPort { host: host.to_owned(), port: client.address().port() };
     let fault = match refusal_of_snapshot(&node, credentials) {
         Ok(None) => {
             report.verdict(true, &format!("{subject}, and a node loads its snapshot."));
-            return Ok(());
+            return Ok(true);
         }
         Ok(Some(refusal)) => format!("and a node refuses {refusal}"),
+        Err(failure) if indexes_count == 0 => {
+            report.output.warning(&format!("{subject}, which are judged without its snapshot: {}", failure.text()));
+            return Ok(false);
+        }
         Err(failure) => format!("which can only be judged by its snapshot: {}", failure.text()),
     };
     report.verdict(false, &format!("{subject}, {fault}"));
-    check_indexes(client, report)
+    check_indexes(client, report).map(|()| true)
+}
+
+/// Names the first time series with a compaction rule, on a server whose stored rules a node cannot read.
+fn check_rules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
+    let kind = ModuleKind::TimeSeries.info().name;
+    for (db, _) in facts.databases() {
+        client.select(db)?;
+        let mut cursor = Some("0".to_owned());
+        while let Some(place) = cursor {
+            let reply = client.ask(&["SCAN", &place, "COUNT", SCAN_COUNT, "TYPE", kind])?;
+            let keys = reply.items().get(1).map_or(&[][..], Reply::items);
+            for (key, answer) in keys.iter().zip(ask_each(client, &[b"TS.INFO"], keys)?) {
+                let has_gone = matches!(&answer, Reply::Error(text) if text.ends_with(b"does not exist"));
+                if !has_gone
+                    && client.accepted("TS.INFO", answer)?.field("rules").is_some_and(|rules| !rules.items().is_empty())
+                {
+                    let fault = "has compaction rules, which only 'slotcore cluster import' copies";
+                    let key = printable(key.bytes());
+                    report.verdict(false, &format!("On {}, the time series '{key}' {fault}", client.name()));
+                    return Ok(());
+                }
+            }
+            cursor = reply.items().first().map(Reply::text).filter(|next| next != "0");
+        }
+    }
+    Ok(())
 }
 
 /// Whether a DUMP of the key is too short to hold its server up.
@@ -234,6 +271,8 @@ struct Samples {
     skipped: Vec<(String, String)>,
     /// One of them has an RDB version that a node reads only with `rdb-version-check relaxed`.
     has_later_version: bool,
+    /// One of them is a time series of a version whose rules a node cannot read.
+    has_unknown_rule_form: bool,
 }
 
 impl Samples {
@@ -259,6 +298,7 @@ impl Samples {
         // The key may have gone.
         let Some((&kind, value)) = reply.bytes().split_first() else { return Ok(()) };
         self.forms.push(form);
+        self.has_unknown_rule_form |= series::loads_only_without_rules(kind, value);
         let open = |check| payload::open_with(reply.bytes(), false, check);
         if open(RdbVersionCheck::Relaxed).is_ok_and(|sealed| sealed.value(&LoadLimits::of(&Config::default())).is_ok())
         {
@@ -282,10 +322,15 @@ fn ask_each(client: &mut Client, command: &[&[u8]], keys: &[Reply]) -> Result<Ve
 }
 
 /// Asks for the type of every key, and names one key of each type that is not supported. Returns the number of time series.
-fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut Report<'_>) -> Result<usize, Trouble> {
+fn check_types(
+    client: &mut Client,
+    facts: &Info,
+    release: Release,
+    samples: &mut Samples,
+    report: &mut Report<'_>,
+) -> Result<usize, Trouble> {
     // For each type: the number of keys, and the first of them.
     let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
-    let mut samples = Samples::default();
     let is_newer = release == Release::Newer;
     for (db, _) in facts.databases() {
         client.select(db)?;

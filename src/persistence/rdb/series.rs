@@ -17,6 +17,14 @@ pub fn has_unknown_rules(kind: u8, value: &[u8]) -> bool {
         })
 }
 
+/// Whether the value of the type `kind` would be such a series if it had rules.
+pub fn loads_only_without_rules(kind: u8, value: &[u8]) -> bool {
+    kind == MODULE
+        && Cursor::new(value).length().map(TypeId).is_ok_and(|id| {
+            id.kind() == Some(ModuleKind::TimeSeries) && !time_series::WITH_KNOWN_RULES.contains(&id.version())
+        })
+}
+
 /// Reads such a series without its rules.
 ///
 /// # Errors

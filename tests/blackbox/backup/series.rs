@@ -133,6 +133,26 @@ fn unknown_rules_are_refused_by_key_and_the_check_agrees() {
 }
 
 #[test]
+fn the_check_judges_series_without_a_snapshot() {
+    const RULES: &str = "[rules [[avg :1000 AVG :0]]]";
+    for (version, info, status, verdict) in [
+        (8, RULES, 0, "Nothing was found"),
+        (9, "[rules []]", 0, "Nothing was found"),
+        (9, RULES, 1, "the time series 'k' has compaction rules"),
+    ] {
+        let peer = Peer::start("redis_version:8.8.0", Vec::new());
+        peer.answers("PSYNC ? -1", "no");
+        peer.answers("SCAN 0 COUNT 1000", "[0 [k]]");
+        peer.answers("SCAN 0 COUNT 1000 TYPE TSDB-TYPE", "[0 [k]]");
+        peer.answers("TYPE k", "TSDB-TYPE");
+        peer.answers("MEMORY USAGE k", ":100");
+        peer.answers("TS.INFO k", info);
+        peer.answers_bytes("DUMP k", &payload(&[vec![7], series(version, 0, Some(&[]))].concat(), 10));
+        cluster(&["check", "--for-replacement", &peer.address]).must(status, &[verdict]);
+    }
+}
+
+#[test]
 fn an_import_asks_for_unknown_rules() {
     let peer = peer_with_unknown_rules(0);
     let target = standalone(Kind::Slotcore, &[]);

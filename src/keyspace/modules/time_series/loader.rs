@@ -23,7 +23,8 @@ use crate::keyspace::modules::{Damage, Field, FieldSource, RecordLoader};
 use crate::keyspace::{Collection, Object};
 
 pub const VERSIONS: RangeInclusive<u16> = 0..=9;
-const WITH_KNOWN_RULES: RangeInclusive<u16> = 2..=8;
+/// The versions whose rules can be read.
+pub const WITH_KNOWN_RULES: RangeInclusive<u16> = 2..=8;
 
 /// The first versions with these fields of the head. Before chunks, each sample is a time and a value, the chunk size counts
 /// samples, and the head lacks the newest sample, the count and the source.

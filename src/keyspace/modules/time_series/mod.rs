@@ -35,7 +35,7 @@ use std::ops::RangeInclusive;
 pub use aggregation::Grid;
 pub(in crate::keyspace) use index::{DiscardedIndex, IndexChange, LabelIndex};
 pub use labels::Labels;
-pub use loader::{has_unknown_rules, read_without_rules};
+pub use loader::{WITH_KNOWN_RULES, has_unknown_rules, read_without_rules};
 pub use merge::write_merged;
 pub use query::{
     Query, QueryKind, accepted_value, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity,

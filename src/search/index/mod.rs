@@ -181,6 +181,10 @@ impl Indexes {
         if !wish.last_field.is_none_or(|field| is_built(index.defined.revision_of(field))) {
             return Err(Lack::Build);
         }
+        // Nothing may expire by a later time than the running cut's: a write behind it may have put the expiry off.
+        if self.inbox.is_cutting() {
+            return Err(Lack::Cut);
+        }
         if let Some(part) = index.part.as_mut().filter(|part| part.expiries.has_due(time)) {
             let _scope = Account::Data.enter();
             part.expire_some(time, &mut self.stale);

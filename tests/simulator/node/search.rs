@@ -56,6 +56,27 @@ fn a_query_waits_for_the_other_half_of_a_transaction() {
 }
 
 #[test]
+fn a_later_query_lets_nothing_expire_for_one_that_waits() {
+    let mut node = TestNode::new(2, "cluster-enabled no");
+    let (first, second) = (node.client(0), node.client(0));
+    let (kept, other) = (node.key(0, "k"), node.key(1, "k"));
+    let setup = format!("FT.CREATE i SCHEMA n NUMERIC\nHSET {kept} n 1\nPEXPIRE {kept} 500\n{COUNT}");
+    node.expect(first, &setup, &["+OK", ":1", ":1", "[:1]"]);
+    node.expect(first, &format!("HSET {other} n 2"), &[":1"]);
+    node.settle();
+    node.hold(1);
+    node.send(first, COUNT);
+    node.settle();
+    assert!(node.frames(first).is_empty());
+    node.expect(second, &format!("PERSIST {kept}"), &[":1"]);
+    node.advance(Duration::from_millis(600));
+    node.send(second, COUNT);
+    node.settle();
+    node.release(1);
+    assert_eq!([first, second].map(|client| node.reply(client).to_string()), ["[:2]", "[:2]"]);
+}
+
+#[test]
 fn a_cursor_keeps_its_moment_through_writes_a_new_field_and_other_layouts() {
     for directives in ["cluster-enabled no", ""] {
         let mut node = TestNode::new(4, directives);

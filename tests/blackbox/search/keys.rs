@@ -194,6 +194,25 @@ fn a_writer_that_outruns_the_index_is_slowed_down() {
 }
 
 #[test]
+fn an_index_is_built_although_the_writes_of_another_core_never_run_out() {
+    let server = Server::slotcore(&["--cores", "2", "--active-cores", "all"]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    let text = String::from_iter((0..100).map(|word| format!(" {word}")));
+    // Core 1 has the slot of this tag.
+    let write_round = |client: &mut Client, round: usize| {
+        client.pipeline(&Vec::from_iter((0..500).map(|number| format!("HSET app:{{0}}{round}:{number} t '{text}'"))));
+    };
+    (0..6).for_each(|round| write_round(client, round));
+    client.must("FT.CREATE j PREFIX 1 other: SCHEMA n NUMERIC");
+    let is_built = (6..50).any(|round| {
+        write_round(client, round);
+        client.must("INFO search").text().contains("search_indexing:0")
+    });
+    assert!(is_built);
+}
+
+#[test]
 fn eviction_frees_the_memory_of_vectors() {
     for algorithm in ["FLAT 6", "HNSW 10 EF_CONSTRUCTION 10 EF_RUNTIME 2000"] {
         let server = Server::slotcore(&["--maxmemory-policy", "allkeys-random"]);

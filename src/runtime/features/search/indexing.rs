@@ -23,6 +23,10 @@ pub fn indexing_urgency(host: &impl Host) -> Option<Urgency> {
 
 pub fn index_writes(host: &mut impl Host, slice: TimeSlice) {
     if let Some(host) = &mut host.first() {
+        // The deliveries of other cores may never run out, so this core's walk takes its place among them.
+        if host.core().are_slots_spread() {
+            deliver(host);
+        }
         let is_overrun = |core: &Core| {
             let of_others = core.node.as_ref().map_or(0, |node| node.search.indexes.inbox.next_backlog());
             delta(&core.keyspace).map_or(0, |delta| delta.backlog()).max(of_others) > BACKLOG_MAX

@@ -221,9 +221,16 @@ impl Definitions {
         cores_counts: &[usize],
     ) -> impl Iterator<Item = (GraphName, impl Iterator<Item = GraphName>)> {
         self.iter().flat_map(move |(_, Defined { definition, .. })| {
-let has_graph = |field: &usize| { matches!(definition.fields[*field].kind, FieldKind::Vector(vector) if vector.graph.is_some()) };
-(0..definition.fields.len()).filter(has_graph).map(move |field| {
-let parts = move |&count: &usize| (0..count).map(move |core| GraphName::of_core(definition, field, core, count));
-(GraphName::new(definition, field), cores_counts.iter().flat_map(parts)) }) })
+            let has_graph = |field: &usize| match definition.fields[*field].kind {
+                FieldKind::Vector(vector) => vector.graph.is_some(),
+                _ => false,
+            };
+            (0..definition.fields.len()).filter(has_graph).map(move |field| {
+                let parts = move |&count: &usize| {
+                    (0..count).map(move |core| GraphName::of_core(definition, field, core, count))
+                };
+                (GraphName::new(definition, field), cores_counts.iter().flat_map(parts))
+            })
+        })
     }
 }

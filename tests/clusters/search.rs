@@ -1,5 +1,6 @@
 //! Search in a cluster: each hit comes once while slots move and primaries fail, and all nodes get the same definitions.
 
+mod cursors;
 mod load;
 mod moments;
 

@@ -4,6 +4,7 @@ use super::options::Options;
 use super::pipeline::{Pipeline, Stages};
 use super::{CursorOptions, Output, Plan, Request, Source};
 use crate::search::error::SearchResult;
+use crate::search::expression::Expression;
 use crate::search::rows::{Collect, SortKey, Sorting, Step};
 use crate::search::schema::Definition;
 use crate::search::words::{Words, unknown_option};
@@ -55,7 +56,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
     // `LIMIT 0 0` asks for nothing but the total.
     let counts_all =
         options.counts_all || matches!(&stage.collect, Collect::Sort(sorting) if sorting.kept_count == Some(0));
-    let plan = Plan {
+    let mut plan = Plan {
         scorer: has_scores.then_some(options.scorer),
         early,
         late,
@@ -64,6 +65,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         checks,
         ..Plan::new(query, stage)
     };
+    keep_replaced_inputs(&mut plan);
     Ok(Request {
         plans: vec![plan],
         fusion: None,
@@ -73,6 +75,25 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         dialect: options.query.dialect,
         profile: None,
     })
+}
+
+/// The checks take scores and distances from the finished row. One that APPLY replaces gets a copy for them. That comes
+/// behind all other columns, whose indexes must be the same on shards of earlier releases.
+fn keep_replaced_inputs(plan: &mut Plan) {
+    let column_of = |step: &Step| if let Step::Apply(column, _) = step { Some(*column) } else { None };
+    let computed: Vec<usize> = plan.checks.iter().filter_map(column_of).collect();
+    let loaded = plan.early.iter().chain(&plan.late).chain(&plan.shown).map(|(column, _)| column);
+    let columns_count = loaded.chain(&computed).max().map_or(0, |last| last + 1);
+    let replaced: Vec<(usize, Source)> = plan
+        .early
+        .iter()
+        .filter(|(column, source)| matches!(source, Source::Score | Source::Distance(_)) && computed.contains(column))
+        .cloned()
+        .collect();
+    for (copy, (column, source)) in (columns_count..).zip(replaced) {
+        plan.early.push((copy, source));
+        plan.checks.insert(0, Step::Apply(column, Expression::Column(copy)));
+    }
 }
 
 /// Passes over the arguments of a step of the pipeline.

@@ -1,0 +1,45 @@
+//! Cursors with filters, whose pages are loaded from several shards.
+
+use crate::cluster::script::with_cores;
+use crate::cluster::{Cluster, Node, Value, slot_of};
+use crate::run::simulate;
+
+const KEYS_COUNT: usize = 40;
+
+/// Writes each key with a command, in which `#` stands for its number.
+fn write_all(cluster: &Cluster, command: &str) {
+    for id in 0..KEYS_COUNT {
+        let owner = cluster.primary_of(slot_of(&format!("doc:{id}")));
+        owner.must(&command.replace('#', &id.to_string()));
+    }
+}
+
+/// The sorted values of `id` in this page and all later ones.
+fn ids_from(node: &Node, mut page: Value) -> Vec<usize> {
+    let mut ids = Vec::new();
+    loop {
+        let rows = &page.items()[0].items()[1..];
+        ids.extend(rows.iter().map(|row| row.field("id").unwrap().text().parse::<usize>().unwrap()));
+        let cursor = page.items()[1].integer();
+        if cursor == 0 {
+            ids.sort_unstable();
+            return ids;
+        }
+        page = node.must(&format!("FT.CURSOR READ docs {cursor}"));
+    }
+}
+
+#[test]
+fn a_filter_on_a_replaced_distance_keeps_its_rows() {
+    simulate(1, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, ""));
+        let node = cluster.node(0);
+        node.must("FT.CREATE docs SCHEMA v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2");
+        write_all(&cluster, "HSET doc:# id # v B");
+        let page = node.must(
+            "FT.AGGREGATE docs \"*=>[KNN 99 @v $q AS d]\" LOAD 1 id APPLY 10-@d AS d FILTER @d>5 \
+             WITHCURSOR COUNT 5 PARAMS 2 q A DIALECT 2",
+        );
+        assert_eq!(ids_from(&node, page), Vec::from_iter(0..KEYS_COUNT));
+    });
+}

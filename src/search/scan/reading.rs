@@ -7,14 +7,14 @@ use super::Failure;
 use super::matching::{Leaves, Matcher};
 use crate::base::immutable::Immutable;
 use crate::base::slot::{Slot, key_slot};
-use crate::search::document::Document;
+use crate::search::document::{Document, Item};
 use crate::search::index::{DocFacts, DocSet, Moment, Record, Segment};
 use crate::search::load::Load;
 use crate::search::plan::{Plan, Source};
 use crate::search::query::{Leaf, Query};
 use crate::search::rows::{Row, run_steps};
 use crate::search::schema::Definition;
-use crate::search::value::Value;
+use crate::search::value::{Value, parse_number};
 
 /// The keys that a core can read now.
 pub trait Holdings {
@@ -123,11 +123,27 @@ fn value_of(source: &Source, document: &dyn Document, definition: &Definition) -
         Source::Field(load) => load.value(document),
         Source::Stored(load) => load.stored_value(document),
         Source::Content(content) => content.pack(definition, document),
-        Source::Number(field) | Source::SortText(field) => {
+        Source::Number(field) => {
+            let mut first = None;
+            document.select(&definition.fields[*field].path, &mut |item| note_first_number(item, &mut first));
+            first.map_or(Value::Missing, Value::Number)
+        }
+        Source::SortText(field) => {
             let field = &definition.fields[*field];
             Load { is_lowercased: field.is_normalized(), ..Load::named(definition, &field.name) }.value(document)
         }
         Source::Key | Source::Score | Source::Distance(_) => Value::Missing,
+    }
+}
+
+/// Finds the number by which the index sorts a valid field. It looks into an array, and passes over null.
+fn note_first_number(item: Item<'_>, first: &mut Option<f64>) {
+    match item {
+        Item::Text(text) | Item::Number(text) if first.is_none() => {
+            *first = parse_number(text).map(|number| number + 0.0)
+        }
+        Item::Array(elements) => elements.for_each(&mut |element| note_first_number(element, first)),
+        _ => {}
     }
 }
 
@@ -165,8 +181,6 @@ fn passes_filters(plan: &Plan, key: &[u8], row: &Row, document: &dyn Document, d
             // A node of an earlier release sends no values, or not all.
             Source::Score | Source::Distance(_) if row.values.len() <= *column => return true,
             Source::Score | Source::Distance(_) => row.get(*column).clone(),
-            // The index has the first number of a JSON array.
-            Source::Number(_) if let Value::Text(_) = value_of(source, document, definition) => return true,
             source => value_of(source, document, definition),
         };
         fresh.set(*column, value);

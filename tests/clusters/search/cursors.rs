@@ -43,3 +43,18 @@ fn a_filter_on_a_replaced_distance_keeps_its_rows() {
         assert_eq!(ids_from(&node, page), Vec::from_iter(0..KEYS_COUNT));
     });
 }
+
+#[test]
+fn a_changed_array_of_numbers_must_pass_the_filter_again() {
+    simulate(1, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, ""));
+        let node = cluster.node(0);
+        node.must("FT.CREATE docs ON JSON SCHEMA $[1] AS owner NUMERIC");
+        write_all(&cluster, "JSON.SET doc:# $ [#,[null,1,2]]");
+        let open = || node.must("FT.AGGREGATE docs * LOAD 3 $[0] AS id FILTER @owner==1 WITHCURSOR COUNT 5");
+        assert_eq!(ids_from(&node, open()), Vec::from_iter(0..KEYS_COUNT));
+        let page = open();
+        write_all(&cluster, "JSON.SET doc:# $ [#,[2,1]]");
+        assert_eq!(ids_from(&node, page).len(), 5);
+    });
+}

@@ -94,13 +94,15 @@ impl Cursor {
     }
 
     /// Gives it its rows. `total` is their number before the last limit.
-    pub(super) async fn fill(&mut self, port: &Port, mut rows: VecDeque<Row>, total: u64) {
+    pub(super) async fn fill(&self, port: &Port, mut rows: VecDeque<Row>, total: u64) {
         rows.shrink_to_fit();
+        let mut bytes = 0;
         for row in &rows {
-            *self.memory_bytes.get_mut() += bytes_of(row);
+            bytes += bytes_of(row);
             port.pace().await;
         }
-        self.rows = rows.into();
+        *self.rows.borrow_mut() = rows;
+        self.memory_bytes.set(bytes);
         self.total.set(total);
     }
 
@@ -199,11 +201,10 @@ impl Cursors {
 
     /// Ends the quarter of the streams that has the oldest views, because views keep too many replaced segments.
     pub fn close_oldest_streams(&mut self) {
-        let streams =
-            self.open.values().filter(|(cursor, _)| cursor.position.get().is_some() && !is_being_read(cursor));
-        let by_age: BTreeSet<(u64, u64)> = streams
-            .filter_map(|(cursor, _)| Some((cursor.unloaded.as_ref()?.view.as_ref()?.moment.cut, cursor.id)))
-            .collect();
+        let idle = self.open.values().filter(|(cursor, _)| !is_being_read(cursor));
+        let views = idle.filter_map(|(cursor, _)| Some((cursor.unloaded.as_ref()?.view.as_ref()?, cursor.id)));
+        let streams = views.filter(|(view, _)| !view.contents.members.is_empty());
+        let by_age: BTreeSet<(u64, u64)> = streams.map(|(view, id)| (view.moment.cut, id)).collect();
         by_age.iter().take(by_age.len().div_ceil(4)).for_each(|(_, id)| self.close(*id));
     }
 

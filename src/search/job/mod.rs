@@ -200,12 +200,7 @@ impl Subject {
     async fn page(mut self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
         self.is_strict = false;
         self.view = cursor.unloaded.as_ref().and_then(|unloaded| unloaded.view.clone());
-        let (mut rows, mut next) = (cursor.peek_page(port).await, None);
-        if let Some((position, Unloaded { plan, .. })) = cursor.position.get().zip(cursor.unloaded.as_ref()) {
-            let (table, behind) = position.read(&self, port, plan, cursor.page_count.get()).await?;
-            (rows, next) = (table.0, Some(behind));
-            cursor.total.update(|total| total.max(table.1));
-        }
+        let (mut rows, next) = stream::next_rows(&mut self, port, &cursor).await?;
         let count = rows.len();
         // As in Redis, the read behind the last row counts none.
         let total = if rows.is_empty() { 0 } else { cursor.total.get() };
@@ -248,7 +243,7 @@ impl Job {
             if let Output::Aggregate { cursor: Some(options), .. } = output {
                 let view = subject.view.take().map(|view| if is_stream { view } else { view.without_documents() });
                 let unloaded = unloaded.map(|plan| Unloaded { plan, view, call: subject.cluster.clone() });
-                let mut cursor = Cursor::new(cursor_id, subject.index, output, options, unloaded);
+                let cursor = Cursor::new(cursor_id, subject.index, output, options, unloaded);
                 cursor.fill(&port, rows, total).await;
                 cursor.position.set(is_stream.then(Position::default));
                 return subject.page(&port, Rc::new(cursor)).await;

@@ -1,7 +1,8 @@
 //! Cursors with filters, whose pages are loaded from several shards.
 
-use crate::cluster::script::with_cores;
-use crate::cluster::{Cluster, Node, Value, slot_of};
+use super::add_primary;
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, Value, slot_of, wait_until};
 use crate::run::simulate;
 
 const KEYS_COUNT: usize = 40;
@@ -56,5 +57,27 @@ fn a_changed_array_of_numbers_must_pass_the_filter_again() {
         let page = open();
         write_all(&cluster, "JSON.SET doc:# $ [#,[2,1]]");
         assert_eq!(ids_from(&node, page).len(), 5);
+    });
+}
+
+#[test]
+fn a_cursor_of_the_only_primary_keeps_its_rows_when_slots_move_to_a_second_one() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(1, &[], &with_cores(seed, ""));
+        let node = cluster.node(0);
+        node.must("FT.CREATE docs SCHEMA owner TAG");
+        write_all(&cluster, "HSET doc:# id # owner 1");
+        let [whole, limited] = ["", "LIMIT 3 30 "].map(|limit| {
+            node.must(&format!("FT.AGGREGATE docs * LOAD 1 id FILTER exists(@owner) {limit}WITHCURSOR COUNT 5"))
+        });
+        let new = add_primary(&cluster);
+        // For two seconds after its start, a node gives no slot away.
+        sleep_ms(2100);
+        node.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 8191 NODE {}", new.id()));
+        wait_until("the keys have left", || node.ask("DBSIZE").integer() < KEYS_COUNT as i64);
+        cluster.wait_until_settled();
+        assert_eq!(ids_from(&node, whole), Vec::from_iter(0..KEYS_COUNT));
+        let ids = ids_from(&node, limited);
+        assert!(ids.len() == 30 && ids.windows(2).all(|pair| pair[0] < pair[1]), "{ids:?}");
     });
 }

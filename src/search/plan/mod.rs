@@ -248,7 +248,8 @@ impl Plan {
             Source::Number(field) | Source::SortText(field) => Some(*field),
             _ => None,
         });
-        let of_leaves = [&self.query.leaves].into_iter().chain(&self.terms).map(|leaves| last_field_of(leaves));
+        let of_leaves =
+            [&self.query.leaves].into_iter().chain(&self.terms).map(|leaves| last_field_of(&self.query, leaves));
         let fields = of_columns.chain(of_leaves).chain(self.query.vectors.iter().map(|clause| clause.field));
         Wish {
             last_field: fields.max().max(wish.last_field),
@@ -282,8 +283,8 @@ impl Source {
 }
 
 /// The last field that must have all documents before these leaves are looked up. Words wait only for the first of their
-/// fields, so that a new text field stops no query that does not name it.
-pub fn last_field_of(leaves: &[Leaf]) -> usize {
+/// fields and for those that the query names, so that a new text field stops no query that does not name it.
+pub fn last_field_of(query: &Query, leaves: &[Leaf]) -> usize {
     let field_of = |leaf: &Leaf| match leaf {
         Leaf::Text { fields, .. } => fields.iter().copied().min(),
         Leaf::Tags { field, .. } | Leaf::Numbers { field, .. } | Leaf::Area { field, .. } | Leaf::Missing { field } => {
@@ -291,5 +292,29 @@ pub fn last_field_of(leaves: &[Leaf]) -> usize {
         }
         Leaf::Near(_) | Leaf::Keys(_) => None,
     };
-    leaves.iter().filter_map(field_of).max().unwrap_or(0)
+    leaves.iter().filter_map(field_of).fold(query.last_named_text, usize::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::ArgsBuf;
+
+    #[test]
+    fn a_query_waits_for_each_text_field_that_it_names() {
+        let schema: ArgsBuf = "SCHEMA old TEXT new TEXT".split(' ').collect();
+        let definition = Definition::parse(Words(schema.as_args())).unwrap();
+        for (command, text, last_field) in [
+            (QueryCommand::Search, "word", 0),
+            (QueryCommand::Search, "@old:word", 0),
+            (QueryCommand::Search, "@old|new:word", 1),
+            (QueryCommand::Search, "word INFIELDS 2 old new", 1),
+            (QueryCommand::SpellCheck, "@old|new:word", 1),
+        ] {
+            let words: ArgsBuf = text.split(' ').collect();
+            let defaults = Defaults { dialect: 2 };
+            let request = Request::parse(command, Words(words.as_args()), &definition, defaults, Vocabulary::default());
+            assert_eq!(request.unwrap().plans[0].add_needs(Wish::default()).last_field, Some(last_field), "{text}");
+        }
+    }
 }

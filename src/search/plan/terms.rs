@@ -66,7 +66,8 @@ pub fn parse_spell_check<'a>(
         }
     }
     let mut leaves = Vec::new();
-    for leaf in options.parse_query(text, definition)?.leaves {
+    let query = options.parse_query(text, definition)?;
+    for leaf in query.leaves {
         let Leaf::Text { fields, pattern } = leaf else { continue };
         let Some(word) = pattern.word() else { continue };
         let characters: Vec<char> = String::from_utf8_lossy(word).chars().collect();
@@ -80,7 +81,9 @@ pub fn parse_spell_check<'a>(
     if leaves.len() > CHECKED_WORDS_MAX {
         return Err(SearchError::too_many("words to check", CHECKED_WORDS_MAX));
     }
-    Ok(request(leaves, Output::Spelling(Box::new(spelling)), &options))
+    let mut request = request(leaves, Output::Spelling(Box::new(spelling)), &options);
+    request.plans[0].query.last_named_text = query.last_named_text;
+    Ok(request)
 }
 
 fn read_distance(words: &mut Words<'_>) -> SearchResult<usize> {

@@ -47,6 +47,7 @@ impl Parser<'_> {
             let field = self.field_of_kind(name, "TEXT")?;
             fields.extend(field.filter(|field| self.text_fields.contains(field) && !fields.contains(field)));
         }
+        self.query.last_named_text = fields.iter().copied().fold(self.query.last_named_text, usize::max);
         let outer = std::mem::replace(&mut self.text_fields, fields);
         let node = self.scoped();
         self.text_fields = outer;

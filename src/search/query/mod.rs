@@ -33,6 +33,8 @@ pub struct Query {
     pub phrases: Vec<Phrase>,
     /// The clauses with a radius, and last the one of KNN if there is one. That applies to what `root` matches.
     pub vectors: Vec<VectorClause>,
+    /// The highest index of a text field that a clause or INFIELDS names, or 0.
+    pub last_named_text: usize,
 }
 
 /// A condition on documents.

@@ -44,13 +44,15 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
         matches!(field.kind, FieldKind::Text { .. })
             && options.text_fields.as_ref().is_none_or(|names| names.is_empty() || names.contains(&&*field.name))
     };
-    let text_fields = (0..definition.fields.len()).filter(is_searched).collect();
+    let text_fields: Vec<usize> = (0..definition.fields.len()).filter(is_searched).collect();
+    let are_named = options.text_fields.as_ref().is_some_and(|names| !names.is_empty());
+    let last_named_text = text_fields.last().copied().filter(|_| are_named).unwrap_or(0);
     let mut parser = Parser {
         synonyms_count: 0,
         cursor: Cursor::new(text),
         definition,
         options,
-        query: Query::default(),
+        query: Query { last_named_text, ..Query::default() },
         text_fields,
         depth: 0,
         scans_count: 0,

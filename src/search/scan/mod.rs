@@ -159,7 +159,7 @@ impl Order {
     pub fn wish(&self) -> Wish {
         let wish = Wish { index: self.index, ..Wish::default() };
         match &self.work {
-            Work::Count(query) => Wish { last_field: Some(last_field_of(&query.leaves)), ..wish },
+            Work::Count(query) => Wish { last_field: Some(last_field_of(query, &query.leaves)), ..wish },
             Work::Rows(plan, _) => plan.add_needs(wish),
             Work::Load(..) => Wish { reads_keys: true, ..wish },
             Work::Figures => Wish { reads_status: true, ..wish },

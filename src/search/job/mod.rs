@@ -147,7 +147,16 @@ impl Subject {
 
     /// Runs the plans of a request. Also returns the plan whose shown columns the rows still lack, if they do.
     async fn first_table(&self, port: &Port, request: &mut Request) -> Result<(Table, Option<Immutable<Plan>>), Stop> {
-        if request.defers_loading() {
+        let keeps_few = |plan: &Plan| match &plan.stage.collect {
+            Collect::Sort(sorting) => sorting.kept_count.is_some_and(|count| count <= LOADED_ROWS_MAX),
+            Collect::Group(_) => false,
+        };
+        // Writers have shortened each page so far. One round sees one moment of each shard, so its page is full.
+        let is_contended = !self.is_strict
+            && self.view.is_none()
+            && !matches!(request.output, Output::Aggregate { cursor: Some(_), .. })
+            && request.plans.iter().all(keeps_few);
+        if request.defers_loading() && !is_contended {
             match self.table(port, 0, request.plans[0].clone(), false).await {
                 Err(Stop::OlderShard) => {}
                 table => return Ok((table?, request.plans.pop().map(Immutable::new))),

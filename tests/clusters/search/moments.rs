@@ -97,3 +97,31 @@ fn a_query_sees_one_moment_of_each_slot_while_slots_move_between_nodes() {
         }
     });
 }
+
+#[test]
+fn a_late_page_is_full_while_a_writer_replaces_the_matches() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, ""));
+        cluster.node(0).must("FT.CREATE jobs SCHEMA number NUMERIC");
+        let owner = cluster.primary_of(slot_of_tag(0));
+        let key = |number: usize| format!("{{{}}}{number}", TAGS[0]);
+        for number in 0..40 {
+            owner.must(&format!("HSET {} number {number}", key(number)));
+        }
+        linux::set_reading_time(Duration::from_micros(10));
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let (own, mut router) = (is_stopped.clone(), Router::new(&cluster));
+        let writer = thread::spawn(move || {
+            // The last row always has a new key.
+            for number in (39..20_000).take_while(|_| !own.load(Relaxed)) {
+                router.ask(&format!("RENAME {} {}", key(number), key(number + 1)));
+            }
+        });
+        for node in cluster.nodes() {
+            let reply = node.must("FT.SEARCH jobs * SORTBY number LIMIT 35 5");
+            assert_eq!(reply.items().len(), 1 + 2 * 5, "{reply}");
+        }
+        is_stopped.store(true, Relaxed);
+        writer.join().unwrap();
+    });
+}

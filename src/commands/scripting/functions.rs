@@ -141,7 +141,7 @@ fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let running = parts.into_iter().find_map(Part::take::<Option<Running>>);
     let all = cx.core.scripting.libraries();
-    let (libraries, functions) = (all.iter().len() as i64, all.functions_count() as i64);
+    let (libraries, functions) = (all.count() as i64, all.functions_count() as i64);
     let reply = &mut cx.reply;
     reply.map(2);
     reply.bulk(b"running_script");

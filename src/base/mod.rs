@@ -33,6 +33,7 @@ pub mod repeats;
 pub mod sharing;
 pub mod simulated;
 pub mod slot;
+pub mod slot_map;
 pub mod sorting;
 pub mod sparse;
 pub mod stamp;

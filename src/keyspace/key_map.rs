@@ -2,13 +2,13 @@
 //!
 //! Each slot has its own table, which moves to another core as a whole. No table is rehashed at once.
 
-use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use super::Key;
 use crate::base::gradual::{GradualTable, Hashed};
 use crate::base::hash::SeededState;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot_map::SlotMap;
 
 /// One step of a scan looks at so many buckets.
 const SCAN_BUCKETS: usize = 64;
@@ -16,11 +16,14 @@ const SCAN_BUCKETS: usize = 64;
 /// The number of a database, and a key.
 pub type KeyInDb = (usize, Box<[u8]>);
 
+/// Items are in boxes, because most tables have one, and room for four.
+type Table<V> = GradualTable<Box<Item<V>>>;
+
 /// The map. All maps of a process have the same hashes.
 #[derive(Default)]
 pub struct KeyMap<V> {
-    /// No table is empty. Items are in boxes, because most tables have one, and room for four.
-    by_slot: BTreeMap<Slot, GradualTable<Box<Item<V>>>>,
+    /// No table is empty.
+    by_slot: SlotMap<Table<V>>,
     keys_count: usize,
     hasher: SeededState,
 }
@@ -64,18 +67,18 @@ impl<V: Default> KeyMap<V> {
 
     /// Each database with each of its keys.
     pub fn keys(&self) -> impl Iterator<Item = (usize, &[u8])> {
-        self.by_slot.values().flat_map(GradualTable::iter).map(|item| (item.db, &*item.key))
+        self.tables().flat_map(|(_, table)| table.iter()).map(|item| (item.db, &*item.key))
     }
 
     pub fn get_mut(&mut self, db: usize, key: Key<'_>) -> Option<&mut V> {
-        let table = self.by_slot.get_mut(&key.slot)?;
+        let table = self.by_slot.get_mut(key.slot)?;
         table.find_mut(self.hasher.hash_one((db, key.bytes)), |item| item.is(db, key)).map(|item| &mut item.value)
     }
 
     /// The value of a key, which gets the default one if it is new.
     pub fn get_or_default(&mut self, db: usize, key: Key<'_>) -> &mut V {
         let hash = self.hasher.hash_one((db, key.bytes));
-        let table = self.by_slot.entry(key.slot).or_default();
+        let table = self.by_slot.get_or_default(key.slot);
         if table.find(hash, |item| item.is(db, key)).is_none() {
             self.keys_count += 1;
             return &mut table
@@ -86,11 +89,11 @@ impl<V: Default> KeyMap<V> {
     }
 
     pub fn remove(&mut self, db: usize, key: Key<'_>) {
-        let Some(table) = self.by_slot.get_mut(&key.slot) else { return };
+        let Some(table) = self.by_slot.get_mut(key.slot) else { return };
         let removed = table.remove(self.hasher.hash_one((db, key.bytes)), |item| item.is(db, key));
         self.keys_count -= usize::from(removed.is_some());
         if table.is_empty() {
-            self.by_slot.remove(&key.slot);
+            self.by_slot.remove(key.slot);
         }
     }
 
@@ -98,8 +101,8 @@ impl<V: Default> KeyMap<V> {
     /// repeat keys if the map changes meanwhile.
     pub fn scan(&self, cursor: &mut KeyCursor) -> Option<Vec<KeyInDb>> {
         let KeyCursor { slot: from, bucket } = std::mem::take(cursor);
-        let first = from.or_else(|| self.by_slot.keys().next().copied())?;
-        self.by_slot.range(first..).find_map(|(slot, table)| {
+        let first = from.unwrap_or(Slot::new(0));
+        self.by_slot.iter_from(first).find_map(|(slot, table)| {
             let begin = if *slot == first { bucket } else { 0 };
             let items = table.items_in(begin..begin + SCAN_BUCKETS)?;
             *cursor = KeyCursor { slot: Some(*slot), bucket: begin + SCAN_BUCKETS };
@@ -109,10 +112,13 @@ impl<V: Default> KeyMap<V> {
 
     /// Takes out the keys of these slots. The time does not depend on their number.
     pub fn take_slots(&mut self, slots: &SlotSet) -> KeyMap<V> {
-        let by_slot: BTreeMap<_, _> = self.by_slot.extract_if(.., |slot, _| slots.contains(*slot)).collect();
-        let keys_count = by_slot.values().map(GradualTable::len).sum();
-        self.keys_count -= keys_count;
-        KeyMap { by_slot, keys_count, hasher: self.hasher.clone() }
+        let mut taken = KeyMap { by_slot: SlotMap::default(), keys_count: 0, hasher: self.hasher.clone() };
+        let leaving: Vec<Slot> = self.tables().map(|(slot, _)| *slot).filter(|slot| slots.contains(*slot)).collect();
+        for slot in leaving {
+            taken.put_table(slot, self.by_slot.remove(slot).expect("the slot was just listed"));
+        }
+        self.keys_count -= taken.keys_count;
+        taken
     }
 
     /// Adds what another core has taken out.
@@ -120,10 +126,17 @@ impl<V: Default> KeyMap<V> {
     /// # Panics
     /// This map has keys of one of those slots.
     pub fn put_slots(&mut self, moved: KeyMap<V>) {
-        self.keys_count += moved.keys_count;
-        for (slot, table) in moved.by_slot {
-            assert!(self.by_slot.insert(slot, table).is_none(), "a slot has its keys on one core");
-        }
+        moved.by_slot.into_pairs().for_each(|(slot, table)| self.put_table(slot, table));
+    }
+
+    fn put_table(&mut self, slot: Slot, table: Table<V>) {
+        self.keys_count += table.len();
+        let old = std::mem::replace(self.by_slot.get_or_default(slot), table);
+        assert!(old.is_empty(), "a slot has its keys on one core");
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &(Slot, Table<V>)> {
+        self.by_slot.iter_from(Slot::new(0))
     }
 }
 
@@ -151,6 +164,6 @@ mod tests {
             assert_eq!((steps.concat().len(), &BTreeSet::from_iter(steps.concat())), (all.len(), &all));
         }
         all.iter().for_each(|(db, name)| taker.remove(*db, Key::new(name)));
-        assert!(taker.is_empty() && taker.by_slot.is_empty());
+        assert!(taker.is_empty() && taker.tables().next().is_none());
     }
 }

@@ -419,11 +419,9 @@ impl Delta {
             read(&earlier, (&key, slot), (defined.definition.key_type, time), documents, &mut |document| {
                 outcome = Some(Record::of(&defined.definition, &key, document));
             });
-            let cause = match cause {
-                Cause::Walk if outcome.is_none() => continue,
-                Cause::Change if self.walk.is_needed_by(defined.revision()) => Cause::ChangeBeforeWalk,
-                cause => cause,
-            };
+            if cause == Cause::Walk && outcome.is_none() {
+                continue;
+            }
             let outcome = outcome.unwrap_or(Err(Rejection::Unwanted));
             bytes += size_of::<News>() + key.len() + outcome.as_ref().map_or(0, Record::memory_bytes);
             news.push(News::Document(Extract { index, key: key.clone(), slot, cause, outcome }));

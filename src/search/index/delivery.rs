@@ -11,8 +11,6 @@ use crate::search::catalog::Version;
 pub enum Cause {
     /// It was written, or may have gone.
     Change,
-    /// The same, while the walk has yet to pass it.
-    ChangeBeforeWalk,
     Eviction,
     Walk,
 }

@@ -101,10 +101,8 @@ impl Index {
         let Err(Rejection::Invalid(field, reason)) = outcome else { return false };
         match cause {
             Cause::Walk if self.failed_keys.contains(key) => return false,
-            Cause::Walk | Cause::ChangeBeforeWalk if self.failed_keys.len() < FAILED_KEYS_MAX => {
-                self.failed_keys.insert(key.clone());
-            }
-            Cause::Change if self.is_built => self.failed_keys = HashSet::default(),
+            _ if self.is_built => self.failed_keys = HashSet::default(),
+            _ if self.failed_keys.len() < FAILED_KEYS_MAX => _ = self.failed_keys.insert(key.clone()),
             _ => {}
         }
         let count = self.failures[*field].count + 1;

@@ -85,10 +85,11 @@ impl Attention {
 
     /// Takes one mark back.
     pub fn unmark(&mut self, db: usize, key: Key<'_>) {
-        self.change_marks(|marks| match marks.get_mut(db, key) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => marks.remove(db, key),
+        self.marks.remove_if(db, key, |count| {
+            *count -= 1;
+            *count == 0
         });
+        self.renew_flag();
     }
 
     fn renew_flag(&mut self) {

@@ -89,11 +89,21 @@ impl<V: Default> KeyMap<V> {
     }
 
     pub fn remove(&mut self, db: usize, key: Key<'_>) {
+        self.remove_if(db, key, |_| true);
+    }
+
+    /// Lets `change` edit the value of a key, if it has one. Removes the key if that returns true.
+    pub fn remove_if(&mut self, db: usize, key: Key<'_>, change: impl FnOnce(&mut V) -> bool) {
         let Some(table) = self.by_slot.get_mut(key.slot) else { return };
-        let removed = table.remove(self.hasher.hash_one((db, key.bytes)), |item| item.is(db, key));
-        self.keys_count -= usize::from(removed.is_some());
-        if table.is_empty() {
+        let hash = self.hasher.hash_one((db, key.bytes));
+        if !table.find_mut(hash, |item| item.is(db, key)).is_some_and(|item| change(&mut item.value)) {
+            return;
+        }
+        self.keys_count -= 1;
+        if table.len() == 1 {
             self.by_slot.remove(key.slot);
+        } else {
+            table.remove(hash, |item| item.is(db, key));
         }
     }
 

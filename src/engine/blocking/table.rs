@@ -279,22 +279,18 @@ impl Blocked {
         let waiter = self.waiters.remove(index);
         let db = usize::from(waiter.caller.db);
         for key in waiter.own_keys() {
-            let place = Key::new(key);
-            let Some(Line { waiters: waiting, or_removed_count, .. }) = self.by_key.get_mut(db, place) else {
-                continue;
-            };
-            let before = waiting.len();
-            waiting.retain(|other| *other != index);
-            if waiting.len() < before {
-                keyspace.unmark(db, key);
-                if waiter.wait.or_removed {
-                    *or_removed_count -= 1;
-                    self.keys_or_removed -= usize::from(*or_removed_count == 0);
+            self.by_key.remove_if(db, Key::new(key), |Line { waiters: waiting, or_removed_count, .. }| {
+                let before = waiting.len();
+                waiting.retain(|other| *other != index);
+                if waiting.len() < before {
+                    keyspace.unmark(db, key);
+                    if waiter.wait.or_removed {
+                        *or_removed_count -= 1;
+                        self.keys_or_removed -= usize::from(*or_removed_count == 0);
+                    }
                 }
-            }
-            if waiting.is_empty() {
-                self.by_key.remove(db, place);
-            }
+                waiting.is_empty()
+            });
         }
         if let Some((span, here)) = waiter.copy.as_deref() {
             self.ties.remove(here, span);

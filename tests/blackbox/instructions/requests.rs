@@ -89,7 +89,8 @@ fn requests_take_no_more_instructions_than_their_figures() {
 /// The instructions of each request on a cluster node with append-only files and a replica. `None` without valgrind.
 fn count_in_shard(test: &str) -> Option<Vec<(String, u64)>> {
     let args = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0 --hash-max-listpack-entries 0";
-    let mut node = Counted::start(test, &args.split(' ').collect::<Vec<_>>())?;
+    // The figures are without the copy to a tail, which a batch gets only if it comes soon after the last one.
+    let mut node = Counted::start(test, &args.split(' ').chain(["--aof-tail", "no"]).collect::<Vec<_>>())?;
     own_all_slots(&mut node.client);
     let _replica = Server::slotcore(&["--replicaof", "127.0.0.1", &node.server.port.to_string()]);
     let is_linked = |node: &mut Counted| node.client.must("INFO replication").text().contains("state=online");

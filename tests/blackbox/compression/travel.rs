@@ -106,7 +106,14 @@ fn data_with_several_dictionaries_fit_on_a_new_primary_and_after_all_values_are_
     for kind in 0..3 {
         let numbers = kind * COUNT..(kind + 1) * COUNT;
         for_each(&mut client, numbers.clone(), set);
-        assert!(holds_within(SOON, || usage(&mut client, &format!("k{}", numbers.end - 1)) < 500));
+        let last = format!("k{}", numbers.end - 1);
+        let has_shrunk = holds_within(SOON, || usage(&mut client, &last) < 500);
+        assert!(
+            has_shrunk,
+            "{last} has {} bytes\n{}",
+            usage(&mut client, &last),
+            client.must("INFO memory stats").text()
+        );
         wait_until_packed(&mut client, numbers.end);
     }
     let limit = fill_to(&mut client, 80);

@@ -6,14 +6,14 @@
 #![allow(unsafe_code)]
 
 use std::cell::OnceCell;
-use std::ffi::c_long;
+use std::ffi::{c_long, c_void};
 use std::ptr::null_mut;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use libmimalloc_sys::{
-    mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
+    mi_heap_area_t, mi_heap_visit_blocks, mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
     mi_option_set_default, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
 };
 
@@ -174,6 +174,35 @@ pub fn purge() {
     collect_heaps(&[Account::Data, Account::Work], true);
 }
 
+/// Prepares [`purge`] in steps. A purge walks each block that was freed since the last one, which takes 40 ms after a million
+/// deletions. A visit of a page does the same walk for that page alone.
+///
+/// Visits this thread's pages of data until `goes_on` returns false, and returns true in that case. `goes_on` gets the number of
+/// pages visited so far. mimalloc always begins with the first page, but passes visited ones quickly.
+pub fn prepare_purge(goes_on: &mut dyn FnMut(usize) -> bool) -> bool {
+    type Visit<'a> = (usize, &'a mut dyn FnMut(usize) -> bool);
+    unsafe extern "C" fn visit(
+        _: *const mi_heap_t,
+        _: *const mi_heap_area_t,
+        _: *mut c_void,
+        _: usize,
+        state: *mut c_void,
+    ) -> bool {
+        // SAFETY: `state` is the pair below, which nothing else uses during the visit.
+        let (pages_count, goes_on) = unsafe { &mut *state.cast::<Visit<'_>>() };
+        *pages_count += 1;
+        goes_on(*pages_count)
+    }
+    if simulated::must_repeat() {
+        return false;
+    }
+    let mut state: Visit<'_> = (0, goes_on);
+    // SAFETY: the heap is this thread's own. Outside of the scope of data, `goes_on` cannot allocate from it.
+    let has_ended = unsafe { mi_heap_visit_blocks(heap_of(Account::Data), false, Some(visit), (&raw mut state).cast()) };
+    // A heap without pages also counts as a visit that was stopped.
+    !has_ended && state.0 > 0
+}
+
 /// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
 /// that allocates does that by itself.
 pub fn collect() {
@@ -273,6 +302,24 @@ mod tests {
         let page_of = |block: &[u8]| block.as_ptr().addr() >> 16;
         let blocks = [(); 100].map(|()| (in_query_heap(|| vec![1u8; 96]), vec![1u8; 96]));
         assert!(blocks.iter().all(|(row, _)| blocks.iter().all(|(_, other)| page_of(row) != page_of(other))));
+    }
+
+    #[test]
+    #[cfg(not(system_allocator))]
+    fn the_preparation_of_a_purge_can_stop_at_any_page() {
+        let blocks: Vec<_> = {
+            let _scope = Account::Data.enter();
+            (0..20_000).map(|_| vec![1u8; 100]).collect()
+        };
+        let mut visited = Vec::with_capacity(10);
+        let mut visit_ten = |pages_count| {
+            visited.push(pages_count);
+            pages_count < 10
+        };
+        assert!(prepare_purge(&mut visit_ten));
+        assert_eq!(visited, Vec::from_iter(1..=10));
+        assert!(!prepare_purge(&mut |_| true));
+        drop(blocks);
     }
 
     /// Fails if another version of mimalloc has other numbers or other defaults.

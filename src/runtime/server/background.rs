@@ -42,6 +42,7 @@ jobs! {
     BeforeTurn: search::indexing_urgency => search::index_writes,
     BeforeTurn: search::upkeep_urgency => search::keep_indexes_up,
     BeforeTurn: defragmentation::round_urgency => defragmentation::continue_round,
+    BeforeTurn: defragmentation::purge_urgency => defragmentation::continue_purge,
     BeforeTurn: packing::recent_urgency => packing::pack_recent,
     BeforeTurn: packing::pass_urgency => packing::continue_pass,
     InTurn: maintenance::expiry_urgency => maintenance::expire,

@@ -33,6 +33,7 @@ pub enum DefragMessage {
 #[derive(Default)]
 pub struct DefragDriver {
     round: Option<Round>,
+    purge: Option<Purge>,
     /// True from the end of a round until the release behind it.
     has_ended_round: bool,
     /// While any core is in a round: when this one next takes in its blocks that others have freed, in monotonic
@@ -61,6 +62,14 @@ struct Round {
     outcome: Outcome,
 }
 
+/// One core's return of its empty pages.
+#[derive(Default)]
+struct Purge {
+    prepared_pages_count: usize,
+    /// Core 0 waits for its end.
+    is_awaited: bool,
+}
+
 impl Feature for DefragDriver {
     type Message = DefragMessage;
 
@@ -69,12 +78,13 @@ impl Feature for DefragDriver {
         match message {
             DefragMessage::Order(Order::Release) => {
                 own.collect_at_ns = None;
-                let begun_ns = core.nanos.now_ns();
-                match std::mem::take(&mut own.has_ended_round) {
-                    // A round returns the pages that it empties. A purge would walk all blocks that it has freed.
-                    true => pages::releasing_at_once(pages::collect),
-                    false => pages::purge(),
+                if !std::mem::take(&mut own.has_ended_round) {
+                    own.purge.get_or_insert_default().is_awaited = true;
+                    return;
                 }
+                // A round returns the pages that it empties, so it needs no purge.
+                let begun_ns = core.nanos.now_ns();
+                pages::releasing_at_once(pages::collect);
                 core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
                 Self::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
             }
@@ -86,11 +96,7 @@ impl Feature for DefragDriver {
             DefragMessage::Order(Order::Effort(percent)) => {
                 own.round.iter_mut().for_each(|round| round.effort_percent = percent)
             }
-            DefragMessage::Purge => {
-                let begun_ns = core.nanos.now_ns();
-                pages::purge();
-                core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
-            }
+            DefragMessage::Purge => _ = own.purge.get_or_insert_default(),
             DefragMessage::ExpectWaste => own.machine.expect_waste(),
             DefragMessage::Answer(outcome) => {
                 if own.machine.on_answer(outcome, core.facts.cores_count) {
@@ -164,6 +170,34 @@ pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {
         own.defragmented_changes_count = core.ledger.changes();
         core.keyspace.rewind_defragmentation();
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
+    }
+}
+
+#[inline]
+pub fn purge_urgency(host: &impl Host) -> Option<Urgency> {
+    host.state::<DefragDriver>().purge.as_ref().map(|_| Urgency::High)
+}
+
+/// Prepares the purge for a slice. Once all pages are prepared, it returns the empty ones.
+pub fn continue_purge(host: &mut impl Host, slice: TimeSlice) {
+    let (core, own) = host.split::<DefragDriver>();
+    let Some(Purge { prepared_pages_count, .. }) = &mut own.purge else { return };
+    let mut skipping_ns = 0;
+    let has_more = pages::prepare_purge(&mut |pages_count| {
+        if pages_count < *prepared_pages_count {
+            return true;
+        }
+        let spent_ns = slice.spent_ns(&core.nanos);
+        if pages_count == std::mem::replace(prepared_pages_count, pages_count) {
+            skipping_ns = spent_ns;
+        }
+        // New pages get at least as much time as the prepared ones have taken, or a large heap would never end.
+        spent_ns <= 2 * skipping_ns || slice.lasts(&core.nanos)
+    });
+    let ended = own.purge.take_if(|_| !has_more).inspect(|_| pages::purge());
+    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.nanos));
+    if ended.is_some_and(|purge| purge.is_awaited) {
+        DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
     }
 }
 

@@ -124,6 +124,9 @@ impl Keyspace {
         other.request_time = self.request_time;
         (other.no_touch, other.expires_nothing) = (self.no_touch, self.expires_nothing);
         other.set_notes(self.attention.wanted());
+        if let Some((own, borrowed)) = self.attention.delta.as_mut().zip(other.attention.delta.as_mut()) {
+            own.lend_place(borrowed);
+        }
         other
     }
 

@@ -8,6 +8,7 @@ use super::merging::{SECTION_BYTES, limit_writers};
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::keyspace::search::delta_mut;
 use crate::runtime::features::aof::relay;
 use crate::runtime::features::replication;
 
@@ -24,10 +25,11 @@ impl CoreServer {
     #[inline]
     pub(super) fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
         let limit_ns = self.backlog.limit_ns();
-        self.core
-            .journal
-            .ordering
-            .enter(if timestamp.ns > limit_ns { Timestamp::after(limit_ns) } else { timestamp }, part_of);
+        let timestamp = if timestamp.ns > limit_ns { Timestamp::after(limit_ns) } else { timestamp };
+        self.core.journal.ordering.enter(timestamp, part_of);
+        if let Some(delta) = delta_mut(&mut self.core.keyspace) {
+            delta.place = timestamp;
+        }
     }
 
     /// Lets keys expire by the time of this number, if the slots are spread.

@@ -22,6 +22,7 @@ use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::{self, Immutable};
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::timestamp::Timestamp;
 
 /// A delivery ends with so many changes or bytes.
 const DELIVERED_CHANGES_MAX: usize = if cfg!(test) { 3 } else { 64 };
@@ -47,6 +48,8 @@ struct Outbox {
     sent: VecDeque<(Immutable<Delivery>, Weight)>,
     sum: Weight,
     last_number: u64,
+    /// That of the last news.
+    last_place: Timestamp,
 }
 
 /// A cut whose changes have not all been delivered.
@@ -76,6 +79,8 @@ pub struct Delta {
     versions: Versions,
     /// As in the last receipts.
     doc_bytes: BTreeMap<Version, usize>,
+    /// The place in the order of the request that runs. It orders the documents of different cores.
+    pub place: Timestamp,
     /// How many cores can have slots.
     pub cores_count: usize,
     /// A change was queued while the indexes were behind.
@@ -114,6 +119,12 @@ impl Delta {
         self.queue = Queue::default();
         self.walk = Walk::default();
         self.reported_built = 0;
+    }
+
+    /// Orders the next change of a borrowed delta between the last change of this one and its next.
+    pub fn lend_place(&mut self, borrowed: &mut Delta) {
+        borrowed.place = Timestamp { step: self.place.step.saturating_add(1), ..self.place };
+        self.place.step = self.place.step.saturating_add(2);
     }
 
     /// Whether some index has a prefix of this key.
@@ -257,6 +268,7 @@ impl Delta {
             self.walk_some(documents, (self.queue.count() / 4).clamp(DELIVERED_CHANGES_MAX, BEHIND_CHANGES / 4));
         }
         let (mut news, mut weight) = (Vec::new(), Weight::default());
+        let mut may_wait = self.cores_count > 1 && self.pending.is_none();
         while weight.changes_count < DELIVERED_CHANGES_MAX
             && weight.bytes < DELIVERED_BYTES_MAX
             && self.pending.as_ref().is_none_or(|pending| pending.left_count > 0)
@@ -264,6 +276,7 @@ impl Delta {
         {
             weight.changes_count += 1;
             weight.evicted_bytes += change.evicted_bytes();
+            may_wait &= matches!(change, Change::Written { .. });
             weight.bytes += self.extract(change, documents, &mut news);
             self.pending.iter_mut().for_each(|pending| pending.left_count -= 1);
         }
@@ -271,10 +284,12 @@ impl Delta {
         if news.is_empty() && passed.is_none() {
             return None;
         }
-        let Outbox { sent, sum, last_number } = &mut self.outbox;
+        let Outbox { sent, sum, last_number, .. } = &mut self.outbox;
         *last_number += 1;
         *sum = sum.combined(weight, usize::saturating_add);
-        let delivery = Immutable::new(Delivery { number: *last_number, news, passed, backlog: self.queue.count() });
+        let fill = if may_wait { weight.fill() } else { Delivery::FULL };
+        let backlog = self.queue.count();
+        let delivery = Immutable::new(Delivery { number: *last_number, news, fill, passed, backlog });
         sent.push_back((delivery.clone(), weight));
         Some(delivery)
     }
@@ -363,7 +378,7 @@ impl Delta {
 
     fn queue_key(&mut self, key: &[u8], slot: Slot) {
         self.break_seal();
-        if self.queue.push_key(key, slot) {
+        if self.queue.push_key(key, slot, self.place) {
             self.is_outrun = self.is_behind();
         }
     }
@@ -398,13 +413,16 @@ impl Delta {
     }
 
     /// Adds the news for a change, and returns their bytes.
-    fn extract(&mut self, change: Change, documents: &dyn Documents, news: &mut Vec<News>) -> usize {
+    fn extract(&mut self, change: Change, documents: &dyn Documents, news: &mut Vec<(Timestamp, News)>) -> usize {
+        let place = if let Change::Written { place, .. } = change { place } else { self.place };
+        let place = place.max(self.outbox.last_place);
+        self.outbox.last_place = place;
         let (key, slot, cause, first_revision) = match change {
-            Change::Written { key, slot, evicted_bytes: None } => (key, slot, Cause::Change, 0),
+            Change::Written { key, slot, evicted_bytes: None, .. } => (key, slot, Cause::Change, 0),
             Change::Written { key, slot, .. } => (key, slot, Cause::Eviction, 0),
             Change::Walked { key, slot, first_revision } => (key, slot, Cause::Walk, first_revision),
-            Change::Dropped(slots) => return size_of_val(news.push_mut(News::Dropped(slots))),
-            Change::Built(below) => return size_of_val(news.push_mut(News::Built(below))),
+            Change::Dropped(slots) => return size_of_val(news.push_mut((place, News::Dropped(slots)))),
+            Change::Built(below) => return size_of_val(news.push_mut((place, News::Built(below)))),
         };
         let Some(all) = &self.definitions else { return 0 };
         let (mut earlier, mut time, mut bytes) = (Earlier::Unchanged, documents.now(), 0);
@@ -424,13 +442,20 @@ impl Delta {
             }
             let outcome = outcome.unwrap_or(Err(Rejection::Unwanted));
             bytes += size_of::<News>() + key.len() + outcome.as_ref().map_or(0, Record::memory_bytes);
-            news.push(News::Document(Extract { index, key: key.clone(), slot, cause, outcome }));
+            news.push((place, News::Document(Extract { index, key: key.clone(), slot, cause, outcome })));
         }
         bytes
     }
 }
 
 impl Weight {
+    /// As in [`Delivery`]. It is full with the changes or the bytes of one whole delivery.
+    fn fill(self) -> usize {
+        let by_changes = (self.changes_count * Delivery::FULL).div_ceil(DELIVERED_CHANGES_MAX);
+        let by_bytes = self.bytes.saturating_mul(Delivery::FULL).div_ceil(DELIVERED_BYTES_MAX);
+        by_changes.max(by_bytes).min(Delivery::FULL)
+    }
+
     fn combined(self, other: Weight, combine: fn(usize, usize) -> usize) -> Weight {
         Weight {
             changes_count: combine(self.changes_count, other.changes_count),

@@ -7,6 +7,7 @@ use super::queue::Change;
 use super::versions::Versions;
 use super::walk::Walk;
 use crate::base::slot::SlotSet;
+use crate::base::timestamp::Timestamp;
 use crate::search::catalog::Version;
 
 /// What the delta of one core has of some slots.
@@ -16,6 +17,8 @@ pub struct MovedDelta {
     /// The slots that the walk has not finished, and the first revision that needs them.
     unwalked: Option<(SlotSet, u64)>,
     changes: Vec<Change>,
+    /// No later news of these slots may overtake what the core has delivered up to this place.
+    last_place: Timestamp,
     versions: Versions,
     doc_bytes: BTreeMap<Version, usize>,
 }
@@ -28,6 +31,7 @@ impl Delta {
             revision: self.revision(),
             unwalked: self.walk.first_revision().map(|first| (self.walk.unfinished_slots().common(slots), first)),
             changes: self.queue.take_slots(slots),
+            last_place: self.outbox.last_place,
             versions: self.versions.take_slots(slots),
             doc_bytes: self.doc_bytes.clone(),
         })
@@ -41,6 +45,7 @@ impl Delta {
             self.walk = Walk::default();
         }
         let Some(moved) = moved.map(|moved| *moved) else { return self.add_slots(slots) };
+        self.outbox.last_place = self.outbox.last_place.max(moved.last_place);
         self.versions.put_slots(slots, moved.versions);
         self.doc_bytes.extend(moved.doc_bytes);
         moved.changes.into_iter().for_each(|change| self.queue.push(change));

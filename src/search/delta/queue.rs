@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::base::hash::HashSet;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::timestamp::Timestamp;
 
 /// From this length on, the queue takes each key only once. A script may write a few large documents very often.
 const LONG_QUEUE: usize = 1024;
@@ -15,6 +16,7 @@ pub enum Change {
     Written {
         key: Box<[u8]>,
         slot: Slot,
+        place: Timestamp,
         evicted_bytes: Option<usize>,
     },
     /// The walk has found a key for the indexes from this revision of the catalog on.
@@ -69,9 +71,9 @@ impl Queue {
     }
 
     /// Queues a key, unless it is known to be queued. Returns whether the queue has grown.
-    pub fn push_key(&mut self, key: &[u8], slot: Slot) -> bool {
+    pub fn push_key(&mut self, key: &[u8], slot: Slot, place: Timestamp) -> bool {
         let is_new = !self.ends_with(key) && (self.changes.len() < LONG_QUEUE || self.keys.insert(key.into()));
-        self.changes.extend(is_new.then(|| Change::Written { key: key.into(), slot, evicted_bytes: None }));
+        self.changes.extend(is_new.then(|| Change::Written { key: key.into(), slot, place, evicted_bytes: None }));
         is_new
     }
 

@@ -4,6 +4,7 @@ use super::record::{Record, Rejection};
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::{Immutable, Observer};
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::timestamp::Timestamp;
 use crate::search::catalog::Version;
 
 /// Why a key was read.
@@ -40,11 +41,19 @@ pub enum News {
 pub struct Delivery {
     /// Counts the deliveries of the core, from 1 on.
     pub number: u64,
-    pub news: Vec<News>,
+    /// Each with its place in the order of the node's writes. The places of one core never fall, nor those of a slot that moves.
+    pub news: Vec<(Timestamp, News)>,
+    /// The share of the room for waiting deliveries that it takes, from 0 to [`Delivery::FULL`].
+    pub fill: usize,
     /// The cut that follows them.
     pub passed: Option<Passed>,
     /// How many changes the core has still to deliver.
     pub backlog: usize,
+}
+
+impl Delivery {
+    /// Deliveries may wait for those of other cores until the sum of their `fill` reaches this. No core stops below that.
+    pub const FULL: usize = 1 << 16;
 }
 
 /// Tells a core that the indexes have its deliveries up to a number.

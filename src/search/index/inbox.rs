@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::delivery::{Delivery, Pins, Receipt};
+use super::due::DueQueue;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::immutable::{Immutable, Observer};
 
@@ -40,7 +41,7 @@ struct Running {
 /// The deliveries that the indexes do not have yet.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    due: VecDeque<(CoreId, Immutable<Delivery>)>,
+    pub(super) due: DueQueue,
     /// Those behind the running cut.
     held: VecDeque<(CoreId, Immutable<Delivery>)>,
     sources: BTreeMap<CoreId, Source>,
@@ -74,7 +75,10 @@ impl Inbox {
                 source.unwalked.clone_from(&passed.unwalked);
             }
         }
-        self.due.push_back((from, delivery));
+        self.due.push(from, delivery);
+        if self.is_cutting() {
+            self.due.hurry();
+        }
     }
 
     /// Repeats the last receipt for a core, which may be on its way.
@@ -101,7 +105,7 @@ impl Inbox {
     pub fn end_cut(&mut self) -> bool {
         let is_complete = self.due.is_empty() && self.is_answered();
         let Some(running) = self.running.take_if(|_| is_complete) else { return false };
-        self.due.append(&mut self.held);
+        self.release_held();
         self.has_news = true;
         self.is_at_cut = running.is_exact && self.changed(running.unasked).is_empty();
         if !self.is_at_cut {
@@ -115,30 +119,32 @@ impl Inbox {
         self.running = None;
         self.is_at_cut = false;
         self.has_news = true;
-        self.due.append(&mut self.held);
+        self.release_held();
+        self.due.hurry();
         self.sources.values_mut().for_each(|source| source.seal = None);
     }
 
     /// Whether a delivery can be applied, or a cut ended.
     pub fn has_work(&self) -> bool {
-        !self.due.is_empty() || self.is_answered()
+        self.due.is_ready() || self.is_answered()
     }
 
     /// How many changes the core of the next delivery had left.
     pub fn next_backlog(&self) -> usize {
-        self.due.front().map_or(0, |(_, delivery)| delivery.backlog)
+        self.due.next_backlog()
     }
 
-    /// The delivery that is being applied.
-    pub(super) fn current(&mut self) -> Option<(CoreId, Immutable<Delivery>)> {
-        self.is_at_cut &= self.due.is_empty();
-        self.due.front().cloned()
+    /// The index in `due` of the delivery whose next news must be applied now.
+    pub(super) fn choose(&mut self) -> Option<usize> {
+        self.due.choose().inspect(|_| self.is_at_cut = false)
     }
 
-    pub(super) fn end_current(&mut self) {
-        if let Some((from, delivery)) = self.due.pop_front() {
-            self.sources.entry(from).or_default().applied_number = delivery.number;
-        }
+    /// Removes a delivery that has been applied. Returns its core, and the receipt for that.
+    pub(super) fn end(&mut self, index: usize) -> (CoreId, Receipt) {
+        let due = self.due.remove(index);
+        let number = due.delivery.number;
+        self.sources.entry(due.from).or_default().applied_number = number;
+        (due.from, Receipt { number, doc_bytes: due.progress.doc_bytes.into_iter().collect() })
     }
 
     pub(super) fn last_cut(&self) -> u64 {
@@ -158,6 +164,7 @@ impl Inbox {
     /// Begins a cut, and returns the pins of the earlier ones. Each of the `asked` cores must get a [seal](Inbox::seal).
     pub(super) fn begin_cut(&mut self, asked: CoreSet, unasked: CoreSet) -> Pins {
         assert!(self.running.is_none(), "one cut is under way at a time");
+        self.due.hurry();
         self.last_cut += 1;
         self.is_at_cut = false;
         self.running = Some(Running { awaited: asked, unasked, is_settled: unasked.is_empty(), is_exact: true });
@@ -203,6 +210,10 @@ impl Inbox {
         let build_of = |core| self.sources.get(&core)?.unwalked.iter().rfind(|(first, _)| *first <= revision);
         let shares = self.unbuilt(cores, revision).iter().map(|core| build_of(core).map_or(1.0, |(_, share)| *share));
         shares.fold(0.0, f64::max)
+    }
+
+    fn release_held(&mut self) {
+        self.held.drain(..).for_each(|(from, delivery)| self.due.push(from, delivery));
     }
 
     fn is_answered(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The indexes of a node. Core 0 changes them, and any core reads a `view` of them. They know no core's keys.
 //!
-//! The cores send a `delivery` of the `record`s that they have changed, and the `inbox` orders these. An index (`one`) has a
+//! The cores send a `delivery` of the `record`s that they have changed, and the `inbox` orders those that are `due`.
+//! An index (`one`) has a
 //! `part` with `doc_vectors`, and with `segment`s that `merge` keeps few. A segment has a `dictionary` or `numbers` for each
 //! field. Neither a write nor a turn visits all indexes.
 
@@ -8,6 +9,7 @@ mod delivery;
 mod dictionary;
 mod doc_set;
 mod doc_vectors;
+mod due;
 mod expiries;
 mod garbage;
 mod graph_files;
@@ -32,6 +34,7 @@ use std::ops::Bound;
 pub use delivery::{Cause, Cut, Delivery, Extract, News, Passed, Pins, Receipt};
 pub use dictionary::{Dictionary, TermId};
 pub use doc_set::{Doc, DocSet};
+use due::Progress;
 use garbage::Garbage;
 use graph_files::GraphFiles;
 pub use graph_files::{GraphName, GraphRequest};
@@ -40,7 +43,6 @@ pub use live::Live;
 use one::Index;
 pub use postings::{Occurrence, Postings, doc_of};
 pub use record::{Record, Rejection};
-use segment::DocId;
 pub use segment::{DocFacts, Segment};
 pub use sizes::Sizes;
 pub use view::{Claim, DocRef, Lack, Member, Moment, SlotView, Status, View, Wish};
@@ -65,17 +67,6 @@ struct Upkeep {
     garbage: Garbage,
 }
 
-/// How far the current delivery has been applied.
-#[derive(Debug, Default)]
-struct Progress {
-    news_count: usize,
-    /// Within the news of dropped slots: the last index that is done, and the next document.
-    swept: Option<Version>,
-    next: (Version, DocId),
-    /// For the receipt.
-    doc_bytes: BTreeMap<Version, usize>,
-}
-
 /// All indexes of a node.
 #[derive(Debug, Default)]
 pub struct Indexes {
@@ -85,7 +76,6 @@ pub struct Indexes {
     /// The cores that can have slots.
     cores: CoreSet,
     pub inbox: Inbox,
-    progress: Progress,
     /// What the cores must be told, in this order.
     pub receipts: Vec<(CoreId, Receipt)>,
     /// An index that has more documents which had expired at this time than a claim could remove.
@@ -214,6 +204,9 @@ impl Indexes {
     /// from waking them.
     pub fn have_writes_ended(&mut self) -> bool {
         let is_busy = std::mem::take(&mut self.inbox.has_received) || self.inbox.is_cutting() || self.inbox.has_work();
+        if !is_busy {
+            self.inbox.due.hurry();
+        }
         !(is_busy || self.all.is_empty() || self.inbox.changed(self.cores).is_empty())
     }
 
@@ -247,26 +240,29 @@ impl Indexes {
 
     /// Takes a step of applying the deliveries. Returns false if none is due.
     pub fn apply_next(&mut self, now: UnixMillis) -> bool {
-        let Some((from, delivery)) = self.inbox.current() else { return false };
+        let Some(chosen) = self.inbox.choose() else { return false };
         if self.expiring.is_some() {
             self.expire_some();
             return true;
         }
-        match delivery.news.get(self.progress.news_count) {
-            Some(News::Document(extract)) => self.update(extract, now),
-            Some(News::Dropped(slots)) if self.sweep(slots) => return true,
-            Some(News::Built(below)) if self.revision.is_some() => {
+        let due = self.inbox.due.at(chosen);
+        let from = due.from;
+        let delivery = due.delivery.clone();
+        let mut progress = std::mem::take(&mut due.progress);
+        let mut is_applied = true;
+        match delivery.news.get(progress.news_count) {
+            Some((_, News::Document(extract))) => self.update(extract, now, &mut progress),
+            Some((_, News::Dropped(slots))) => is_applied = !self.sweep(slots, &mut progress),
+            Some((_, News::Built(below))) if self.revision.is_some() => {
                 self.inbox.note_built(from, *below);
                 self.review_builds();
             }
             _ => {}
         }
-        self.progress.news_count += 1;
-        if self.progress.news_count >= delivery.news.len() {
-            let doc_bytes = std::mem::take(&mut self.progress).doc_bytes.into_iter().collect();
-            self.receipts.push((from, Receipt { number: delivery.number, doc_bytes }));
-            self.inbox.end_current();
-        }
+        progress.news_count += usize::from(is_applied);
+        let has_ended = progress.news_count >= delivery.news.len();
+        self.inbox.due.at(chosen).progress = progress;
+        self.receipts.extend(has_ended.then(|| self.inbox.end(chosen)));
         true
     }
 
@@ -296,13 +292,13 @@ impl Indexes {
         self.upkeep.review(id, index);
     }
 
-    fn update(&mut self, extract: &Extract, now: UnixMillis) {
+    fn update(&mut self, extract: &Extract, now: UnixMillis, progress: &mut Progress) {
         let Some(index) = self.all.get_mut(&extract.index) else { return };
         let _scope = Account::Data.enter();
         // The numbers of different nodes are in the order of time, to the millisecond.
         self.last_sequence = (self.last_sequence + 1).max(now.get().unsigned_abs() << 20);
         self.failures_count += u64::from(index.update(extract, self.last_sequence, &mut self.upkeep.garbage));
-        self.progress.doc_bytes.extend(index.part.as_ref().map(|part| (extract.index, part.doc_bytes())));
+        progress.doc_bytes.extend(index.part.as_ref().map(|part| (extract.index, part.doc_bytes())));
         self.upkeep.review(extract.index, index);
     }
 
@@ -319,9 +315,9 @@ impl Indexes {
     }
 
     /// Removes some documents of these slots. Returns false if none were left.
-    fn sweep(&mut self, slots: &SlotSet) -> bool {
+    fn sweep(&mut self, slots: &SlotSet, progress: &mut Progress) -> bool {
         let _scope = Account::Data.enter();
-        let Progress { swept, next, .. } = &mut self.progress;
+        let Progress { swept, next, .. } = progress;
         let mut rest = self.all.range_mut((swept.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let (last_id, first) = std::mem::take(next);
         let Some((id, index)) = rest.next() else {

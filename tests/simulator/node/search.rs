@@ -150,3 +150,30 @@ fn a_load_behind_a_sorting_gives_the_stored_value() {
         node.expect(client, &format!("FT.AGGREGATE i * SORTBY 1 @c {rest}"), &["[:1, ['c', 'Xk']]"]);
     }
 }
+
+#[test]
+fn documents_with_equal_scores_come_in_the_order_of_their_writes() {
+    let mut node = TestNode::new(4, "cluster-enabled no");
+    let client = node.client(2);
+    node.expect(client, &format!("FT.CREATE i SCHEMA n NUMERIC\n{COUNT}"), &["+OK", "[:0]"]);
+    let keys: Vec<String> = (0..12).map(|at| node.key([3, 1, 0, 3, 2, 1][at % 6], &format!("k{at}"))).collect();
+    let writes = String::from_iter(keys.iter().map(|key| format!("HSET {key} n 1\n")));
+    let script = "EVAL \"for _, key in ipairs(KEYS) do redis.call('HSET', key, 'n', 1) end\"";
+    let requests = [
+        writes.trim_end().to_owned(),
+        format!("MULTI\n{writes}EXEC"),
+        format!("WATCH other\nMULTI\n{writes}EXEC"),
+        format!("{script} {} {}", keys.len(), keys.join(" ")),
+    ];
+    for request in requests {
+        node.hold(3);
+        node.send(client, &request);
+        node.settle();
+        node.release(3);
+        node.settle();
+        node.frames(client);
+        let found = node.call(client, "FT.SEARCH i @n:[1,1] NOCONTENT LIMIT 0 20");
+        assert_eq!(Vec::from_iter(found.items()[1..].iter().map(|key| key.text())), keys, "{request}");
+        node.expect(client, &format!("DEL {}\n{COUNT}", keys.join(" ")), &[":12", "[:0]"]);
+    }
+}

@@ -76,3 +76,15 @@ fn a_replica_applies_the_sketches_and_suggestions_of_its_primary() {
         ["BF.INSERT g E 3 ITEMS a;BF.INSERT h Nx C 1 ITEMS a", "BF.ADD h b", "BF.INFO g EXPANSION", "[:3]"],
     ]);
 }
+
+#[test]
+fn a_replica_applies_the_long_json_paths_of_its_primary() {
+    let indexes = format!("$[{}]", vec!["1"; 70_000].join(","));
+    let nested = format!("$[?({}@>1{})]", "(".repeat(250), ")".repeat(250));
+    check_rows(&[
+        ["JSON.SET a $ [1,2]", &format!("JSON.SET a {indexes} 3"), "JSON.GET a", "'[1,3]'"],
+        ["JSON.SET b $ [1,2]", &format!("JSON.NUMINCRBY b {nested} 3"), "JSON.GET b", "'[1,5]'"],
+        ["JSON.SET c $ [1,2]", &format!("JSON.DEL c ${}", "[0]".repeat(600)), "JSON.GET c", "'[1,2]'"],
+        ["JSON.SET d $ [1,2]", &format!("JSON.MSET d {nested} 4"), "JSON.GET d", "'[1,4]'"],
+    ]);
+}

@@ -53,7 +53,12 @@ impl<'a> PathText<'a> {
 
     #[inline]
     fn parse(self) -> Result<Path<'a>, CommandError> {
-        Path::parse(self.0).map_err(|error| self.syntax_error(error))
+        self.parse_as(Strictness::Client)
+    }
+
+    #[inline]
+    fn parse_as(self, strictness: Strictness) -> Result<Path<'a>, CommandError> {
+        Path::parse_as(self.0, strictness).map_err(|error| self.syntax_error(error))
     }
 
     #[cold]

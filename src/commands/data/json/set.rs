@@ -1,7 +1,7 @@
 //! The commands that put values into a document or take them out: SET, MSET, MERGE, DEL and CLEAR.
 
 use super::targets::{Growth, Targets, Update, before_write, copies, reply_length, write};
-use super::{PathText, budget, parse_value, precision, wrong_arity};
+use super::{PathText, budget, parse_value, precision, strictness, wrong_arity};
 use crate::base::hash::HashMap;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
@@ -9,7 +9,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
-use crate::keyspace::modules::json::{Document, Editor, Entries, Json, Location, Parsed, Step};
+use crate::keyspace::modules::json::{Document, Editor, Entries, Json, Location, Parsed, Step, Strictness};
 use crate::resp::Args;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Placement {
     /// `None` if the command has nothing to do.
     fn find(
         root: Option<Json<'_>>,
-        text: PathText<'_>,
+        (text, strictness): (PathText<'_>, Strictness),
         condition: Condition,
         mode: Mode,
         budget: &mut Budget,
@@ -55,7 +55,7 @@ impl Placement {
                 _ => Err(CommandError::text_static("ERR new objects must be created at the root")),
             };
         };
-        let (path, mut replaced_bytes) = (text.parse()?, 0_usize);
+        let (path, mut replaced_bytes) = (text.parse_as(strictness)?, 0_usize);
         let mut targets = Targets::find(&path, root, budget, |value, _| {
             replaced_bytes = replaced_bytes.saturating_add(if mode == Mode::Replace { value.size_bytes() } else { 0 });
             Ok(true)
@@ -167,7 +167,8 @@ fn put(
     converted: Option<&[u8]>,
 ) -> CommandResult {
     let (text, mut budget) = (PathText::at(args, 2), budget(cx));
-    let Some(placement) = before_write(cx, &args[1], |root| Placement::find(root, text, condition, mode, &mut budget))?
+    let path = (text, strictness(cx));
+    let Some(placement) = before_write(cx, &args[1], |root| Placement::find(root, path, condition, mode, &mut budget))?
     else {
         cx.reply.null();
         return Ok(());
@@ -262,8 +263,9 @@ fn plan_several(
     let (mut budget, mut assignments, mut copied_bytes) = (budget(cx), Vec::new(), 0_usize);
     for at in (1..args.len()).step_by(3) {
         let (key, text, value) = (&args[at], PathText::at(args, at + 1), parse_value(cx, &args[at + 2], "")?);
+        let path = (text, strictness(cx));
         let mut find =
-            |root: Option<Json<'_>>| Placement::find(root, text, Condition::Always, Mode::Replace, &mut budget);
+            |root: Option<Json<'_>>| Placement::find(root, path, Condition::Always, Mode::Replace, &mut budget);
         let draft = drafts.get_mut(key);
         let placement = match &draft {
             // Redis finds all paths before the first change, and skips one that an earlier value has made invalid.
@@ -315,7 +317,7 @@ pub fn delete(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     // A filter can select a scalar root too. As in Redis, only a path without segments removes the key.
     let text = PathText::at(args, 2);
-    let is_root = text.parse()?.is_root();
+    let is_root = text.parse_as(strictness(cx))?.is_root();
     let mut update =
         Update::plan(cx, args, text, Growth::default(), |_, location| Ok(is_root || !location.0.is_empty()))?;
     update.targets.keep_outermost();

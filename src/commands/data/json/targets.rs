@@ -218,8 +218,9 @@ impl<'a> Update<'a> {
         accepts: impl FnMut(Json<'_>, Location<'_>) -> Result<bool, CommandError>,
     ) -> Result<Update<'a>, CommandError> {
         let mut budget = budget(cx);
+        let strictness = strictness(cx);
         let (targets, size_bytes, is_legacy) = before_write(cx, &args[1], |root| {
-            let (root, path) = (root.ok_or(NO_KEY)?, text.parse()?);
+            let (root, path) = (root.ok_or(NO_KEY)?, text.parse_as(strictness)?);
             Ok((Targets::find(&path, root, &mut budget, accepts)?, root.size_bytes(), path.is_legacy))
         })?;
         targets.check(cx, size_bytes, growth)?;

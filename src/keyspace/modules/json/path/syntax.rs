@@ -16,11 +16,11 @@ use super::{Dialect, Operand, Operator, Path, Query, Segment, Selector, Slice, T
 use crate::keyspace::modules::json::strings::{control_character, push_escaped, read_unicode_escape};
 use crate::keyspace::modules::json::{Document, Json, Strictness, parse};
 
-/// The most segments of a path, those in its filters included.
+/// The most segments of a client's path, those in its filters included.
 const SEGMENTS_MAX: usize = 512;
-/// The most selectors and operands of a path.
+/// The most selectors and operands of a client's path.
 const TERMS_MAX: usize = 1 << 16;
-/// How deeply filters, parentheses and functions may enclose each other.
+/// How deeply filters, parentheses and functions may enclose each other. A primary's may nest as deeply as its documents.
 const NESTING_MAX: usize = 32;
 /// The largest integer of the RFC.
 const RFC_INTEGER_MAX: u64 = (1 << 53) - 1;
@@ -50,10 +50,21 @@ pub fn with_root(text: &[u8]) -> Vec<u8> {
 }
 
 impl<'t> Path<'t> {
+    /// Reads the path of a client.
+    ///
+    /// # Errors
+    /// As [`Path::parse_as`].
+    #[inline]
+    pub fn parse(text: &'t [u8]) -> Result<Path<'t>, PathError> {
+        Path::parse_as(text, Strictness::Client)
+    }
+
+    /// Reads a path. One that a primary has accepted may have any length.
+    ///
     /// # Errors
     /// The error of the dialect in which more of the text is sound.
     #[inline]
-    pub fn parse(text: &'t [u8]) -> Result<Path<'t>, PathError> {
+    pub fn parse_as(text: &'t [u8], strictness: Strictness) -> Result<Path<'t>, PathError> {
         if matches!(text, b"$" | b".") {
             return Ok(Path {
                 segments: Vec::new(),
@@ -62,8 +73,8 @@ impl<'t> Path<'t> {
                 is_legacy: text == b".",
             });
         }
-        Reader::read(text, Dialect::Redis, is_legacy(text)).or_else(|first| {
-            Reader::read(text, Dialect::Rfc, !text.starts_with(b"$"))
+        Reader::read(text, Dialect::Redis, is_legacy(text), strictness).or_else(|first| {
+            Reader::read(text, Dialect::Rfc, !text.starts_with(b"$"), strictness)
                 .map_err(|second| if second.offset > first.offset { second } else { first })
         })
     }
@@ -73,6 +84,7 @@ struct Reader<'t> {
     text: &'t [u8],
     at: usize,
     is_rfc: bool,
+    is_limited: bool,
     has_escape: bool,
     nesting: usize,
     segments_count: usize,
@@ -82,9 +94,11 @@ struct Reader<'t> {
 type Read<T> = Result<T, PathError>;
 
 impl<'t> Reader<'t> {
-    fn read(text: &'t [u8], dialect: Dialect, is_legacy: bool) -> Read<Path<'t>> {
+    fn read(text: &'t [u8], dialect: Dialect, is_legacy: bool, strictness: Strictness) -> Read<Path<'t>> {
         let (at, is_rfc) = (usize::from(!is_legacy), dialect == Dialect::Rfc);
-        let mut reader = Reader { text, at, is_rfc, has_escape: false, nesting: 0, segments_count: 0, terms_count: 0 };
+        let is_limited = strictness == Strictness::Client;
+        let mut reader =
+            Reader { text, at, is_rfc, is_limited, has_escape: false, nesting: 0, segments_count: 0, terms_count: 0 };
         let mut segments = Vec::new();
         if is_legacy && !text.starts_with(b".") {
             segments.push(Segment { descends: false, selector: reader.behind_dot(true)? });
@@ -144,7 +158,7 @@ impl<'t> Reader<'t> {
     }
 
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
-        if self.nesting == NESTING_MAX {
+        if self.nesting == if self.is_limited { NESTING_MAX } else { Strictness::Stored.depth_max() } {
             return self.fail("at most 32 levels of filters and parentheses");
         }
         self.nesting += 1;
@@ -156,7 +170,11 @@ impl<'t> Reader<'t> {
 
     fn count_term(&mut self) -> Read<()> {
         self.terms_count += 1;
-        if self.terms_count > TERMS_MAX { self.fail("at most 65536 selectors and operands") } else { Ok(()) }
+        if self.terms_count > TERMS_MAX && self.is_limited {
+            self.fail("at most 65536 selectors and operands")
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads segments as long as there are some. Leaves the white space behind the last one.
@@ -174,7 +192,7 @@ impl<'t> Reader<'t> {
                 return Ok(());
             };
             self.segments_count += 1;
-            if self.segments_count > SEGMENTS_MAX {
+            if self.segments_count > SEGMENTS_MAX && self.is_limited {
                 return self.fail("at most 512 segments");
             }
             segments.push(Segment { descends, selector });

@@ -127,8 +127,6 @@ pub struct Errand {
     pub timeout_ms: Option<u64>,
     /// A replica has forwarded the command. It gets the reply in this version, within a bulk string.
     pub forwarded_in: Option<RespVersion>,
-    /// The job reads keys of several cores together, so it must end while this core has all keys.
-    pub needs_all_keys: bool,
 }
 
 /// A job that its handler has not ended.
@@ -334,7 +332,9 @@ fn run_series(core: &mut Core, task: &mut SeriesTask, end_ns: u64, end_bytes: is
     let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
     let view = core.cluster.enabled.then(|| slot_view(core, Some(core.id)));
     let slots = || view.clone().unwrap_or_default();
-    task.run(&mut core.keyspace, (&core.accounts, &core.config), &slots, &is_over)
+    let here = loans::here(core);
+    let has_slot = |slot| here.contains(core.owners.owner(slot));
+    task.run((&mut core.keyspace, &has_slot), (&core.accounts, &core.config), &slots, &is_over)
         .transpose()
         .map_or(Progress::Paused, Progress::Done)
 }
@@ -401,7 +401,7 @@ pub fn note_viewed(core: &mut Core, client: ClientRef) {
 pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) -> Result<bool, CommandError> {
     let has_keys = has_all_documents(&cx.core);
     // A task over borrowed keys must end before they go back.
-    let may_defer = may_defer(&cx.core) && !(has_keys && (errand.needs_all_keys || cx.core.is_borrowing()));
+    let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.is_borrowing());
     check_place(&cx.core)?;
     let end_ns = match errand.timeout_ms {
         _ if may_defer => TimeSlice::of_requests(cx.core.stats.last_instant_ns, 0).end_ns(),

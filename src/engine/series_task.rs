@@ -6,7 +6,7 @@
 use super::accounts::Accounts;
 use super::accounts::rights::Request;
 use super::table::table;
-use crate::base::slot::SlotSet;
+use crate::base::slot::{Slot, SlotSet};
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::keyspace::modules::time_series::{Query, QueryKind, Refusal, Selection};
@@ -56,9 +56,12 @@ impl SeriesTask {
 
     /// Goes on in the core's keyspace, and in all that it has borrowed, until its slice `is_over`. `None` if the
     /// task has not ended. `slots` is only called in a cluster.
+    ///
+    /// # Errors
+    /// The query is refused. Or it is interrupted, because its slots have left, or LATEST needs a key of another core.
     pub fn run(
         &mut self,
-        keyspace: &mut Keyspace,
+        (keyspace, has_slot): (&mut Keyspace, &dyn Fn(Slot) -> bool),
         (accounts, config): (&Accounts, &Config),
         slots: &dyn Fn() -> SlotView,
         is_over: &dyn Fn() -> bool,
@@ -79,6 +82,9 @@ impl SeriesTask {
             let no_touch = std::mem::replace(&mut keyspace.no_touch, !order.touches);
             let step = running.selection.step(&running.query, keyspace, &may_read);
             keyspace.no_touch = no_touch;
+            if !running.selection.take_source_slots().all(has_slot) {
+                return Err(Failure::Interrupted);
+            }
             match step.map_err(|refusal| Failure::Refused(error_of(refusal)))? {
                 Some(partial) => break partial,
                 None if is_over() => return Ok(None),

@@ -85,7 +85,7 @@ impl<'a> SearchCall<'a> {
     fn run(&self, cx: &mut FirstContext<'_>, job: Job, timeout_ms: Option<u64>) -> Result<bool, CommandError> {
         search::begin(
             cx,
-            Errand { job, timeout_ms, forwarded_in: self.is_forwarded.then_some(self.resp), needs_all_keys: false },
+            Errand { job, timeout_ms, forwarded_in: self.is_forwarded.then_some(self.resp) },
             self.attempt,
         )
     }

@@ -2,12 +2,9 @@
 
 use super::SearchCall;
 use crate::engine::context::FirstContext;
-use crate::engine::error::CommandError;
-use crate::engine::gate::span;
 use crate::engine::search::{self, Errand};
 use crate::engine::series_task::{self, error_of};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::engine::table::table;
 use crate::keyspace::modules::time_series::write_merged;
 use crate::resp::{Args, Reply, ReplyBuffer};
 use crate::search::job::{ClusterCall, Job, SeriesOrder};
@@ -17,12 +14,6 @@ use crate::search::job::{ClusterCall, Job, SeriesOrder};
 fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
     let query = series_task::parse(args)?;
-    let follows_rules =
-        table().find_recorded(&args[0], None).is_some_and(|it| span::reaches_linked_keys(it.spec(), args));
-    if follows_rules && !cx.core.cluster.enabled && !cx.core.has_all_keys() {
-        // Only the gate can get it the keys of other cores, and the slots were spread after it had passed.
-        return Err(CommandError::text_static("TRYAGAIN The keys have moved to other cores during the command"));
-    }
     let cluster = cx.core.cluster.enabled.then(|| {
         let cluster = call.for_cluster(cx);
         ClusterCall { reads_replica: cluster.reads_replica && cx.caller.routing.is_readonly(), ..cluster }
@@ -33,7 +24,7 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         write_merged(&query, partials, &mut Reply::new(&mut buffer, resp)).await.map_err(error_of)?;
         Ok(buffer)
     });
-    let errand = Errand { job, timeout_ms: None, forwarded_in: None, needs_all_keys: follows_rules };
+    let errand = Errand { job, timeout_ms: None, forwarded_in: None };
     search::begin(cx, errand, call.attempt).map(drop)
 }
 

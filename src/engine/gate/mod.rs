@@ -469,7 +469,6 @@ pub(super) fn place(
             _ if core.facts.cores_count == 1 => Span::NoKeys,
             _ if spec.is_publish() => return settled(publisher(), None),
             Place::Every if flush::drops_all_keys(spec) => Span::AllKeys,
-            _ if spec.run.is_for_first_core() && span::reaches_linked_keys(spec, args) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),
         };

@@ -251,6 +251,9 @@ pub trait Requests {
     /// Runs or refuses a call that a driver has kept, without another wait. `sequence` is that of its reply.
     fn run_call(&mut self, call: &Call<'_>, sequence: u32);
 
+    /// Like `run_call`, but the call first waits for a loan of all keys.
+    fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
+
     /// Runs this core's share of a command of all cores.
     fn run_share(&mut self, call: &Call<'_>) -> Share;
 

@@ -13,8 +13,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use libmimalloc_sys::{
-    mi_heap_area_t, mi_heap_visit_blocks, mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
-    mi_option_set_default, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
+    mi_heap_area_t, mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_heap_visit_blocks,
+    mi_is_in_heap_region, mi_option_get, mi_option_set, mi_option_set_default, mi_option_t,
+    mi_unsafe_heap_page_is_under_utilized,
 };
 
 use super::allocator::heap_of;
@@ -198,7 +199,8 @@ pub fn prepare_purge(goes_on: &mut dyn FnMut(usize) -> bool) -> bool {
     }
     let mut state: Visit<'_> = (0, goes_on);
     // SAFETY: the heap is this thread's own. Outside of the scope of data, `goes_on` cannot allocate from it.
-    let has_ended = unsafe { mi_heap_visit_blocks(heap_of(Account::Data), false, Some(visit), (&raw mut state).cast()) };
+    let has_ended =
+        unsafe { mi_heap_visit_blocks(heap_of(Account::Data), false, Some(visit), (&raw mut state).cast()) };
     // A heap without pages also counts as a visit that was stopped.
     !has_ended && state.0 > 0
 }

@@ -286,6 +286,10 @@ impl Requests for CoreServer {
         self.run_at_once(Work::call(call, sequence));
     }
 
+    fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32) {
+        super::reruns::begin(self, Work::call(call, sequence));
+    }
+
     fn run_share(&mut self, call: &Call<'_>) -> Share {
         CoreServer::run_share(self, call)
     }

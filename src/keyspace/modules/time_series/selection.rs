@@ -12,7 +12,7 @@ use super::candidates::{Candidates, Step};
 use super::query::ShownLabels;
 use super::range::{RangeReader, put_row};
 use super::{Query, QueryKind, Refusal, Sample, TimeSeries};
-use crate::base::slot::SlotSet;
+use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::keyspace::{Key, Keyspace, Lookup};
 
 /// The largest partial result.
@@ -35,6 +35,7 @@ pub struct Selection {
     candidates: Option<Candidates>,
     reading: Option<Reading>,
     partial: Vec<u8>,
+    source_slots: Vec<Slot>,
 }
 
 /// The series whose record is being written.
@@ -49,7 +50,21 @@ struct Reading {
 impl Selection {
     /// Selects among the series of one database, in these slots or in all. Slots that are being imported never count.
     pub fn new(db: usize, slots: Option<SlotSet>) -> Selection {
-        Selection { db, slots: slots.map(Box::new), holder: 0, candidates: None, reading: None, partial: Vec::new() }
+        let slots = slots.map(Box::new);
+        Selection {
+            db,
+            slots,
+            holder: 0,
+            candidates: None,
+            reading: None,
+            partial: Vec::new(),
+            source_slots: Vec::new(),
+        }
+    }
+
+    /// The slots in which the last step has looked for open buckets. The result is wrong unless the keyspace had them all.
+    pub fn take_source_slots(&mut self) -> impl Iterator<Item = Slot> {
+        self.source_slots.drain(..)
     }
 
     /// The bytes of the result so far.
@@ -133,6 +148,7 @@ impl Selection {
         // In a cluster, a rule between slots is not in force.
         let may_follow = |source| self.slots.is_none() || Key::new(source).slot == key.slot;
         let wants_latest = query.range.wants_latest && series.source().is_some_and(may_follow);
+        self.source_slots.extend(series.source().filter(|_| wants_latest).map(key_slot));
         let latest = wants_latest.then(|| series.latest(keyspace, self.db)).flatten();
         match query.kind {
             QueryKind::Keys => return Ok(None),

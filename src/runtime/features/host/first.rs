@@ -176,6 +176,7 @@ impl<H: Host> Requests for First<'_, H> {
         fn carry_out_effects(&mut self);
         fn serve_blocked_clients(&mut self);
         fn run_call(&mut self, call: &Call<'_>, sequence: u32);
+        fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
         fn run_share(&mut self, call: &Call<'_>) -> Share;
         fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn has_pending(&self, work: Pending<'_>) -> bool;

@@ -10,6 +10,7 @@ use super::{SearchDriver, SearchMessage, cluster, follow_catalog, state, state_m
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::gate::span;
 use crate::engine::memory_limit;
 use crate::engine::scheduler::TimeSlice;
 use crate::engine::search::{self, Attempt, Deferred, Errand, Halt, views};
@@ -414,6 +415,12 @@ fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Atte
 
 fn retry(host: &mut impl FirstHost, number: u64) {
     let Some(Requester { call, target, attempt, .. }) = remove(host, number) else { return };
+    let core = host.core();
+    let follows_rules = span::reaches_linked_keys(call.command.spec(), &call.args.as_args());
+    if follows_rules && core.are_slots_spread() && !core.cluster.enabled {
+        // The source of a compacted series may be on another core.
+        return host.rerun_with_all_keys(&call.as_call(), target.sequence);
+    }
     host.node_mut().search.attempt = attempt;
     host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
     host.run_call(&call.as_call(), target.sequence);

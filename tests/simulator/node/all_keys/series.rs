@@ -158,3 +158,19 @@ fn a_rule_that_began_on_one_core_is_followed_when_the_slots_have_spread() {
     let [c, d] = [2, 3].map(|core| node.key(core, "k"));
     node.expect(client, &format!("TS.MADD {c} 1 1 {c} 10 1\nTS.DEL {d} 0 9"), &["[:1, :10]", ":1"]);
 }
+
+#[test]
+fn a_query_for_open_buckets_stops_the_cores_only_if_a_rule_leads_to_another() {
+    let (mut node, client, [_, _, source, other]) = started();
+    let near = format!("{{{source}}}sum");
+    for (destination, stops) in [(&near, 0), (&other, 1)] {
+        node.call(client, &format!("DEL {source} {near} {other}"));
+        let setup = format!("TS.CREATE {source}\nTS.CREATE {destination} LABELS a b");
+        node.expect(client, &setup, &["+OK", "+OK"]);
+        node.expect(client, &format!("TS.CREATERULE {source} {destination} AGGREGATION sum 10"), &["+OK"]);
+        node.expect(client, &format!("TS.ADD {source} 1 5\nCONFIG RESETSTAT"), &[":1", "+OK"]);
+        let query = format!("TS.MGET LATEST FILTER a=b\nTS.ADD {source} 2 1");
+        node.expect(client, &query, &[&format!("[['{destination}', [], [:0, +5]]]"), ":2"]);
+        assert_eq!(info(&mut node, client, "all_keys_stops").iter().sum::<u64>(), stops);
+    }
+}

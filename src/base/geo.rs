@@ -32,13 +32,7 @@ impl Range {
     }
 
     fn clamp(self, value: f64) -> f64 {
-        if value > self.max {
-            self.max
-        } else if value < self.min {
-            self.min
-        } else {
-            value
-        }
+        value.clamp(self.min, self.max)
     }
 }
 

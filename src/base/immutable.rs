@@ -17,11 +17,6 @@ impl<T> Immutable<T> {
         Immutable(Arc::new(value))
     }
 
-    /// The value, if this is its last handle.
-    pub fn into_inner(self) -> Option<T> {
-        Arc::into_inner(self.0)
-    }
-
     /// Mutable access, if the value has no other handle and no observer.
     pub fn get_mut(&mut self) -> Option<&mut T> {
         Arc::get_mut(&mut self.0)

@@ -267,13 +267,9 @@ fn round_decimal(whole: &[u8], fraction: &[u8], exponent: i64) -> Option<Kind> {
     (0..power).for_each(|_| divisor.multiply_add(5, 0));
     // Shifted so that the quotient has 66 or 67 bits: 64 to keep, and enough to round by.
     let shift = 66 + divisor.bits() - number.bits();
-    let (quotient, sticky) = if shift >= 0 {
-        number.shift_left(shift.unsigned_abs());
-        number.divide_small_quotient(&divisor)
-    } else {
-        divisor.shift_left(shift.unsigned_abs());
-        number.divide_small_quotient(&divisor)
-    };
+    let shifted = if shift >= 0 { &mut number } else { &mut divisor };
+    shifted.shift_left(shift.unsigned_abs());
+    let (quotient, sticky) = number.divide_small_quotient(&divisor);
     Some(round(quotient, -shift - power.cast_signed(), sticky))
 }
 

@@ -60,11 +60,7 @@ pub fn parse_unsigned(text: &[u8]) -> Option<u64> {
 /// An unsigned integer as C's `strtoul` reads it, without leading white space. A sign and leading zeros are allowed, a
 /// negative number wraps, all bytes must be used.
 pub fn parse_u64_lenient(text: &[u8]) -> Option<u64> {
-    let (negative, digits) = match text {
-        [b'-', rest @ ..] => (true, rest),
-        [b'+', rest @ ..] => (false, rest),
-        _ => (false, text),
-    };
+    let (negative, digits) = split_sign(text);
     if digits.is_empty() {
         return None;
     }
@@ -77,6 +73,16 @@ pub fn parse_u64_lenient(text: &[u8]) -> Option<u64> {
         value = value.checked_mul(10)?.checked_add(u64::from(digit))?;
     }
     Some(if negative { value.wrapping_neg() } else { value })
+}
+
+/// Whether `text` begins with `-`, and what follows a `-` or `+`.
+#[inline]
+pub fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] => (false, rest),
+        _ => (false, text),
+    }
 }
 
 /// Appends an integer in decimal.
@@ -183,11 +189,7 @@ impl ScannedFloat<'_> {
 
 /// Takes apart what `strtod` and `strtold` accept over all of `text`; `None` for anything else and for `nan`.
 pub(super) fn scan_float(text: &[u8]) -> Option<ScannedFloat<'_>> {
-    let (negative, rest) = match text {
-        [b'-', rest @ ..] => (true, rest),
-        [b'+', rest @ ..] => (false, rest),
-        _ => (false, text),
-    };
+    let (negative, rest) = split_sign(text);
     let body = if rest.eq_ignore_ascii_case(b"inf") || rest.eq_ignore_ascii_case(b"infinity") {
         FloatBody::Infinity
     } else if let [b'0', b'x' | b'X', rest @ ..] = rest {
@@ -219,11 +221,7 @@ fn scan_exponent(text: &[u8], letter: u8) -> Option<i64> {
     if !first.eq_ignore_ascii_case(&letter) {
         return None;
     }
-    let (negative, digits) = match rest {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        _ => (false, rest),
-    };
+    let (negative, digits) = split_sign(rest);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }

@@ -2,6 +2,8 @@
 //!
 //! Called by the kinds of values. Plain integers are read by `base::number`.
 
+use crate::base::number::split_sign;
+
 /// Reads a size with its unit as Redis does: an empty number is 0, and what exceeds 64 bits is the largest number.
 pub fn bytes_of(word: &[u8]) -> Option<u64> {
     let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -41,12 +43,7 @@ pub fn strtoll(word: &[u8], base: u32) -> Option<i64> {
     if word.is_empty() {
         return Some(0);
     }
-    let word = word.trim_ascii_start();
-    let (negative, digits) = match word {
-        [b'-', rest @ ..] => (true, rest),
-        [b'+', rest @ ..] => (false, rest),
-        _ => (false, word),
-    };
+    let (negative, digits) = split_sign(word.trim_ascii_start());
     if digits.is_empty() {
         return None;
     }

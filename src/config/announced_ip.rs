@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use super::value::{Kind, Origin, Rewrite, text_or_unset};
+use super::value::{Kind, Line, Origin, text_or_unset};
 
 /// A packet has 46 bytes for the address and its end mark.
 const BUS_BYTES_MAX: usize = 45;
@@ -27,7 +27,7 @@ impl Kind for AnnouncedIp {
         text_or_unset().format(value)
     }
 
-    fn rewrite(&self, name: &str, value: &String, default: &String) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &String, default: &String) -> Vec<Line> {
         text_or_unset().rewrite(name, value, default)
     }
 }

@@ -8,13 +8,13 @@ use std::path::Path;
 use hashbrown::HashSet;
 
 use super::environment::Variable;
-use super::include::{self, Included};
+use super::include;
 use super::line::split_words;
 use super::modules;
 use super::value::Origin;
-use super::words::system_reason;
 use super::{Config, Flags, lookup};
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
+use crate::base::folder;
 use crate::base::text::{decode, lines, lookalike, trim, undecodable_line, with_lookalike};
 use crate::base::version::VERSION;
 
@@ -324,14 +324,10 @@ impl ConfigReader {
     /// Reads the file, or the files if the path is a pattern; a pattern without a match reads nothing.
     fn files(&mut self, path: &Path, place: &LineOrigin, depth: usize) -> Result<(), ConfigError> {
         let cannot_open = |path: &Path, error: &std::io::Error| {
-            let reason = format!("Fatal error, can't open config file '{}': {}", path.display(), system_reason(error));
+            let reason = format!("Fatal error, can't open config file '{}': {}", path.display(), folder::reason(error));
             ConfigError::at(place.clone(), &reason)
         };
-        let paths = match include::expand(path, Path::new(&self.config.dir)) {
-            Included::One(path) => vec![path],
-            Included::Pattern(paths) => paths,
-        };
-        for path in paths {
+        for path in include::expand(path, Path::new(&self.config.dir)) {
             self.files = self.files.saturating_add(1);
             if self.files > FILES_MAX {
                 return Err(ConfigError::at(place.clone(), &format!("More than {FILES_MAX} files of configuration")));
@@ -411,7 +407,7 @@ impl ConfigReader {
         };
         let origin = Origin::Line { first: self.seen.insert(directive.name) };
         let values = split.as_deref().unwrap_or(values);
-        let parsed = (directive.parse)(&mut self.config, values, origin).map(|_| ());
+        let parsed = (directive.parse)(&mut self.config, values, origin);
         if directive.name == "requirepass" {
             self.passwords.push(self.config.requirepass.clone());
         }

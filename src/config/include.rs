@@ -2,6 +2,7 @@
 //!
 //! Called by the file reader alone. It decides nothing about what the files say.
 
+use super::is_pattern;
 use crate::base::sorting::CompactSort;
 use crate::base::{glob, text};
 use std::ffi::OsStr;
@@ -11,24 +12,18 @@ use std::path::{Component, Path, PathBuf};
 /// The largest file of configuration that is read.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// What a path stands for.
-pub enum Included {
-    /// A plain path: the file must exist.
-    One(PathBuf),
-    /// The matches of a pattern, sorted; there may be none.
-    Pattern(Vec<PathBuf>),
-}
-
 /// The path of a word.
 pub fn path_of(word: &[u8]) -> PathBuf {
     PathBuf::from(OsStr::from_bytes(word))
 }
 
 /// Resolves a path, relative to `folder`, with `*`, `?` and `[...]` in any of its parts.
-pub fn expand(path: &Path, folder: &Path) -> Included {
+///
+/// A plain path is returned as it is: the file must exist. The matches of a pattern are sorted; there may be none.
+pub fn expand(path: &Path, folder: &Path) -> Vec<PathBuf> {
     let path = folder.join(path);
     if !is_pattern(path.as_os_str().as_bytes()) {
-        return Included::One(path);
+        return vec![path];
     }
     let mut found = vec![PathBuf::new()];
     for part in path.components() {
@@ -41,7 +36,7 @@ pub fn expand(path: &Path, folder: &Path) -> Included {
     }
     found.retain(|path| path.exists());
     found.compact_sort();
-    Included::Pattern(found)
+    found
 }
 
 /// The entries of a folder that match; those that begin with a dot only if the pattern does too.
@@ -55,10 +50,6 @@ fn matches_in(folder: &Path, pattern: &[u8]) -> Vec<PathBuf> {
         !hidden && glob::matches(pattern, name.as_bytes(), false)
     });
     wanted.map(|name| folder.join(name)).collect()
-}
-
-fn is_pattern(path: &[u8]) -> bool {
-    path.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
 /// The whole file, not yet decoded; an error if it is larger than any configuration.

@@ -48,11 +48,11 @@ pub use number::bytes_of;
 pub use passwords::{PASSWORD_FILE_VARIABLE, check_ignored_passwords, password_in};
 pub use set::{Change, Requester, SetError};
 pub use table::{Config, DIRECTIVES};
-pub use value::{BytesOrPercent, Line, Origin, Rewrite};
+pub use value::{BytesOrPercent, Line, Origin};
 pub use words::{OutputLimit, OutputLimits, Primary, SavePoint};
 
 /// Reads words into a field of the configuration.
-pub type ParseInto = fn(&mut Config, &[Vec<u8>], Origin) -> Result<bool, String>;
+pub type ParseInto = fn(&mut Config, &[Vec<u8>], Origin) -> Result<(), String>;
 
 /// One row of the table.
 pub struct Directive {
@@ -62,12 +62,12 @@ pub struct Directive {
     pub aliases: &'static [&'static str],
     pub flags: Flags,
     pub applies: Applies,
-    /// Reads the words after the name into the field; says whether the value changed. The error is the reason.
+    /// Reads the words after the name into the field. The error is the reason.
     pub parse: ParseInto,
     /// The value as CONFIG GET shows it.
     pub format: fn(&Config) -> Vec<u8>,
     /// The lines of CONFIG REWRITE under a name, given the defaults.
-    pub rewrite: fn(&Config, &str, &Config) -> Rewrite,
+    pub rewrite: fn(&Config, &str, &Config) -> Vec<Line>,
     /// Whether two snapshots have different values.
     pub differs: fn(&Config, &Config) -> bool,
 }
@@ -381,16 +381,8 @@ impl Config {
             directive.applies != Applies::Now && is_chosen(directive.name) && (directive.differs)(self, &default)
         };
         let mut list: Vec<_> = DIRECTIVES.iter().filter(idle).map(|one| (one.name, one.applies)).collect();
-        for (name, applies) in [
-            (
-                "loadmodule",
-                Applies::Never("JSON, search and the filters are built in, and other modules cannot be loaded"),
-            ),
-            (
-                "settings of modules",
-                Applies::Never("JSON, search and the filters are built in, and other modules cannot be loaded"),
-            ),
-        ] {
+        let applies = Applies::Never("JSON, search and the filters are built in, and other modules cannot be loaded");
+        for name in ["loadmodule", "settings of modules"] {
             if is_chosen(name) && self.file_rows.iter().any(|row| row.kind() == name) {
                 list.push((name, applies));
             }
@@ -444,10 +436,10 @@ mod tests {
                 _ => shown.split(|byte| *byte == b' ').map(<[u8]>::to_vec).collect(),
             };
             let mut again = default.clone();
-            let changed = (directive.parse)(&mut again, &words, Origin::Command);
+            let parsed = (directive.parse)(&mut again, &words, Origin::Command);
             // There is no word for "follows nobody" that CONFIG GET would show.
             if directive.name != "replicaof" {
-                assert_eq!(changed, Ok(false), "{}", directive.name);
+                assert_eq!(parsed, Ok(()), "{}", directive.name);
             }
             assert!(again == default, "{}", directive.name);
         }
@@ -457,9 +449,7 @@ mod tests {
     fn every_line_that_is_rewritten_is_read_back() {
         let default = Config::default();
         for directive in DIRECTIVES {
-            let Rewrite::Lines(lines) = (directive.rewrite)(&default, directive.name, &default) else {
-                continue;
-            };
+            let lines = (directive.rewrite)(&default, directive.name, &default);
             let text = lines.into_iter().map(|line| line.text).collect::<Vec<_>>().join(&b'\n');
             let read = load(Sources { stdin: Some(&text), ..Sources::default() });
             assert!(

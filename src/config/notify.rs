@@ -3,7 +3,7 @@
 //! Owns [`NotifyFlags`], which whoever publishes an event asks, and the kind of its row. It publishes nothing.
 
 use super::line::quoted;
-use super::value::{Kind, Origin, Rewrite, single};
+use super::value::{Kind, Line, Origin, one_line, single};
 
 /// `notify-keyspace-events`: which classes of events are published, and on which channels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,12 +107,8 @@ impl Kind for NotifyKind {
                 continue;
             }
             let known = NotifyFlags::CLASSES.iter().chain(&NotifyFlags::CHANNELS).find(|(one, _)| one == letter);
-            match known {
-                Some((_, flag)) => flags |= flag,
-                None => {
-                    return Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".to_owned());
-                }
-            }
+            let (_, flag) = known.ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")?;
+            flags |= flag;
         }
         Ok(NotifyFlags(flags))
     }
@@ -123,8 +119,8 @@ impl Kind for NotifyKind {
         letters(if value.has(NotifyFlags::ALL) { NotifyFlags(value.0 & !hidden) } else { *value })
     }
 
-    fn rewrite(&self, name: &str, value: &NotifyFlags, default: &NotifyFlags) -> Rewrite {
-        Rewrite::line(name, &quoted(&letters(*value)), value != default)
+    fn rewrite(&self, name: &str, value: &NotifyFlags, default: &NotifyFlags) -> Vec<Line> {
+        one_line(name, &quoted(&letters(*value)), value != default)
     }
 }
 

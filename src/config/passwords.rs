@@ -4,7 +4,7 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use super::words::system_reason;
+use crate::base::folder;
 use crate::base::text::{decode, lines, read_bytes, trim, trim_value};
 
 /// Names the file that the password is read from.
@@ -28,7 +28,7 @@ const PASSWORD_OPTIONS: [&str; 3] = ["--requirepass", "--aclfile", "--user"];
 pub fn password_in(path: &Path) -> Result<Option<Vec<u8>>, String> {
     let cannot =
         |why: &str| format!("Can't read the password in '{}' ({PASSWORD_FILE_VARIABLE}): {why}", path.display());
-    let contents = read_bytes(path, FILE_BYTES_MAX).map_err(|error| cannot(&system_reason(&error)))?;
+    let contents = read_bytes(path, FILE_BYTES_MAX).map_err(|error| cannot(&folder::reason(&error)))?;
     let text = decode(&contents).map_err(cannot)?;
     // In a file with LF line ends, a CR is a part of its line.
     let before_lf = memchr::memchr(b'\n', &text).map_or(&[][..], |end| trim_value(&text[..end]));

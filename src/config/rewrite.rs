@@ -5,7 +5,7 @@
 //! the old file and replaces it with the text (write, fsync, rename): no file is touched here.
 
 use super::line::split_words;
-use super::value::{Line, Rewrite};
+use super::value::Line;
 use super::{Config, DIRECTIVES, lookup};
 use crate::acl::Users;
 use crate::base::text::{decode, lines, trim};
@@ -32,18 +32,15 @@ impl Config {
         let arguments = self.arguments_of_modules();
         for directive in DIRECTIVES {
             let is_elected = directive.name == "replicaof" && self.cluster_enabled;
-            let mut rewrite =
-                if is_elected { Rewrite::Absent } else { (directive.rewrite)(self, directive.name, &default) };
+            let mut lines = if is_elected { Vec::new() } else { (directive.rewrite)(self, directive.name, &default) };
             // Without a line, the module's argument would count, also in place of the default.
-            if let Rewrite::Lines(lines) = &mut rewrite
-                && arguments.iter().any(|(name, _)| *name == directive.name)
-            {
+            if arguments.iter().any(|(name, _)| *name == directive.name) {
                 lines.iter_mut().for_each(|line| line.forced = true);
             }
-            text.replace(directive.name.as_bytes(), rewrite);
+            text.replace(directive.name.as_bytes(), lines);
         }
         let lines = self.user_lines(users, text.has_include).into_iter();
-        text.replace(USER, Rewrite::Lines(lines.map(|text| Line { text, forced: true }).collect()));
+        text.replace(USER, lines.map(|text| Line { text, forced: true }).collect());
         let text = text.finish();
         self.check_users_of(&text, users)?;
         Ok(text)
@@ -51,6 +48,7 @@ impl Config {
 }
 
 /// The file while it is being rewritten.
+#[derive(Default)]
 struct Text {
     lines: Vec<Vec<u8>>,
     /// Lines of the old file not yet used again, by the directive's own name, in the order of the file.
@@ -61,7 +59,7 @@ struct Text {
 
 impl Text {
     fn read(old: &[u8]) -> Text {
-        let mut text = Text { lines: Vec::new(), places: HashMap::new(), signed: false, has_include: false };
+        let mut text = Text::default();
         if old.is_empty() {
             return text;
         }
@@ -76,7 +74,7 @@ impl Text {
                     if name == b"include" {
                         text.has_include = true;
                         // The last line of a user counts: one before this line could be overruled.
-                        text.replace(USER, Rewrite::Absent);
+                        text.replace(USER, Vec::new());
                     }
                     text.places.entry(name).or_default().push_back(text.lines.len());
                     text.lines.push(line.to_vec());
@@ -89,23 +87,17 @@ impl Text {
     }
 
     /// Puts the lines of one directive where its old ones were, adds what is left over and blanks what is not needed.
-    fn replace(&mut self, name: &[u8], rewrite: Rewrite) {
+    fn replace(&mut self, name: &[u8], lines: Vec<Line>) {
         let mut places = self.places.remove(name).unwrap_or_default();
-        let lines = match rewrite {
-            Rewrite::Absent => Vec::new(),
-            Rewrite::Lines(lines) => lines,
-        };
         for line in lines {
-            match places.pop_front().and_then(|place| self.lines.get_mut(place)) {
-                Some(old) => *old = line.text,
+            match places.pop_front() {
+                Some(place) => self.lines[place] = line.text,
                 None if line.forced => self.append(line.text),
                 None => {}
             }
         }
         for place in places {
-            if let Some(old) = self.lines.get_mut(place) {
-                old.clear();
-            }
+            self.lines[place].clear();
         }
     }
 

@@ -108,9 +108,8 @@ macro_rules! directives {
                     if let Refused(why) = $applies && new != config.$field {
                         return Err(why.to_owned());
                     }
-                    let changed = new != config.$field;
                     config.$field = new;
-                    Ok(changed)
+                    Ok(())
                 },
                 format: |config| $kind.format(&config.$field),
                 rewrite: |config, name, default| $kind.rewrite(name, &config.$field, &default.$field),

@@ -1,6 +1,6 @@
 //! The values of the `ts-` directives. Commands and stored series use the same names.
 
-use super::value::{Kind, Origin, Rewrite, single};
+use super::value::{Kind, Line, Origin, one_line, single};
 use crate::base::number::{parse_f64, parse_i64};
 
 /// The most compaction rules of one source.
@@ -166,7 +166,7 @@ impl Kind for CompactionRules {
         value.text.clone().into_bytes()
     }
 
-    fn rewrite(&self, name: &str, value: &CompactionPolicy, default: &CompactionPolicy) -> Rewrite {
-        Rewrite::line(name, format!("\"{}\"", value.text).as_bytes(), value != default)
+    fn rewrite(&self, name: &str, value: &CompactionPolicy, default: &CompactionPolicy) -> Vec<Line> {
+        one_line(name, format!("\"{}\"", value.text).as_bytes(), value != default)
     }
 }

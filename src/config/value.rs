@@ -20,15 +20,6 @@ pub enum Origin {
     Command,
 }
 
-/// What CONFIG REWRITE does about one directive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rewrite {
-    /// The directive must be absent from the file: its old lines go away.
-    Absent,
-    /// The lines that stand for the value. A forced line is added where the old file has none to replace.
-    Lines(Vec<Line>),
-}
-
 /// One line that CONFIG REWRITE proposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
@@ -38,22 +29,16 @@ pub struct Line {
     pub forced: bool,
 }
 
-impl Rewrite {
-    /// The usual case: `name value`, forced unless the value is the default.
-    pub fn line(name: &str, value: &[u8], forced: bool) -> Rewrite {
-        Rewrite::Lines(vec![Line::new(name, value, forced)])
-    }
-}
-
 impl Line {
     /// `name value`.
     pub fn new(name: &str, value: &[u8], forced: bool) -> Line {
-        let mut text = Vec::with_capacity(name.len().saturating_add(value.len()).saturating_add(1));
-        text.extend_from_slice(name.as_bytes());
-        text.push(b' ');
-        text.extend_from_slice(value);
-        Line { text, forced }
+        Line { text: [name.as_bytes(), b" ", value].concat(), forced }
     }
+}
+
+/// The usual case: `name value`, forced unless the value is the default.
+pub fn one_line(name: &str, value: &[u8], forced: bool) -> Vec<Line> {
+    vec![Line::new(name, value, forced)]
 }
 
 /// A shape of value: how its words are read and how it is shown.
@@ -67,9 +52,10 @@ pub trait Kind {
     /// The value as CONFIG GET shows it.
     fn format(&self, value: &Self::Value) -> Vec<u8>;
 
-    /// The value as CONFIG REWRITE writes it.
-    fn rewrite(&self, name: &str, value: &Self::Value, default: &Self::Value) -> Rewrite {
-        Rewrite::line(name, &self.format(value), value != default)
+    /// The value as CONFIG REWRITE writes it. A forced line is added where the old file has none to replace. Without
+    /// lines, the directive must be absent from the file: its old lines go away.
+    fn rewrite(&self, name: &str, value: &Self::Value, default: &Self::Value) -> Vec<Line> {
+        one_line(name, &self.format(value), value != default)
     }
 }
 
@@ -179,12 +165,12 @@ impl<T: Copy + PartialEq + TryFrom<i128> + Into<i128>> Kind for Number<T> {
         }
     }
 
-    fn rewrite(&self, name: &str, value: &T, default: &T) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &T, default: &T) -> Vec<Line> {
         let shown = match self.notation {
             Notation::Memory => with_unit((*value).into()).into_bytes(),
             _ => self.format(value),
         };
-        Rewrite::line(name, &shown, value != default)
+        one_line(name, &shown, value != default)
     }
 }
 
@@ -242,12 +228,12 @@ impl Kind for MemoryOrPercent {
         }
     }
 
-    fn rewrite(&self, name: &str, value: &BytesOrPercent, default: &BytesOrPercent) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &BytesOrPercent, default: &BytesOrPercent) -> Vec<Line> {
         let shown = match value {
             BytesOrPercent::Bytes(bytes) => with_unit(i128::from(*bytes)).into_bytes(),
             BytesOrPercent::Percent(_) => self.format(value),
         };
-        Rewrite::line(name, &shown, value != default)
+        one_line(name, &shown, value != default)
     }
 }
 
@@ -285,9 +271,9 @@ impl Kind for MemoryLimitKind {
         value.bytes.to_string().into_bytes()
     }
 
-    fn rewrite(&self, name: &str, value: &MemoryLimit, default: &MemoryLimit) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &MemoryLimit, default: &MemoryLimit) -> Vec<Line> {
         let shown = value.percent.map_or_else(|| with_unit(value.bytes.into()), |percent| format!("{percent}%"));
-        Rewrite::line(name, shown.as_bytes(), value != default)
+        one_line(name, shown.as_bytes(), value != default)
     }
 }
 
@@ -312,7 +298,7 @@ pub const fn text_or_unset() -> Text {
 impl Text {
     /// The same with a check of its own.
     pub const fn checked(self, check: fn(&str) -> Result<(), &'static str>) -> Text {
-        Text { unset_when_empty: self.unset_when_empty, check }
+        Text { check, ..self }
     }
 }
 
@@ -329,11 +315,11 @@ impl Kind for Text {
         value.as_bytes().to_vec()
     }
 
-    fn rewrite(&self, name: &str, value: &String, default: &String) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &String, default: &String) -> Vec<Line> {
         if self.unset_when_empty && value.is_empty() {
-            return Rewrite::Absent;
+            return Vec::new();
         }
-        Rewrite::line(name, &quoted(value.as_bytes()), value != default)
+        one_line(name, &quoted(value.as_bytes()), value != default)
     }
 }
 
@@ -351,11 +337,11 @@ impl Kind for Secret {
         value.clone()
     }
 
-    fn rewrite(&self, name: &str, value: &Vec<u8>, _default: &Vec<u8>) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &Vec<u8>, _default: &Vec<u8>) -> Vec<Line> {
         if value.is_empty() {
-            return Rewrite::Absent;
+            return Vec::new();
         }
-        Rewrite::line(name, &quoted(value), true)
+        one_line(name, &quoted(value), true)
     }
 }
 

@@ -6,8 +6,9 @@
 
 use super::line::quoted;
 use super::number::{bytes_of, strtoll, with_unit};
-use super::value::{Kind, Line, Origin, Rewrite, single, text};
+use super::value::{Kind, Line, Origin, one_line, single, text};
 use crate::base::clock::MonotonicMillis;
+use crate::base::folder;
 use crate::base::number::parse_f64;
 use crate::base::words::is_bare;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,8 @@ pub struct SavePoint {
 /// `save SECONDS CHANGES ...`; an empty word clears. Lines of a file add up, the first one replaces the default.
 pub struct SaveKind;
 
+const INVALID_SAVE: &str = "Invalid save parameters";
+
 impl Kind for SaveKind {
     type Value = Vec<SavePoint>;
 
@@ -33,30 +36,28 @@ impl Kind for SaveKind {
             Origin::Line { first: false } if !clears => old.clone(),
             _ => Vec::new(),
         };
-        let pairs = words.chunks_exact(2);
-        let complete = pairs.remainder().is_empty();
-        for pair in pairs {
-            let [seconds, changes] = pair else { continue };
+        let (pairs, []) = words.as_chunks() else { return Err(INVALID_SAVE.to_owned()) };
+        for [seconds, changes] in pairs {
             let point = strtoll(seconds, 10).zip(strtoll(changes, 10));
             let Some((seconds @ 1.., changes @ 0..)) = point else {
-                return Err("Invalid save parameters".to_owned());
+                return Err(INVALID_SAVE.to_owned());
             };
             let changes = u32::try_from(changes).unwrap_or(i32::MAX as u32).min(i32::MAX as u32);
             points.push(SavePoint { seconds: seconds.unsigned_abs(), changes });
         }
-        if complete { Ok(points) } else { Err("Invalid save parameters".to_owned()) }
+        Ok(points)
     }
 
     fn format(&self, value: &Vec<SavePoint>) -> Vec<u8> {
         joined(value.iter().map(|point| format!("{} {}", point.seconds, point.changes)))
     }
 
-    fn rewrite(&self, name: &str, value: &Vec<SavePoint>, _default: &Vec<SavePoint>) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &Vec<SavePoint>, _default: &Vec<SavePoint>) -> Vec<Line> {
         if value.is_empty() {
-            return Rewrite::line(name, b"\"\"", true);
+            return one_line(name, b"\"\"", true);
         }
         let line = |point: &SavePoint| Line::new(name, format!("{} {}", point.seconds, point.changes).as_bytes(), true);
-        Rewrite::Lines(value.iter().map(line).collect())
+        value.iter().map(line).collect()
     }
 }
 
@@ -90,12 +91,12 @@ impl Kind for BindKind {
         value.join(" ").into_bytes()
     }
 
-    fn rewrite(&self, name: &str, value: &Vec<String>, default: &Vec<String>) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &Vec<String>, default: &Vec<String>) -> Vec<Line> {
         if value == default {
-            return Rewrite::Absent;
+            return Vec::new();
         }
         let shown = if value.is_empty() { b"\"\"".to_vec() } else { self.format(value) };
-        Rewrite::line(name, &shown, true)
+        one_line(name, &shown, true)
     }
 }
 
@@ -152,14 +153,10 @@ impl Kind for OutputLimitsKind {
 
     fn parse(&self, words: &[Vec<u8>], old: &OutputLimits, _origin: Origin) -> Result<OutputLimits, String> {
         let mut limits = *old;
-        let groups = words.chunks_exact(4);
-        if !groups.remainder().is_empty() {
+        let (groups, []) = words.as_chunks() else {
             return Err("Wrong number of arguments in buffer limit configuration.".to_owned());
-        }
-        for group in groups {
-            let [class, hard, soft, seconds] = group else {
-                continue;
-            };
+        };
+        for [class, hard, soft, seconds] in groups {
             let class = match class.to_ascii_lowercase().as_slice() {
                 b"normal" => &mut limits.normal,
                 b"slave" | b"replica" => &mut limits.replica,
@@ -185,7 +182,7 @@ impl Kind for OutputLimitsKind {
         joined(value.each().into_iter().map(show))
     }
 
-    fn rewrite(&self, name: &str, value: &OutputLimits, default: &OutputLimits) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &OutputLimits, default: &OutputLimits) -> Vec<Line> {
         let mut lines = Vec::new();
         for ((class, limit), (_, default)) in value.each().into_iter().zip(default.each()) {
             let class = if class == "slave" { "replica" } else { class };
@@ -193,7 +190,7 @@ impl Kind for OutputLimitsKind {
             let shown = format!("{class} {hard} {soft} {}", limit.soft_seconds);
             lines.push(Line::new(name, shown.as_bytes(), limit != default));
         }
-        Rewrite::Lines(lines)
+        lines
     }
 }
 
@@ -250,11 +247,8 @@ impl Kind for ReplicaOfKind {
         value.as_ref().map(|primary| format!("{} {}", primary.host, primary.port)).unwrap_or_default().into_bytes()
     }
 
-    fn rewrite(&self, name: &str, value: &Option<Primary>, _default: &Option<Primary>) -> Rewrite {
-        match value {
-            None => Rewrite::Absent,
-            Some(_) => Rewrite::line(name, &self.format(value), true),
-        }
+    fn rewrite(&self, name: &str, value: &Option<Primary>, _default: &Option<Primary>) -> Vec<Line> {
+        if value.is_some() { one_line(name, &self.format(value), true) } else { Vec::new() }
     }
 }
 
@@ -281,9 +275,9 @@ impl Kind for PercentilesKind {
         joined(value.iter().map(show))
     }
 
-    fn rewrite(&self, name: &str, value: &Vec<f64>, _default: &Vec<f64>) -> Rewrite {
+    fn rewrite(&self, name: &str, value: &Vec<f64>, _default: &Vec<f64>) -> Vec<Line> {
         let shown = if value.is_empty() { b"\"\"".to_vec() } else { self.format(value) };
-        Rewrite::line(name, &shown, true)
+        one_line(name, &shown, true)
     }
 }
 
@@ -302,34 +296,22 @@ impl Kind for DirKind {
         // Looking up "." inside needs what chdir needs: a folder, with the right to search it.
         let entered = std::fs::metadata(wanted.join("."))
             .and_then(|_| wanted.canonicalize())
-            .map_err(|error| system_reason(&error))?;
-        match entered.into_os_string().into_string() {
-            Ok(path) => Ok(path),
-            Err(_) => Err("argument must be valid UTF-8".to_owned()),
-        }
+            .map_err(|error| folder::reason(&error))?;
+        text(entered.as_os_str().as_encoded_bytes()).map(str::to_owned)
     }
 
     fn format(&self, value: &String) -> Vec<u8> {
         value.as_bytes().to_vec()
     }
 
-    fn rewrite(&self, name: &str, value: &String, _default: &String) -> Rewrite {
-        Rewrite::line(name, &quoted(value.as_bytes()), true)
+    fn rewrite(&self, name: &str, value: &String, _default: &String) -> Vec<Line> {
+        one_line(name, &quoted(value.as_bytes()), true)
     }
 }
 
 /// The working directory of the process, the default of `dir`; empty when it is gone.
 pub fn working_directory() -> String {
     std::env::current_dir().map(|path| path.to_string_lossy().into_owned()).unwrap_or_default()
-}
-
-/// The system's text for an error, as `strerror` gives it: without the number that Rust appends.
-pub fn system_reason(error: &std::io::Error) -> String {
-    let shown = error.to_string();
-    match (error.raw_os_error(), shown.rfind(" (os error ")) {
-        (Some(_), Some(end)) => shown.get(..end).unwrap_or_default().to_owned(),
-        _ => shown,
-    }
 }
 
 fn joined(parts: impl Iterator<Item = String>) -> Vec<u8> {

@@ -12,12 +12,12 @@ use hashbrown::HashSet;
 
 use super::file::{ConfigError, FileRow, LineOrigin, Sources, load};
 use super::include;
-use super::words::system_reason;
 use super::{AclPubsubDefault, Config, Environment, password_file, process_variables};
 use crate::acl::{
     self, CommandCheck, DEFAULT_USER, Dialect, KeyPattern, KeyUse, Notation, PasswordDigest, RuleFault, Selector, User,
     Users,
 };
+use crate::base::folder;
 use crate::base::text::{decode, lines, trim, undecodable_line, with_lookalike};
 
 const BOTH_PLACES: &str = "Users are defined in the configuration and in an aclfile. Move this line to the aclfile";
@@ -134,7 +134,7 @@ impl Config {
             return Ok(Vec::new());
         }
         let text = include::read(&Path::new(&self.dir).join(&self.aclfile)).map_err(|error| {
-            let reason = format!("Error loading ACLs, opening file '{}': {}", self.aclfile, system_reason(&error));
+            let reason = format!("Error loading ACLs, opening file '{}': {}", self.aclfile, folder::reason(&error));
             self.error_at("aclfile", &reason)
         })?;
         let text = decode(&text).map_err(|reason| {

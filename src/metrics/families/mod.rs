@@ -13,6 +13,8 @@ use prometheus::proto::{MetricFamily, MetricType};
 
 use super::samples::Samples;
 use super::scrape::Scrape;
+use super::snapshot::NodeSnapshot;
+use crate::cluster::figures::ClusterFigures;
 use crate::commands::server::info::FIELDS;
 
 const PREFIX: &str = "slotcore_";
@@ -40,6 +42,12 @@ enum Source {
         #[cfg_attr(not(test), expect(dead_code, reason = "the sweep of INFO's table reads it"))] Names,
         fn(&Scrape<'_>, &mut Samples),
     ),
+    /// One sample without labels. This and the next two have no samples without cluster mode.
+    Cluster(fn(&ClusterFigures) -> f64),
+    /// Samples with labels.
+    ClusterBy(fn(&ClusterFigures, &mut Samples)),
+    /// Samples about CLUSTER MIGRATESLOTS.
+    Migrations(fn(&NodeSnapshot, &mut Samples)),
 }
 
 /// How the text of a field becomes a value in base units.
@@ -105,6 +113,7 @@ impl Family {
     pub(super) fn collect(&self, scrape: &Scrape<'_>) -> Option<MetricFamily> {
         let mut samples = Samples::new(self.kind);
         let read = |name, reading: Reading| reading.value(&info_text(scrape, name)?);
+        let node = scrape.view.node;
         match self.source {
             Source::Info(name, reading) => samples.add(&[], read(name, reading)?),
             Source::InfoBy(label, fields) => {
@@ -113,6 +122,10 @@ impl Family {
                 }
             }
             Source::Computed(_, collect) => collect(scrape, &mut samples),
+            Source::Cluster(value) => samples.add(&[], value(node.cluster.as_ref()?)),
+            Source::ClusterBy(collect) => collect(node.cluster.as_ref()?, &mut samples),
+            Source::Migrations(_) if node.cluster.is_none() => return None,
+            Source::Migrations(collect) => collect(node, &mut samples),
         }
         if samples.metrics.is_empty() {
             return None;
@@ -143,6 +156,7 @@ mod tests {
             Source::Info(name, _) => vec![name],
             Source::InfoBy(_, fields) => fields.iter().map(|(_, name)| *name).collect(),
             Source::Computed(names, _) => names.to_vec(),
+            Source::Cluster(_) | Source::ClusterBy(_) | Source::Migrations(_) => Vec::new(),
         }
     }
 

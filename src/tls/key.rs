@@ -35,26 +35,15 @@ struct Cipher {
 }
 
 const CIPHERS: &[Cipher] = &[
-    Cipher {
-        name: "AES-128-CBC",
-        oid: b"\x60\x86\x48\x01\x65\x03\x04\x01\x02",
-        key_bytes: 16,
-        aes: Some(&cipher::AES_128),
-    },
-    Cipher {
-        name: "AES-192-CBC",
-        oid: b"\x60\x86\x48\x01\x65\x03\x04\x01\x16",
-        key_bytes: 24,
-        aes: Some(&cipher::AES_192),
-    },
-    Cipher {
-        name: "AES-256-CBC",
-        oid: b"\x60\x86\x48\x01\x65\x03\x04\x01\x2a",
-        key_bytes: 32,
-        aes: Some(&cipher::AES_256),
-    },
+    aes("AES-128-CBC", b"\x60\x86\x48\x01\x65\x03\x04\x01\x02", 16, &cipher::AES_128),
+    aes("AES-192-CBC", b"\x60\x86\x48\x01\x65\x03\x04\x01\x16", 24, &cipher::AES_192),
+    aes("AES-256-CBC", b"\x60\x86\x48\x01\x65\x03\x04\x01\x2a", 32, &cipher::AES_256),
     Cipher { name: "DES-EDE3-CBC", oid: b"\x2a\x86\x48\x86\xf7\x0d\x03\x07", key_bytes: 24, aes: None },
 ];
+
+const fn aes(name: &'static str, oid: &'static [u8], key_bytes: usize, aes: &'static cipher::Algorithm) -> Cipher {
+    Cipher { name, oid, key_bytes, aes: Some(aes) }
+}
 
 /// The first private key of a PEM file. `passphrase` is empty if there is none.
 /// Errors: a reason that tells nothing of the key or the passphrase.

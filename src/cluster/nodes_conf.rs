@@ -123,7 +123,12 @@ fn parse_lines(
     now: UnixMillis,
     random: &mut Random,
 ) -> Result<ClusterState, Damage> {
-    let mut reader = NodesConfReader::new(now, settings.tls_cluster);
+    let mut reader = NodesConfReader {
+        now,
+        tls_cluster: settings.tls_cluster,
+        owners: vec![None; SLOTS_COUNT],
+        ..Default::default()
+    };
     let mut last = 0;
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let damage = |reason: String| Damage { line: number + 1, reason: with_lookalike(&reason, line) };
@@ -152,6 +157,7 @@ struct Draft {
     is_mentioned_only: bool,
 }
 
+#[derive(Default)]
 struct NodesConfReader {
     now: UnixMillis,
     /// A port that the file does not explain is one for TLS, as Redis 7.0 writes it.
@@ -159,7 +165,8 @@ struct NodesConfReader {
     drafts: Vec<Draft>,
     by_id: HashMap<HexId, usize>,
     myself: Option<usize>,
-    owners: Box<[Option<usize>; SLOTS_COUNT]>,
+    /// By slot.
+    owners: Vec<Option<usize>>,
     migrating_to: Vec<(Slot, usize)>,
     importing_from: Vec<(Slot, usize)>,
     epochs: Option<(Epoch, Epoch)>,
@@ -170,24 +177,6 @@ struct NodesConfReader {
 }
 
 impl NodesConfReader {
-    fn new(now: UnixMillis, tls_cluster: bool) -> NodesConfReader {
-        NodesConfReader {
-            now,
-            tls_cluster,
-            drafts: Vec::new(),
-            by_id: HashMap::default(),
-            myself: None,
-            owners: Box::new([None; SLOTS_COUNT]),
-            migrating_to: Vec::new(),
-            importing_from: Vec::new(),
-            epochs: None,
-            unclaimed: Unclaimed::default(),
-            data: StoredData::default(),
-            group_users: GroupUsers::default(),
-            sync: StoredSync::default(),
-        }
-    }
-
     fn line(&mut self, words: &[&[u8]]) -> Result<(), String> {
         match words {
             [first, vars @ ..] if first.eq_ignore_ascii_case(b"vars") => self.vars(vars),

@@ -225,10 +225,13 @@ fn address(reply: &mut Reply<'_>, shown: &Shown<'_>, node: &ClusterNode, port: u
     let host = host.then_some(("hostname", node.hostname.as_str()));
     let more: Vec<(&str, &str)> = ip.into_iter().chain(host).chain(zone(node)).collect();
     reply.map(more.len());
-    for (name, value) in more {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+    more.into_iter().for_each(|(name, value)| text(reply, name, value));
+}
+
+/// One field of a map, with a text as its value.
+fn text(reply: &mut Reply<'_>, name: &str, value: &str) {
+    reply.bulk(name.as_bytes());
+    reply.bulk(value.as_bytes());
 }
 
 /// The field for a node's zone, if it has one.
@@ -314,10 +317,6 @@ fn details(reply: &mut Reply<'_>, shown: &Shown<'_>, node: &ClusterNode, port: u
     let hostname = (!node.hostname.is_empty()).then_some(("hostname", node.hostname.as_str()));
     let ports = ports.into_iter().filter(|(_, port)| *port != 0);
     reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()) + usize::from(zone(node).is_some()));
-    let text = |reply: &mut Reply<'_>, name: &str, value: &str| {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    };
     text(reply, "id", node.id.as_str());
     for (name, port) in ports {
         reply.bulk(name.as_bytes());
@@ -339,10 +338,7 @@ fn standing(shown: &Shown<'_>, node: &ClusterNode, reply: &mut Reply<'_>) {
         () if node.is_replica() && offset == 0 => b"$6\r\nhealth\r\n$7\r\nloading\r\n",
         () => b"$6\r\nhealth\r\n$6\r\nonline\r\n",
     });
-    if let Some((name, zone)) = zone(node) {
-        reply.bulk(name.as_bytes());
-        reply.bulk(zone.as_bytes());
-    }
+    zone(node).into_iter().for_each(|(name, zone)| text(reply, name, zone));
 }
 
 // ---- NODES -----------------------------------------------------------------------------------------------------------

@@ -47,8 +47,6 @@ struct Flush {
     command: Vec<u8>,
     /// What came behind it, each with the last cut that its core had passed.
     held: VecDeque<(u64, Vec<u8>)>,
-    /// Memory of that.
-    memory_bytes: usize,
     /// The last cut that some core had passed when it flushed.
     last_cut: u64,
 }
@@ -71,10 +69,7 @@ impl Intake {
     pub fn put<'a>(&mut self, log: &mut Log, core: usize, bytes: impl Into<Piece<'a>>) {
         let (last_cut, bytes) = (self.last_cut[core], bytes.into());
         match self.passed[core].checked_sub(1).and_then(|last| self.flushes.get_mut(last)) {
-            Some(flush) => {
-                flush.held.push_back((last_cut, bytes.to_vec()));
-                flush.memory_bytes += bytes.len() + size_of::<(u64, Vec<u8>)>();
-            }
+            Some(flush) => flush.held.push_back((last_cut, bytes.to_vec())),
             None => self.append(log, last_cut, bytes),
         }
     }
@@ -164,12 +159,6 @@ impl Intake {
         let cut = self.cut.as_ref().map_or(0, |cut| cut.held.len());
         let commands = self.flushes.iter().map(|flush| flush.command.len());
         (held.chain(commands).sum::<usize>() + cut) as u64
-    }
-
-    /// Memory of what is kept apart.
-    pub fn memory_bytes(&self) -> usize {
-        let cut = self.cut.as_ref().map_or(0, |cut| cut.held.capacity());
-        self.flushes.iter().map(|flush| flush.memory_bytes).sum::<usize>() + cut
     }
 }
 
@@ -271,16 +260,13 @@ mod tests {
                     2..5 => model.obey(core),
                     _ => model.write(core, step as u8 + 100),
                 }
-                let said_later = model.intake.flushes.len() * FLUSH.len();
-                let memory_bytes = model.intake.memory_bytes() + said_later;
-                assert!(memory_bytes as u64 >= model.intake.held_bytes(), "seed {seed}");
             }
             for core in 0..CORES {
                 while !model.orders[core].is_empty() {
                     model.obey(core);
                 }
             }
-            assert_eq!((model.intake.held_bytes(), model.intake.memory_bytes()), (0, 0), "seed {seed}");
+            assert_eq!(model.intake.held_bytes(), 0, "seed {seed}");
             for (snapshot, place) in model.snapshots {
                 let rest: Vec<u8> = model.log.pieces_from(place).flat_map(|piece| piece.to_vec()).collect();
                 assert_eq!(replayed(snapshot, &rest), model.data, "seed {seed}, from {place}");

@@ -63,9 +63,10 @@ pub enum SnapshotFilter {
 }
 
 /// How far a replica is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaState {
     /// The snapshot that it will receive is not begun.
+    #[default]
     WaitsForSnapshot,
     /// Its snapshot is being written to a file.
     WaitsForFile,
@@ -96,7 +97,7 @@ impl ReplicaState {
 }
 
 /// One replica.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Replica {
     pub client: ClientRef,
     pub facts: PeerFacts,
@@ -133,23 +134,7 @@ impl Replica {
             true => peer_host,
             false => String::from_utf8_lossy(&facts.address).into_owned(),
         };
-        Replica {
-            client: at,
-            facts,
-            is_old: false,
-            host,
-            state: ReplicaState::WaitsForSnapshot,
-            asked: now,
-            place: 0,
-            screened: 0,
-            has_left_out: false,
-            acked: None,
-            acked_durable: None,
-            safe: None,
-            heard: now,
-            drain: DrainMeter::default(),
-            sync: None,
-        }
+        Replica { client: at, facts, host, asked: now, heard: now, ..Replica::default() }
     }
 
     /// The name in the log: its address and port.

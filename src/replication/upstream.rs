@@ -4,7 +4,7 @@ use crate::base::clock::MonotonicMillis;
 use crate::config::{Config, DisklessLoad, Primary};
 
 /// The primary, and how far the link to it is.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Upstream {
     pub host: String,
     pub port: u16,
@@ -66,9 +66,10 @@ impl Halt {
 }
 
 /// How far the link to the primary is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkState {
     /// To be made.
+    #[default]
     Down,
     /// The socket is being connected.
     Connecting,
@@ -176,22 +177,7 @@ impl Transfer {
 
 impl Upstream {
     pub fn new(primary: &Primary, now: MonotonicMillis) -> Upstream {
-        Upstream {
-            host: primary.host.clone(),
-            port: primary.port,
-            link: LinkState::Down,
-            resumes: true,
-            is_diverged: false,
-            halt: None,
-            has_synced: false,
-            takes_over: false,
-            down_since: None,
-            last_io: now,
-            transfer: Transfer::default(),
-            applied: 0,
-            aside_bytes: 0,
-            history: LinkHistory::default(),
-        }
+        Upstream { host: primary.host.clone(), port: primary.port, resumes: true, last_io: now, ..Upstream::default() }
     }
 
     /// Whether the primary's stream is being applied.

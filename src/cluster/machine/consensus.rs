@@ -67,7 +67,7 @@ impl Consensus {
     /// No packet of the step has left, and its votes do not count.
     pub(super) fn restore(&mut self, undo: Undo) {
         self.override_until_ms = undo.override_until_ms;
-        self.proposer.give_up_round();
+        self.give_up_round();
     }
 
     /// The latest version that this node may have proposed.
@@ -76,7 +76,7 @@ impl Consensus {
     }
 
     pub(super) fn give_up_round(&mut self) {
-        self.proposer.give_up_round();
+        self.proposer.round = None;
     }
 
     /// Whether the last round, the pause after it, and the round of any other proposer are over.
@@ -126,10 +126,6 @@ impl Proposer {
     /// A new version is known, so all rounds for it are over.
     fn begin_next_version(&mut self) {
         *self = Proposer { proposed: self.proposed, ..Proposer::default() };
-    }
-
-    fn give_up_round(&mut self) {
-        self.round = None;
     }
 }
 
@@ -236,7 +232,7 @@ fn wanted_takeover(reader: Reader<'_, Consensus>, now: Now, version: Version) ->
 
 /// Begins a round if this node has a `wanted` map, or must finish the round of a silent proposer.
 pub(super) fn begin_round(scope: &mut Scope<'_, Consensus>, now: Now, wanted: Option<ShardMap>) {
-    scope.own.proposer.give_up_round();
+    scope.own.give_up_round();
     let Some(wanted) = wanted.or_else(|| abandoned_map(scope.reader(), now)) else { return };
     // No earlier version names the voters of the first. Two proposers may see other ones, so all must agree.
     let is_first = scope.state.map().voters().next().is_none();
@@ -389,7 +385,7 @@ pub(super) fn count_answer(scope: &mut Scope<'_, Consensus>, now: Now, voter: He
                 let pause_ms =
                     (BACKOFF_MS << proposer.rounds_count.min(6)).max(2 * ROUND_TRIPS_COUNT * round_trip_ms(state));
                 proposer.until_ms = now.ms + scope.random.below(pause_ms);
-                proposer.give_up_round();
+                scope.own.give_up_round();
             }
         }
         _ => {}

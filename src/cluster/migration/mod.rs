@@ -389,11 +389,6 @@ impl Job {
         if self.state.is_over() { 0 } else { self.queued_bytes }
     }
 
-    /// Writes to its slots are held.
-    pub fn holds_writes(&self) -> bool {
-        self.holds
-    }
-
     /// Whether its keys are here and must not be seen.
     pub fn hides_slots(&self) -> bool {
         self.end == End::Import && !self.state.is_over()

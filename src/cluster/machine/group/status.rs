@@ -6,11 +6,10 @@ use super::{GroupState, meetings, voters};
 use crate::base::leadership::Condition;
 use crate::cluster::announced::ClientKind;
 use crate::cluster::group::{GroupProgress, GroupStatus, MemberHealth, MemberRole, MemberStatus, Route, StartingRole};
-use crate::cluster::machine::data;
+use crate::cluster::machine::data::Report;
 use crate::cluster::machine::scope::Reader;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::queries::may_take_over;
-use crate::cluster::standing::{Lifecycle, Standing};
 use crate::cluster::state::ClusterState;
 use crate::config::EndpointType;
 
@@ -69,10 +68,7 @@ pub fn choose_replica(
         let mut places = member.endpoints.iter().chain(&own).map(|(host, port)| (host.as_str(), i64::from(*port)));
         member.is_electable && target.is_none_or(|target| places.any(|place| place == target))
     };
-    let copy = |index: &NodeIndex| {
-        let (standing, lifecycle) = data_of(reader, reader.state.node(*index));
-        standing.copy(lifecycle)
-    };
+    let copy = |index: &NodeIndex| data_of(reader, reader.state.node(*index)).copy();
     let best = reader.state.indexes().filter(is_candidate).max_by(|one, other| copy(one).compare(&copy(other)));
     best.ok_or(GroupFailoverRefusal::NoReplica)
 }
@@ -122,7 +118,7 @@ fn member_status(reader: Reader<'_, GroupState>, ip_of: IpOf<'_>, index: NodeInd
         let host = if has_name { &node.hostname } else { node.client_ip(client) };
         (host.to_owned(), node.client_port(client.is_tls))
     };
-    let (standing, lifecycle) = data_of(reader, node);
+    let report = data_of(reader, node);
     MemberStatus {
         id: node.id,
         role,
@@ -133,19 +129,15 @@ fn member_status(reader: Reader<'_, GroupState>, ip_of: IpOf<'_>, index: NodeInd
         endpoints: ClientKind::ALL.map(endpoint),
         is_announced: told.as_ref().is_none_or(|told| told.is_announced),
         sentinel_port: told.map_or(0, |told| told.sentinel_port),
-        offset: standing.offset,
-        has_data: matches!(standing.copy(lifecycle).condition, Condition::Current | Condition::Outdated),
+        offset: report.standing.offset,
+        has_data: matches!(report.copy().condition, Condition::Current | Condition::Outdated),
         is_electable: is_electable(reader, node),
     }
 }
 
-fn data_of(reader: Reader<'_, GroupState>, node: &ClusterNode) -> (Standing, Lifecycle) {
-    if node.is_myself() {
-        let data::Report { standing, lifecycle } = reader.others.report(reader.state);
-        (standing, lifecycle)
-    } else {
-        (node.contact.standing, node.contact.lifecycle)
-    }
+fn data_of(reader: Reader<'_, GroupState>, node: &ClusterNode) -> Report {
+    let told = Report { standing: node.contact.standing, lifecycle: node.contact.lifecycle };
+    if node.is_myself() { reader.others.report(reader.state) } else { told }
 }
 
 /// Whether a member is a replica that is up, and would stand for election.
@@ -153,7 +145,7 @@ fn is_electable(reader: Reader<'_, GroupState>, node: &ClusterNode) -> bool {
     let is_willing = if node.is_myself() { !reader.state.settings.no_failover } else { may_take_over(node) };
     let follows =
         node.is_replica() && node.primary().is_some() && node.primary() == voters::primary_of_group(reader.state);
-    follows && is_willing && !data_of(reader, node).0.stands_back
+    follows && is_willing && !data_of(reader, node).standing.stands_back
 }
 
 /// Where the clients of `group-port` must go.

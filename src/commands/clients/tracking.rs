@@ -7,7 +7,7 @@ use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
 use crate::engine::tracking::{Tracking, prefixes_changed, redirection};
 use crate::resp::Args;
 
@@ -238,18 +238,7 @@ fn trackinginfo(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const SUB: CommandSpec = CommandSpec {
-    name: "",
-    arity: Arity::Exactly(2),
-    flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE),
-    keys: Keys::None,
-    group: Group::Connection,
-    since: "6.0.0",
-    summary: "",
-    complexity: "O(1)",
-    syntax: "",
-    run: Run::Container,
-};
+const SUB: CommandSpec = CommandSpec { since: "6.0.0", ..super::SUB };
 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {

@@ -83,6 +83,19 @@ fn look<T>(cx: &mut DataContext<'_>, args: &Args<'_>, pick: impl FnOnce(KeyFacts
     facts
 }
 
+const OBJECT_ENCODING: CommandSpec = CommandSpec {
+    name: "object|encoding",
+    arity: Arity::Exactly(3),
+    flags: Flags::READONLY,
+    keys: Keys::At(2, Access::LOOK),
+    group: Group::Generic,
+    since: "2.2.3",
+    summary: "Returns how the value at a key is encoded.",
+    complexity: "O(1)",
+    syntax: "key",
+    run: Run::OnKeys(encoding),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "object",
@@ -96,29 +109,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         run: Run::Container,
     },
-    CommandSpec {
-        name: "object|encoding",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(2, Access::LOOK),
-        group: Group::Generic,
-        since: "2.2.3",
-        summary: "Returns how the value at a key is encoded.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(encoding),
-    },
+    OBJECT_ENCODING,
     CommandSpec {
         name: "object|freq",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(2, Access::LOOK),
-        group: Group::Generic,
         since: "4.0.0",
         summary: "Returns how often a key is used, on a logarithmic scale.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(freq),
+        ..OBJECT_ENCODING
     },
     CommandSpec {
         name: "object|help",
@@ -134,26 +131,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "object|idletime",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(2, Access::LOOK),
-        group: Group::Generic,
-        since: "2.2.3",
         summary: "Returns how many seconds ago a key was last used.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(idletime),
+        ..OBJECT_ENCODING
     },
     CommandSpec {
         name: "object|refcount",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(2, Access::LOOK),
-        group: Group::Generic,
-        since: "2.2.3",
         summary: "Returns how many references the value at a key has.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(refcount),
+        ..OBJECT_ENCODING
     },
 ];

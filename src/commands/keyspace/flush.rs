@@ -140,29 +140,26 @@ fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResul
 /// remove what other clients have written there after they saw the flush on another core.
 const FLAGS: Flags = Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE);
 
+const FLUSHDB: CommandSpec = CommandSpec {
+    name: "flushdb",
+    arity: Arity::AtLeast(1),
+    flags: FLAGS,
+    keys: Keys::None,
+    group: Group::Server,
+    since: "1.0.0",
+    summary: "Removes all keys of the database.",
+    complexity: "O(N) in the number of keys of the database",
+    syntax: "[ASYNC | SYNC]",
+    run: Run::OnEveryCore { part: flushdb_part, merge: flush_merge },
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "flushdb",
-        arity: Arity::AtLeast(1),
-        flags: FLAGS,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "1.0.0",
-        summary: "Removes all keys of the database.",
-        complexity: "O(N) in the number of keys of the database",
-        syntax: "[ASYNC | SYNC]",
-        run: Run::OnEveryCore { part: flushdb_part, merge: flush_merge },
-    },
+    FLUSHDB,
     CommandSpec {
         name: "flushall",
-        arity: Arity::AtLeast(1),
-        flags: FLAGS,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "1.0.0",
         summary: "Removes all keys of all databases.",
         complexity: "O(N) in the number of keys",
-        syntax: "[ASYNC | SYNC]",
         run: Run::OnEveryCore { part: flushall_part, merge: flush_merge },
+        ..FLUSHDB
     },
 ];

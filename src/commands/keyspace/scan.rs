@@ -217,54 +217,48 @@ fn dbsize_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> Command
     Ok(())
 }
 
+const RANDOMKEY: CommandSpec = CommandSpec {
+    name: "randomkey",
+    arity: Arity::Exactly(1),
+    flags: Flags::READONLY.and(Flags::TOUCHES_ARBITRARY_KEYS).and(Flags::BY_CORE),
+    keys: Keys::None,
+    group: Group::Generic,
+    since: "1.0.0",
+    summary: "Returns the name of a random key.",
+    complexity: "O(1)",
+    syntax: "",
+    run: Run::OnEveryCore { part: randomkey_part, merge: randomkey_merge },
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "scan",
         arity: Arity::AtLeast(2),
-        flags: Flags::READONLY.and(Flags::TOUCHES_ARBITRARY_KEYS).and(Flags::BY_CORE),
-        keys: Keys::None,
-        group: Group::Generic,
         since: "2.8.0",
         summary: "Walks over the keys of the database, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of keys for the whole walk",
         syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         run: Run::OnEveryCore { part: scan_part, merge: scan_merge },
+        ..RANDOMKEY
     },
     CommandSpec {
         name: "keys",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::BY_CORE),
-        keys: Keys::None,
-        group: Group::Generic,
-        since: "1.0.0",
         summary: "Returns the names of all keys that match a pattern.",
         complexity: "O(N) in the number of keys of the database",
         syntax: "pattern",
         run: Run::OnEveryCore { part: keys_part, merge: keys_merge },
+        ..RANDOMKEY
     },
-    CommandSpec {
-        name: "randomkey",
-        arity: Arity::Exactly(1),
-        flags: Flags::READONLY.and(Flags::TOUCHES_ARBITRARY_KEYS).and(Flags::BY_CORE),
-        keys: Keys::None,
-        group: Group::Generic,
-        since: "1.0.0",
-        summary: "Returns the name of a random key.",
-        complexity: "O(1)",
-        syntax: "",
-        run: Run::OnEveryCore { part: randomkey_part, merge: randomkey_merge },
-    },
+    RANDOMKEY,
     CommandSpec {
         name: "dbsize",
-        arity: Arity::Exactly(1),
         flags: Flags::READONLY.and(Flags::FAST).and(Flags::KEYSPACE).and(Flags::BY_CORE),
-        keys: Keys::None,
         group: Group::Server,
-        since: "1.0.0",
         summary: "Counts the keys of the database.",
-        complexity: "O(1)",
-        syntax: "",
         run: Run::OnEveryCore { part: dbsize_part, merge: dbsize_merge },
+        ..RANDOMKEY
     },
 ];
 

@@ -12,135 +12,94 @@ use crate::resp::Args;
 /// Entries that SLOWLOG GET shows when it is not told how many.
 const SHOWN_COUNT: usize = 10;
 
-const COMMANDLOG_SINCE: &str = "8.1.0";
 const ADMIN: Flags = Flags::ADMIN.and(Flags::LOADING).and(Flags::STALE);
 
-const fn row(
-    name: &'static str,
-    arity: Arity,
-    flags: Flags,
-    summary: &'static str,
-    syntax: &'static str,
-    run: Run,
-) -> CommandSpec {
-    CommandSpec {
-        name,
-        arity,
-        flags,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "2.2.12",
-        summary,
-        complexity: "O(1)",
-        syntax,
-        run,
-    }
-}
+const SLOWLOG: CommandSpec = CommandSpec {
+    name: "slowlog",
+    arity: Arity::AtLeast(2),
+    flags: Flags::NONE,
+    keys: Keys::None,
+    group: Group::Server,
+    since: "2.2.12",
+    summary: "Shows and clears the log of slow calls.",
+    complexity: "Depends on subcommand.",
+    syntax: "",
+    run: Run::Container,
+};
+const OF_SLOWLOG: CommandSpec = CommandSpec { arity: Arity::Exactly(2), flags: ADMIN, complexity: "O(1)", ..SLOWLOG };
+const OF_COMMANDLOG: CommandSpec = CommandSpec { since: "8.1.0", ..OF_SLOWLOG };
 
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[
+    SLOWLOG,
     CommandSpec {
-        complexity: "Depends on subcommand.",
-        ..row("slowlog", Arity::AtLeast(2), Flags::NONE, "Shows and clears the log of slow calls.", "", Run::Container)
-    },
-    CommandSpec {
+        name: "slowlog|get",
+        arity: Arity::AtLeast(2),
+        summary: "Lists slow calls, newest first.",
         complexity: "O(N) where N is the number of entries returned",
-        ..row(
-            "slowlog|get",
-            Arity::AtLeast(2),
-            ADMIN,
-            "Lists slow calls, newest first.",
-            "[count]",
-            Run::OnEveryCore { part: get_part, merge: get_merge },
-        )
+        syntax: "[count]",
+        run: Run::OnEveryCore { part: get_part, merge: get_merge },
+        ..OF_SLOWLOG
     },
-    row(
-        "slowlog|len",
-        Arity::Exactly(2),
-        ADMIN,
-        "Counts the slow calls in the log.",
-        "",
-        Run::OnEveryCore { part: len_part, merge: len_merge },
-    ),
     CommandSpec {
+        name: "slowlog|len",
+        summary: "Counts the slow calls in the log.",
+        run: Run::OnEveryCore { part: len_part, merge: len_merge },
+        ..OF_SLOWLOG
+    },
+    CommandSpec {
+        name: "slowlog|reset",
+        summary: "Empties the log of slow calls.",
         complexity: "O(N) where N is the number of entries in the slowlog",
-        ..row(
-            "slowlog|reset",
-            Arity::Exactly(2),
-            ADMIN,
-            "Empties the log of slow calls.",
-            "",
-            Run::OnEveryCore { part: reset_part, merge: reset_merge },
-        )
+        run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        ..OF_SLOWLOG
     },
     CommandSpec {
+        name: "slowlog|help",
+        flags: Flags::LOADING.and(Flags::STALE),
         since: "6.2.0",
-        ..row(
-            "slowlog|help",
-            Arity::Exactly(2),
-            Flags::LOADING.and(Flags::STALE),
-            "Explains the subcommands of SLOWLOG.",
-            "",
-            Run::OnConnection(slowlog_help),
-        )
+        summary: "Explains the subcommands of SLOWLOG.",
+        run: Run::OnConnection(slowlog_help),
+        ..OF_SLOWLOG
     },
     CommandSpec {
-        since: COMMANDLOG_SINCE,
-        complexity: "Depends on subcommand.",
-        ..row(
-            "commandlog",
-            Arity::AtLeast(2),
-            Flags::NONE,
-            "Shows and clears the logs of slow calls, large requests and large replies.",
-            "",
-            Run::Container,
-        )
+        name: "commandlog",
+        since: "8.1.0",
+        summary: "Shows and clears the logs of slow calls, large requests and large replies.",
+        ..SLOWLOG
     },
     CommandSpec {
-        since: COMMANDLOG_SINCE,
+        name: "commandlog|get",
+        arity: Arity::Exactly(4),
+        summary: "Lists the entries of a log, newest first.",
         complexity: "O(N) where N is the number of entries returned",
-        ..row(
-            "commandlog|get",
-            Arity::Exactly(4),
-            ADMIN,
-            "Lists the entries of a log, newest first.",
-            "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
-            Run::OnEveryCore { part: get_part, merge: get_merge },
-        )
+        syntax: "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        run: Run::OnEveryCore { part: get_part, merge: get_merge },
+        ..OF_COMMANDLOG
     },
     CommandSpec {
-        since: COMMANDLOG_SINCE,
-        ..row(
-            "commandlog|len",
-            Arity::Exactly(3),
-            ADMIN,
-            "Counts the entries of a log.",
-            "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
-            Run::OnEveryCore { part: len_part, merge: len_merge },
-        )
+        name: "commandlog|len",
+        arity: Arity::Exactly(3),
+        summary: "Counts the entries of a log.",
+        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        run: Run::OnEveryCore { part: len_part, merge: len_merge },
+        ..OF_COMMANDLOG
     },
     CommandSpec {
-        since: COMMANDLOG_SINCE,
+        name: "commandlog|reset",
+        arity: Arity::Exactly(3),
+        summary: "Empties a log.",
         complexity: "O(N) where N is the number of entries in the log",
-        ..row(
-            "commandlog|reset",
-            Arity::Exactly(3),
-            ADMIN,
-            "Empties a log.",
-            "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
-            Run::OnEveryCore { part: reset_part, merge: reset_merge },
-        )
+        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        ..OF_COMMANDLOG
     },
     CommandSpec {
-        since: COMMANDLOG_SINCE,
-        ..row(
-            "commandlog|help",
-            Arity::Exactly(2),
-            Flags::LOADING.and(Flags::STALE),
-            "Explains the subcommands of COMMANDLOG.",
-            "",
-            Run::OnConnection(commandlog_help),
-        )
+        name: "commandlog|help",
+        flags: Flags::LOADING.and(Flags::STALE),
+        summary: "Explains the subcommands of COMMANDLOG.",
+        run: Run::OnConnection(commandlog_help),
+        ..OF_COMMANDLOG
     },
 ];
 

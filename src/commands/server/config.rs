@@ -28,79 +28,70 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// The directives after which the node listens anew. `tls-cluster` decides about the ports of the cores.
 const MOVE_PORTS: [&str; 4] = ["port", "tls-port", "bind", "tls-cluster"];
 
+const CONFIG: CommandSpec = CommandSpec {
+    name: "config",
+    arity: Arity::AtLeast(2),
+    flags: Flags::NONE,
+    keys: Keys::None,
+    group: Group::Server,
+    since: "2.0.0",
+    summary: "Shows, changes and saves the node's settings.",
+    complexity: "Depends on subcommand.",
+    syntax: "",
+    run: Run::Container,
+};
+
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "config",
-        arity: Arity::AtLeast(2),
-        flags: Flags::NONE,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "2.0.0",
-        summary: "Shows, changes and saves the node's settings.",
-        complexity: "Depends on subcommand.",
-        syntax: "",
-        run: Run::Container,
-    },
+    CONFIG,
     CommandSpec {
         name: "config|get",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "2.0.0",
         summary: "Lists the settings whose names match, with their values.",
         complexity: "O(N) when N is the number of configuration parameters provided",
         syntax: "parameter [parameter ...]",
         run: Run::OnFirstCore(get),
+        ..CONFIG
     },
     CommandSpec {
         name: "config|set",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
-        keys: Keys::None,
-        group: Group::Server,
-        since: "2.0.0",
         summary: "Changes settings of the running node, all of them or none.",
         complexity: "O(N) when N is the number of configuration parameters provided",
         syntax: "parameter value [parameter value ...]",
         run: Run::OnFirstCore(set),
+        ..CONFIG
     },
     CommandSpec {
         name: "config|rewrite",
         arity: Arity::Exactly(2),
         flags: ADMIN,
-        keys: Keys::None,
-        group: Group::Server,
         since: "2.8.0",
         summary: "Writes the settings in effect to the configuration file.",
         complexity: "O(1)",
-        syntax: "",
         run: Run::OnFirstCore(rewrite),
+        ..CONFIG
     },
     CommandSpec {
         name: "config|resetstat",
         arity: Arity::Exactly(2),
         flags: ADMIN.and(Flags::ALL_CORES),
-        keys: Keys::None,
-        group: Group::Server,
-        since: "2.0.0",
         summary: "Sets the counters of INFO back to zero.",
         complexity: "O(1)",
-        syntax: "",
         run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        ..CONFIG
     },
     CommandSpec {
         name: "config|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),
-        keys: Keys::None,
-        group: Group::Server,
         since: "5.0.0",
         summary: "Explains the subcommands of CONFIG.",
         complexity: "O(1)",
-        syntax: "",
         run: Run::OnConnection(help),
+        ..CONFIG
     },
 ];
 

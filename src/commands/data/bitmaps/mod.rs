@@ -238,6 +238,19 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+const BITCOUNT: CommandSpec = CommandSpec {
+    name: "bitcount",
+    arity: Arity::AtLeast(2),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Bitmap,
+    since: "2.6.0",
+    summary: "Counts the bits that are set in a string or a part of it.",
+    complexity: "O(N) in the length of the part",
+    syntax: "key [start [end [BYTE | BIT]]]",
+    run: Run::OnKeys(bitcount),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "setbit",
@@ -255,37 +268,22 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "getbit",
         arity: Arity::Exactly(3),
         flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Bitmap,
         since: "2.2.0",
         summary: "Returns one bit of a string.",
         complexity: "O(1)",
         syntax: "key offset",
         run: Run::OnKeys(getbit),
+        ..BITCOUNT
     },
-    CommandSpec {
-        name: "bitcount",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Bitmap,
-        since: "2.6.0",
-        summary: "Counts the bits that are set in a string or a part of it.",
-        complexity: "O(N) in the length of the part",
-        syntax: "key [start [end [BYTE | BIT]]]",
-        run: Run::OnKeys(bitcount),
-    },
+    BITCOUNT,
     CommandSpec {
         name: "bitpos",
         arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Bitmap,
         since: "2.8.7",
         summary: "Finds the first bit that is set, or clear, in a string or a part of it.",
-        complexity: "O(N) in the length of the part",
         syntax: "key bit [start [end [BYTE | BIT]]]",
         run: Run::OnKeys(bitpos),
+        ..BITCOUNT
     },
     CommandSpec {
         name: "bitop",

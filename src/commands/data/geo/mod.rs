@@ -263,6 +263,45 @@ fn georadiusbymember_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandRes
 
 const SEARCH: &str = "O(N+log(M)), N being the number of members in the squares around the shape and M those within it";
 
+const GEOPOS: CommandSpec = CommandSpec {
+    name: "geopos",
+    arity: Arity::AtLeast(2),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Geo,
+    since: "3.2.0",
+    summary: "Returns the positions of members.",
+    complexity: "O(1) for each member asked for",
+    syntax: "key [member [member ...]]",
+    run: Run::OnKeys(geopos),
+};
+
+const GEORADIUS: CommandSpec = CommandSpec {
+    name: "georadius",
+    arity: Arity::AtLeast(6),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: Keys::AndStore { from: 6 },
+    group: Group::Geo,
+    since: "3.2.0",
+    summary: "Returns or stores the members within a circle around a position.",
+    complexity: SEARCH,
+    syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey | STOREDIST storedistkey]",
+    run: Run::OnKeys(georadius),
+};
+
+const GEORADIUS_RO: CommandSpec = CommandSpec {
+    name: "georadius_ro",
+    arity: Arity::AtLeast(6),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Geo,
+    since: "3.2.10",
+    summary: "Returns the members within a circle around a position.",
+    complexity: SEARCH,
+    syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
+    run: Run::OnKeys(georadius_ro),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "geoadd",
@@ -276,113 +315,59 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
         run: Run::OnKeys(geoadd),
     },
-    CommandSpec {
-        name: "geopos",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
-        since: "3.2.0",
-        summary: "Returns the positions of members.",
-        complexity: "O(1) for each member asked for",
-        syntax: "key [member [member ...]]",
-        run: Run::OnKeys(geopos),
-    },
+    GEOPOS,
     CommandSpec {
         name: "geodist",
         arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
-        since: "3.2.0",
         summary: "Returns the distance between two members.",
         complexity: "O(1)",
         syntax: "key member1 member2 [M | KM | FT | MI]",
         run: Run::OnKeys(geodist),
+        ..GEOPOS
     },
     CommandSpec {
         name: "geohash",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
-        since: "3.2.0",
         summary: "Returns the positions of members as geohashes.",
-        complexity: "O(1) for each member asked for",
-        syntax: "key [member [member ...]]",
         run: Run::OnKeys(geohash),
+        ..GEOPOS
     },
     CommandSpec {
         name: "geosearch",
         arity: Arity::AtLeast(7),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
         since: "6.2.0",
         summary: "Returns the members within a circle, a box or a polygon.",
-        complexity: SEARCH,
         syntax: "key [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         run: Run::OnKeys(geosearch),
+        ..GEORADIUS_RO
     },
     CommandSpec {
         name: "geosearchstore",
         arity: Arity::AtLeast(8),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::Pair(1, Access::WRITE, Access::READ),
-        group: Group::Geo,
         since: "6.2.0",
         summary: "Stores the members within a circle, a box or a polygon under another key.",
-        complexity: SEARCH,
         syntax: "destination source [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         run: Run::OnKeys(geosearchstore),
+        ..GEORADIUS
     },
-    CommandSpec {
-        name: "georadius",
-        arity: Arity::AtLeast(6),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::AndStore { from: 6 },
-        group: Group::Geo,
-        since: "3.2.0",
-        summary: "Returns or stores the members within a circle around a position.",
-        complexity: SEARCH,
-        syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey | STOREDIST storedistkey]",
-        run: Run::OnKeys(georadius),
-    },
-    CommandSpec {
-        name: "georadius_ro",
-        arity: Arity::AtLeast(6),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
-        since: "3.2.10",
-        summary: "Returns the members within a circle around a position.",
-        complexity: SEARCH,
-        syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        run: Run::OnKeys(georadius_ro),
-    },
+    GEORADIUS,
+    GEORADIUS_RO,
     CommandSpec {
         name: "georadiusbymember",
         arity: Arity::AtLeast(5),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::AndStore { from: 5 },
-        group: Group::Geo,
-        since: "3.2.0",
         summary: "Returns or stores the members within a circle around one of them.",
-        complexity: SEARCH,
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey | STOREDIST storedistkey]",
         run: Run::OnKeys(georadiusbymember),
+        ..GEORADIUS
     },
     CommandSpec {
         name: "georadiusbymember_ro",
         arity: Arity::AtLeast(5),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Geo,
-        since: "3.2.10",
         summary: "Returns the members within a circle around one of them.",
-        complexity: SEARCH,
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
         run: Run::OnKeys(georadiusbymember_ro),
+        ..GEORADIUS_RO
     },
 ];
 

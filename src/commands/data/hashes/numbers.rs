@@ -70,29 +70,26 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+const HINCRBY: CommandSpec = CommandSpec {
+    name: "hincrby",
+    arity: Arity::Exactly(4),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+    group: Group::Hash,
+    since: "2.0.0",
+    summary: "Adds a number to the integer in a field of a hash.",
+    complexity: "O(1)",
+    syntax: "key field increment",
+    run: Run::OnKeys(hincrby),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "hincrby",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::Hash,
-        since: "2.0.0",
-        summary: "Adds a number to the integer in a field of a hash.",
-        complexity: "O(1)",
-        syntax: "key field increment",
-        run: Run::OnKeys(hincrby),
-    },
+    HINCRBY,
     CommandSpec {
         name: "hincrbyfloat",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::Hash,
         since: "2.6.0",
         summary: "Adds a number to the floating-point number in a field of a hash.",
-        complexity: "O(1)",
-        syntax: "key field increment",
         run: Run::OnKeys(hincrbyfloat),
+        ..HINCRBY
     },
 ];

@@ -150,53 +150,47 @@ impl Taken {
     }
 }
 
+const LMOVE: CommandSpec = CommandSpec {
+    name: "lmove",
+    arity: Arity::Exactly(5),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
+    group: Group::List,
+    since: "6.2.0",
+    summary: "Moves an element from an end of a list to an end of another and returns it.",
+    complexity: "O(1)",
+    syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
+    run: Run::OnKeys(lmove),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "lmove",
-        arity: Arity::Exactly(5),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
-        group: Group::List,
-        since: "6.2.0",
-        summary: "Moves an element from an end of a list to an end of another and returns it.",
-        complexity: "O(1)",
-        syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
-        run: Run::OnKeys(lmove),
-    },
+    LMOVE,
     CommandSpec {
         name: "rpoplpush",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
-        group: Group::List,
         since: "1.2.0",
         summary: "Moves the last element of a list to the front of another and returns it.",
-        complexity: "O(1)",
         syntax: "source destination",
         run: Run::OnKeys(rpoplpush),
+        ..LMOVE
     },
     CommandSpec {
         name: "blmove",
         arity: Arity::Exactly(6),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING),
-        keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
-        group: Group::List,
-        since: "6.2.0",
         summary: "Moves an element from an end of a list to an end of another; waits until there is one.",
-        complexity: "O(1)",
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
         run: Run::OnKeys(blmove),
+        ..LMOVE
     },
     CommandSpec {
         name: "brpoplpush",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING),
-        keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
-        group: Group::List,
         since: "2.2.0",
         summary: "Moves the last element of a list to the front of another; waits until there is one.",
-        complexity: "O(1)",
         syntax: "source destination timeout",
         run: Run::OnKeys(brpoplpush),
+        ..LMOVE
     },
 ];

@@ -226,30 +226,39 @@ fn wait(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, count: usize, t
     cx.wait(Wait::for_keys(keys, ValueKind::List, timeout, Nothing::NullArray))
 }
 
+const LPOP: CommandSpec = CommandSpec {
+    name: "lpop",
+    arity: Arity::AtLeast(2),
+    flags: Flags::WRITE.and(Flags::FAST),
+    keys: Keys::At(1, Access::TAKE),
+    group: Group::List,
+    since: "1.0.0",
+    summary: "Removes the first elements of a list and returns them.",
+    complexity: "O(N) in the number of elements returned",
+    syntax: "key [count]",
+    run: Run::OnKeys(lpop),
+};
+
+const BLPOP: CommandSpec = CommandSpec {
+    name: "blpop",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::BLOCKING),
+    keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
+    group: Group::List,
+    since: "2.0.0",
+    summary: "Removes the first element of a list and returns it; waits until there is one.",
+    complexity: "O(N) in the number of keys",
+    syntax: "key [key ...] timeout",
+    run: Run::OnKeys(blpop),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "lpop",
-        arity: Arity::AtLeast(2),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::TAKE),
-        group: Group::List,
-        since: "1.0.0",
-        summary: "Removes the first elements of a list and returns them.",
-        complexity: "O(N) in the number of elements returned",
-        syntax: "key [count]",
-        run: Run::OnKeys(lpop),
-    },
+    LPOP,
     CommandSpec {
         name: "rpop",
-        arity: Arity::AtLeast(2),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::TAKE),
-        group: Group::List,
-        since: "1.0.0",
         summary: "Removes the last elements of a list and returns them.",
-        complexity: "O(N) in the number of elements returned",
-        syntax: "key [count]",
         run: Run::OnKeys(rpop),
+        ..LPOP
     },
     CommandSpec {
         name: "lmpop",
@@ -263,29 +272,12 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         run: Run::OnKeys(lmpop),
     },
-    CommandSpec {
-        name: "blpop",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::BLOCKING),
-        keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
-        group: Group::List,
-        since: "2.0.0",
-        summary: "Removes the first element of a list and returns it; waits until there is one.",
-        complexity: "O(N) in the number of keys",
-        syntax: "key [key ...] timeout",
-        run: Run::OnKeys(blpop),
-    },
+    BLPOP,
     CommandSpec {
         name: "brpop",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::BLOCKING),
-        keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
-        group: Group::List,
-        since: "2.0.0",
         summary: "Removes the last element of a list and returns it; waits until there is one.",
-        complexity: "O(N) in the number of keys",
-        syntax: "key [key ...] timeout",
         run: Run::OnKeys(brpop),
+        ..BLPOP
     },
     CommandSpec {
         name: "blmpop",

@@ -403,89 +403,73 @@ const UNION: &str = "O(N)+O(M*log(M)), N being the members of all inputs and M t
 const INTERSECTION: &str = "O(N*K)+O(M*log(M)), N being the size of the smallest of K inputs and M that of the result";
 const DIFFERENCE: &str = "O(L)+O(M*log(M)), L being the members of all inputs and M those of the result";
 
+const ZUNION: CommandSpec = CommandSpec {
+    name: "zunion",
+    arity: Arity::AtLeast(3),
+    flags: Flags::READONLY,
+    keys: Keys::Counted { count_at: 1, access: Access::READ },
+    group: Group::SortedSet,
+    since: "6.2.0",
+    summary: "Returns the union of several sorted sets.",
+    complexity: UNION,
+    syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
+    run: Run::OnKeys(zunion),
+};
+
+const ZUNIONSTORE: CommandSpec = CommandSpec {
+    name: "zunionstore",
+    arity: Arity::AtLeast(4),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: STORE_KEYS,
+    group: Group::SortedSet,
+    since: "2.0.0",
+    summary: "Stores the union of several sorted sets.",
+    complexity: UNION,
+    syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
+    run: Run::OnKeys(zunionstore),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "zunion",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::SortedSet,
-        since: "6.2.0",
-        summary: "Returns the union of several sorted sets.",
-        complexity: UNION,
-        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-        run: Run::OnKeys(zunion),
-    },
+    ZUNION,
     CommandSpec {
         name: "zinter",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::SortedSet,
-        since: "6.2.0",
         summary: "Returns the intersection of several sorted sets.",
         complexity: INTERSECTION,
-        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         run: Run::OnKeys(zinter),
+        ..ZUNION
     },
     CommandSpec {
         name: "zdiff",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::SortedSet,
-        since: "6.2.0",
         summary: "Returns what the first of several sorted sets has and the others have not.",
         complexity: DIFFERENCE,
         syntax: "numkeys key [key ...] [WITHSCORES]",
         run: Run::OnKeys(zdiff),
+        ..ZUNION
     },
-    CommandSpec {
-        name: "zunionstore",
-        arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: STORE_KEYS,
-        group: Group::SortedSet,
-        since: "2.0.0",
-        summary: "Stores the union of several sorted sets.",
-        complexity: UNION,
-        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
-        run: Run::OnKeys(zunionstore),
-    },
+    ZUNIONSTORE,
     CommandSpec {
         name: "zinterstore",
-        arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: STORE_KEYS,
-        group: Group::SortedSet,
-        since: "2.0.0",
         summary: "Stores the intersection of several sorted sets.",
         complexity: INTERSECTION,
-        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         run: Run::OnKeys(zinterstore),
+        ..ZUNIONSTORE
     },
     CommandSpec {
         name: "zdiffstore",
-        arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: STORE_KEYS,
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Stores what the first of several sorted sets has and the others have not.",
         complexity: DIFFERENCE,
         syntax: "destination numkeys key [key ...]",
         run: Run::OnKeys(zdiffstore),
+        ..ZUNIONSTORE
     },
     CommandSpec {
         name: "zintercard",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::SortedSet,
         since: "7.0.0",
         summary: "Counts the members that several sorted sets have in common.",
         complexity: "O(N*K), N being the size of the smallest of K inputs",
         syntax: "numkeys key [key ...] [LIMIT limit]",
         run: Run::OnKeys(zintercard),
+        ..ZUNION
     },
 ];

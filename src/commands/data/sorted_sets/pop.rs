@@ -225,30 +225,39 @@ const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M 
 const SEVERAL: &str =
     "O(K)+O(log(N)+M), K being the number of keys, N the size of the sorted set and M the members taken";
 
+const ZPOPMIN: CommandSpec = CommandSpec {
+    name: "zpopmin",
+    arity: Arity::AtLeast(2),
+    flags: Flags::WRITE.and(Flags::FAST),
+    keys: Keys::At(1, Access::TAKE),
+    group: Group::SortedSet,
+    since: "5.0.0",
+    summary: "Takes the members with the lowest scores out of a sorted set.",
+    complexity: COMPLEXITY,
+    syntax: "key [count]",
+    run: Run::OnKeys(zpopmin),
+};
+
+const BZPOPMIN: CommandSpec = CommandSpec {
+    name: "bzpopmin",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::FAST).and(Flags::BLOCKING),
+    keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
+    group: Group::SortedSet,
+    since: "5.0.0",
+    summary: "Takes the member with the lowest score, and waits for one if there is none.",
+    complexity: "O(log(N)), N being the size of the sorted set",
+    syntax: "key [key ...] timeout",
+    run: Run::OnKeys(bzpopmin),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "zpopmin",
-        arity: Arity::AtLeast(2),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::TAKE),
-        group: Group::SortedSet,
-        since: "5.0.0",
-        summary: "Takes the members with the lowest scores out of a sorted set.",
-        complexity: COMPLEXITY,
-        syntax: "key [count]",
-        run: Run::OnKeys(zpopmin),
-    },
+    ZPOPMIN,
     CommandSpec {
         name: "zpopmax",
-        arity: Arity::AtLeast(2),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::TAKE),
-        group: Group::SortedSet,
-        since: "5.0.0",
         summary: "Takes the members with the highest scores out of a sorted set.",
-        complexity: COMPLEXITY,
-        syntax: "key [count]",
         run: Run::OnKeys(zpopmax),
+        ..ZPOPMIN
     },
     CommandSpec {
         name: "zmpop",
@@ -262,29 +271,12 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "numkeys key [key ...] <MIN | MAX> [COUNT count]",
         run: Run::OnKeys(zmpop),
     },
-    CommandSpec {
-        name: "bzpopmin",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BLOCKING),
-        keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
-        group: Group::SortedSet,
-        since: "5.0.0",
-        summary: "Takes the member with the lowest score, and waits for one if there is none.",
-        complexity: "O(log(N)), N being the size of the sorted set",
-        syntax: "key [key ...] timeout",
-        run: Run::OnKeys(bzpopmin),
-    },
+    BZPOPMIN,
     CommandSpec {
         name: "bzpopmax",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::BLOCKING),
-        keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::TAKE },
-        group: Group::SortedSet,
-        since: "5.0.0",
         summary: "Takes the member with the highest score, and waits for one if there is none.",
-        complexity: "O(log(N)), N being the size of the sorted set",
-        syntax: "key [key ...] timeout",
         run: Run::OnKeys(bzpopmax),
+        ..BZPOPMIN
     },
     CommandSpec {
         name: "bzmpop",

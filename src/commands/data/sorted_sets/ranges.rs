@@ -31,7 +31,7 @@ struct Form {
     is_store: bool,
 }
 
-const ZRANGE: Form = Form { key_at: 1, by: None, reverse: None, is_store: false };
+const GENERAL: Form = Form { key_at: 1, by: None, reverse: None, is_store: false };
 
 /// The ends of a range.
 enum Ends<'a> {
@@ -137,37 +137,37 @@ fn range(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResult
 
 /// ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES].
 fn zrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, ZRANGE)
+    range(cx, args, GENERAL)
 }
 
 /// ZREVRANGE key start stop [WITHSCORES].
 fn zrevrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, Form { by: Some(By::Rank), reverse: Some(true), ..ZRANGE })
+    range(cx, args, Form { by: Some(By::Rank), reverse: Some(true), ..GENERAL })
 }
 
 /// ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].
 fn zrangebyscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, Form { by: Some(By::Score), reverse: Some(false), ..ZRANGE })
+    range(cx, args, Form { by: Some(By::Score), reverse: Some(false), ..GENERAL })
 }
 
 /// ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].
 fn zrevrangebyscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, Form { by: Some(By::Score), reverse: Some(true), ..ZRANGE })
+    range(cx, args, Form { by: Some(By::Score), reverse: Some(true), ..GENERAL })
 }
 
 /// ZRANGEBYLEX key min max [LIMIT offset count].
 fn zrangebylex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, Form { by: Some(By::Member), reverse: Some(false), ..ZRANGE })
+    range(cx, args, Form { by: Some(By::Member), reverse: Some(false), ..GENERAL })
 }
 
 /// ZREVRANGEBYLEX key max min [LIMIT offset count].
 fn zrevrangebylex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    range(cx, args, Form { by: Some(By::Member), reverse: Some(true), ..ZRANGE })
+    range(cx, args, Form { by: Some(By::Member), reverse: Some(true), ..GENERAL })
 }
 
 /// ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count].
 fn zrangestore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let form = Form { key_at: 2, is_store: true, ..ZRANGE };
+    let form = Form { key_at: 2, is_store: true, ..GENERAL };
     let query = Query::parse(args, form)?;
     let (key, db, limits) = (cx.key(&args[2]), cx.db(), limits(cx));
     let mut result = SortedSet::default();
@@ -193,78 +193,59 @@ fn zrangestore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M the number of members returned";
 
+const ZRANGE: CommandSpec = CommandSpec {
+    name: "zrange",
+    arity: Arity::AtLeast(4),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::SortedSet,
+    since: "1.2.0",
+    summary: "Returns the members within a range of ranks, scores or members.",
+    complexity: COMPLEXITY,
+    syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
+    run: Run::OnKeys(zrange),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "zrange",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
-        since: "1.2.0",
-        summary: "Returns the members within a range of ranks, scores or members.",
-        complexity: COMPLEXITY,
-        syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
-        run: Run::OnKeys(zrange),
-    },
+    ZRANGE,
     CommandSpec {
         name: "zrevrange",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
-        since: "1.2.0",
         summary: "Returns the members within a range of ranks, the highest score first.",
-        complexity: COMPLEXITY,
         syntax: "key start stop [WITHSCORES]",
         run: Run::OnKeys(zrevrange),
+        ..ZRANGE
     },
     CommandSpec {
         name: "zrangebyscore",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
         since: "1.0.5",
         summary: "Returns the members whose scores are in a range.",
-        complexity: COMPLEXITY,
         syntax: "key min max [WITHSCORES] [LIMIT offset count]",
         run: Run::OnKeys(zrangebyscore),
+        ..ZRANGE
     },
     CommandSpec {
         name: "zrevrangebyscore",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
         since: "2.2.0",
         summary: "Returns the members whose scores are in a range, the highest first.",
-        complexity: COMPLEXITY,
         syntax: "key max min [WITHSCORES] [LIMIT offset count]",
         run: Run::OnKeys(zrevrangebyscore),
+        ..ZRANGE
     },
     CommandSpec {
         name: "zrangebylex",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Returns the members within a range of members.",
-        complexity: COMPLEXITY,
         syntax: "key min max [LIMIT offset count]",
         run: Run::OnKeys(zrangebylex),
+        ..ZRANGE
     },
     CommandSpec {
         name: "zrevrangebylex",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Returns the members within a range of members, the last one first.",
-        complexity: COMPLEXITY,
         syntax: "key max min [LIMIT offset count]",
         run: Run::OnKeys(zrevrangebylex),
+        ..ZRANGE
     },
     CommandSpec {
         name: "zrangestore",

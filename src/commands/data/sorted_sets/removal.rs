@@ -70,53 +70,44 @@ fn remove(
 const REMOVE: Access = Access::REMOVE_SOME;
 const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M the number of members removed";
 
+const ZREMRANGEBYSCORE: CommandSpec = CommandSpec {
+    name: "zremrangebyscore",
+    arity: Arity::Exactly(4),
+    flags: Flags::WRITE,
+    keys: Keys::At(1, REMOVE),
+    group: Group::SortedSet,
+    since: "1.2.0",
+    summary: "Removes the members whose scores are in a range.",
+    complexity: COMPLEXITY,
+    syntax: "key min max",
+    run: Run::OnKeys(zremrangebyscore),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zrem",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, REMOVE),
-        group: Group::SortedSet,
-        since: "1.2.0",
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)), N being the size of the sorted set and M the number of members to be removed",
         syntax: "key member [member ...]",
         run: Run::OnKeys(zrem),
+        ..ZREMRANGEBYSCORE
     },
     CommandSpec {
         name: "zremrangebyrank",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE,
-        keys: Keys::At(1, REMOVE),
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Removes the members within a range of ranks.",
-        complexity: COMPLEXITY,
         syntax: "key start stop",
         run: Run::OnKeys(zremrangebyrank),
+        ..ZREMRANGEBYSCORE
     },
-    CommandSpec {
-        name: "zremrangebyscore",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE,
-        keys: Keys::At(1, REMOVE),
-        group: Group::SortedSet,
-        since: "1.2.0",
-        summary: "Removes the members whose scores are in a range.",
-        complexity: COMPLEXITY,
-        syntax: "key min max",
-        run: Run::OnKeys(zremrangebyscore),
-    },
+    ZREMRANGEBYSCORE,
     CommandSpec {
         name: "zremrangebylex",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE,
-        keys: Keys::At(1, REMOVE),
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Removes the members within a range of members.",
-        complexity: COMPLEXITY,
-        syntax: "key min max",
         run: Run::OnKeys(zremrangebylex),
+        ..ZREMRANGEBYSCORE
     },
 ];

@@ -65,41 +65,37 @@ fn count_option(args: &Args<'_>) -> Result<Option<u64>, CommandError> {
     Ok(count)
 }
 
+const XRANGE: CommandSpec = CommandSpec {
+    name: "xrange",
+    arity: Arity::AtLeast(4),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Stream,
+    since: "5.0.0",
+    summary: "Returns the entries of a stream whose ids are in a range.",
+    complexity: "O(N) in the number of entries returned",
+    syntax: "key start end [COUNT count]",
+    run: Run::OnKeys(xrange),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xlen",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::LOOK),
-        group: Group::Stream,
-        since: "5.0.0",
         summary: "Returns the number of entries in a stream.",
         complexity: "O(1)",
         syntax: "key",
         run: Run::OnKeys(xlen),
+        ..XRANGE
     },
-    CommandSpec {
-        name: "xrange",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Stream,
-        since: "5.0.0",
-        summary: "Returns the entries of a stream whose ids are in a range.",
-        complexity: "O(N) in the number of entries returned",
-        syntax: "key start end [COUNT count]",
-        run: Run::OnKeys(xrange),
-    },
+    XRANGE,
     CommandSpec {
         name: "xrevrange",
-        arity: Arity::AtLeast(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Stream,
-        since: "5.0.0",
         summary: "Returns the entries of a stream whose ids are in a range, the last one first.",
-        complexity: "O(N) in the number of entries returned",
         syntax: "key end start [COUNT count]",
         run: Run::OnKeys(xrevrange),
+        ..XRANGE
     },
 ];

@@ -70,65 +70,45 @@ fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+const INCR: CommandSpec = CommandSpec {
+    name: "incr",
+    arity: Arity::Exactly(2),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+    group: Group::String,
+    since: "1.0.0",
+    summary: "Adds one to the integer at a key.",
+    complexity: "O(1)",
+    syntax: "key",
+    run: Run::OnKeys(incr),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "incr",
-        arity: Arity::Exactly(2),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
-        summary: "Adds one to the integer at a key.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(incr),
-    },
-    CommandSpec {
-        name: "decr",
-        arity: Arity::Exactly(2),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
-        summary: "Subtracts one from the integer at a key.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(decr),
-    },
+    INCR,
+    CommandSpec { name: "decr", summary: "Subtracts one from the integer at a key.", run: Run::OnKeys(decr), ..INCR },
     CommandSpec {
         name: "incrby",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
         summary: "Adds to the integer at a key.",
-        complexity: "O(1)",
         syntax: "key increment",
         run: Run::OnKeys(incrby),
+        ..INCR
     },
     CommandSpec {
         name: "decrby",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
         summary: "Subtracts from the integer at a key.",
-        complexity: "O(1)",
         syntax: "key decrement",
         run: Run::OnKeys(decrby),
+        ..INCR
     },
     CommandSpec {
         name: "incrbyfloat",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
         since: "2.6.0",
         summary: "Adds to the floating-point number at a key.",
-        complexity: "O(1)",
         syntax: "key increment",
         run: Run::OnKeys(incrbyfloat),
+        ..INCR
     },
 ];

@@ -100,6 +100,19 @@ fn check_length(length: usize, more: usize, limit_bytes: u64) -> CommandResult {
     }
 }
 
+const GETRANGE: CommandSpec = CommandSpec {
+    name: "getrange",
+    arity: Arity::Exactly(4),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::String,
+    since: "2.4.0",
+    summary: "Returns a part of a string.",
+    complexity: "O(N) in the length of the part",
+    syntax: "key start end",
+    run: Run::OnKeys(getrange),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "append",
@@ -125,29 +138,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key",
         run: Run::OnKeys(strlen),
     },
-    CommandSpec {
-        name: "getrange",
-        arity: Arity::Exactly(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::String,
-        since: "2.4.0",
-        summary: "Returns a part of a string.",
-        complexity: "O(N) in the length of the part",
-        syntax: "key start end",
-        run: Run::OnKeys(getrange),
-    },
+    GETRANGE,
     CommandSpec {
         name: "substr",
-        arity: Arity::Exactly(4),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::String,
         since: "1.0.0",
         summary: "Returns a part of a string; the old name of GETRANGE.",
-        complexity: "O(N) in the length of the part",
-        syntax: "key start end",
         run: Run::OnKeys(getrange),
+        ..GETRANGE
     },
     CommandSpec {
         name: "setrange",

@@ -65,7 +65,6 @@ pub fn describe(
     request: Option<&Args<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let figures = Figures::of(client, request);
     let mut digits = itoa::Buffer::new();
     let mut field = |name: &str, value: &[u8]| {
         if !out.is_empty() {
@@ -90,10 +89,10 @@ pub fn describe(
     let queued = client.transaction.as_ref().map_or(-1, |transaction| transaction.queue.len() as i64);
     field("multi", digits.format(queued).as_bytes());
     field("watch", digits.format(client.watched_keys.count()).as_bytes());
-    for (name, value) in figures.fields() {
+    for (name, value) in sizes(client, request) {
         field(name, digits.format(value).as_bytes());
     }
-    field("events", if figures.is_sending { b"rw" } else { b"r" });
+    field("events", if client.traffic.output_bytes > 0 { b"rw" } else { b"r" });
     field("cmd", client.last_command.map_or("NULL", |row| row.name).as_bytes());
     field("user", user);
     field("redir", digits.format(tracking::redirection(client)).as_bytes());
@@ -105,7 +104,7 @@ pub fn describe(
     let traffic = &client.traffic;
     for (name, value) in [
         ("omem-shared", traffic.shared_output_bytes as u64),
-        ("omem-unshared", (figures.output_list - traffic.shared_output_bytes) as u64),
+        ("omem-unshared", unshared_list_bytes(client) as u64),
         ("io-thread", core.index() as u64),
         ("tot-net-in", traffic.received_bytes),
         ("tot-net-out", traffic.sent_bytes),
@@ -120,61 +119,35 @@ pub fn describe(
     out.push(b'\n');
 }
 
-/// The sizes in a client's line, in bytes except `replies_count`.
-struct Figures {
-    query_buffer: usize,
-    query_buffer_free: usize,
-    arguments: usize,
-    output_buffer: usize,
-    output_peak: usize,
-    output_own: usize,
-    replies_count: usize,
-    output_list: usize,
-    total: usize,
-    is_sending: bool,
+/// The sizes in a client's line, in bytes except `oll`, which counts replies.
+fn sizes(client: &Client, request: Option<&Args<'_>>) -> [(&'static str, usize); 10] {
+    let traffic = &client.traffic;
+    // The running request is no longer in the buffer that the runtime reported, but Redis counts it.
+    let query_buffer = request.map_or(traffic.query_buffer_bytes, |args| request_bytes(args));
+    let query_buffer_free = match request {
+        None => traffic.query_buffer_free_bytes,
+        Some(_) => traffic.query_buffer_free_bytes.max(QUERY_BUFFER_BYTES.saturating_sub(query_buffer)),
+    };
+    let reported = traffic.query_buffer_bytes + traffic.query_buffer_free_bytes;
+    let arguments = request.map_or(0, |args| args.total_bytes());
+    let shared = traffic.shared_output_bytes;
+    [
+        ("qbuf", query_buffer),
+        ("qbuf-free", query_buffer_free),
+        ("argv-mem", arguments),
+        ("multi-mem", 0),
+        ("rbs", traffic.output_memory_bytes.min(OWN_OUTPUT_BYTES)),
+        ("rbp", traffic.largest_output_bytes.min(OWN_OUTPUT_BYTES)),
+        ("obl", traffic.output_bytes.min(OWN_OUTPUT_BYTES)),
+        ("oll", traffic.output_bytes.saturating_sub(OWN_OUTPUT_BYTES).div_ceil(OWN_OUTPUT_BYTES)),
+        ("omem", shared + unshared_list_bytes(client)),
+        ("tot-mem", client.memory_bytes() - reported + query_buffer + query_buffer_free + arguments + shared),
+    ]
 }
 
-impl Figures {
-    fn of(client: &Client, request: Option<&Args<'_>>) -> Figures {
-        let traffic = &client.traffic;
-        // The running request is no longer in the buffer that the runtime reported, but Redis counts it.
-        let query_buffer = request.map_or(traffic.query_buffer_bytes, |args| request_bytes(args));
-        let query_buffer_free = match request {
-            None => traffic.query_buffer_free_bytes,
-            Some(_) => traffic.query_buffer_free_bytes.max(QUERY_BUFFER_BYTES.saturating_sub(query_buffer)),
-        };
-        let reported = traffic.query_buffer_bytes + traffic.query_buffer_free_bytes;
-        let arguments = request.map_or(0, |args| args.total_bytes());
-        let shared = traffic.shared_output_bytes;
-        let is_large = traffic.output_bytes > OWN_OUTPUT_BYTES;
-        Figures {
-            query_buffer,
-            query_buffer_free,
-            arguments,
-            output_buffer: traffic.output_memory_bytes.min(OWN_OUTPUT_BYTES),
-            output_peak: traffic.largest_output_bytes.min(OWN_OUTPUT_BYTES),
-            output_own: traffic.output_bytes.min(OWN_OUTPUT_BYTES),
-            replies_count: traffic.output_bytes.saturating_sub(OWN_OUTPUT_BYTES).div_ceil(OWN_OUTPUT_BYTES),
-            output_list: shared + if is_large { traffic.output_memory_bytes } else { 0 },
-            total: client.memory_bytes() - reported + query_buffer + query_buffer_free + arguments + shared,
-            is_sending: traffic.output_bytes > 0,
-        }
-    }
-
-    fn fields(&self) -> [(&'static str, usize); 10] {
-        [
-            ("qbuf", self.query_buffer),
-            ("qbuf-free", self.query_buffer_free),
-            ("argv-mem", self.arguments),
-            ("multi-mem", 0),
-            ("rbs", self.output_buffer),
-            ("rbp", self.output_peak),
-            ("obl", self.output_own),
-            ("oll", self.replies_count),
-            ("omem", self.output_list),
-            ("tot-mem", self.total),
-        ]
-    }
+/// What counts as the client's list of replies, without what it shares with others.
+fn unshared_list_bytes(client: &Client) -> usize {
+    if client.traffic.output_bytes > OWN_OUTPUT_BYTES { client.traffic.output_memory_bytes } else { 0 }
 }
 
 /// The size of a request as an array of bulk strings.

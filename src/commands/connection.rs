@@ -6,8 +6,10 @@
 use crate::acl::DEFAULT_USER;
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::accounts;
 use crate::engine::accounts::log::{Place, Reason};
+use crate::engine::arguments::int;
 use crate::engine::client::{CloseReason, check_name};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
@@ -117,13 +119,7 @@ fn echo(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// SELECT index.
 fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let index = parse_i64(&args[1]).ok_or(CommandError::NotAnInteger)?;
-    let Ok(index) = i32::try_from(index) else {
-        let (least, most) = (i32::MIN, i32::MAX);
-        return Err(CommandError::formatted(format!(
-            "ERR value is out of range, value must between {least} and {most}"
-        )));
-    };
+    let index = int(&args[1])?;
     if index != 0 && cx.core.config.is_cluster_of_one_database() {
         return Err(CommandError::text_static("ERR SELECT is not allowed in cluster mode"));
     }
@@ -231,23 +227,16 @@ fn describe_server(cx: &mut Context<'_>) {
     let zone = &cx.core.config.availability_zone;
     let reply = &mut cx.reply;
     reply.map(7 + usize::from(!zone.is_empty()));
-    for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
-    for (field, value) in [("proto", proto), ("id", id)] {
-        reply.bulk(field.as_bytes());
-        reply.integer(value);
-    }
-    for (field, value) in [("mode", mode), ("role", "master")] {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+    bulk_field(reply, "server", "redis");
+    bulk_field(reply, "version", REDIS_VERSION);
+    integer_field(reply, "proto", proto);
+    integer_field(reply, "id", id);
+    bulk_field(reply, "mode", mode);
+    bulk_field(reply, "role", "master");
     reply.bulk(b"modules");
     super::server::modules::write_list(reply);
     if !zone.is_empty() {
-        reply.bulk(b"availability_zone");
-        reply.bulk(zone.as_bytes());
+        bulk_field(reply, "availability_zone", zone);
     }
 }
 

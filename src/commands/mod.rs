@@ -21,8 +21,9 @@ pub mod server;
 mod transactions;
 
 use crate::engine::client_figures;
+use crate::engine::context::Context;
 use crate::engine::core::Core;
-use crate::engine::spec::CommandSpec;
+use crate::engine::spec::{CommandResult, CommandSpec, Part};
 use crate::resp::Args;
 
 /// Whether a command of all cores shows the buffers of clients. The runtime must bring their sizes up to date first,
@@ -40,6 +41,12 @@ pub fn shows_offset(spec: &CommandSpec, args: &Args<'_>) -> bool {
         "info" => server::info::shows_replication(args),
         name => matches!(name, "role" | "cluster|shards"),
     }
+}
+
+/// The merge of a command of all cores whose shares have no result.
+fn answer_ok(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
+    cx.reply.ok();
+    Ok(())
 }
 
 /// The command table, by family.

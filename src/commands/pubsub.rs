@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use crate::base::glob;
+use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -128,8 +129,7 @@ fn confirm(cx: &mut Context<'_>, parts: Vec<Part>, word: &str) -> CommandResult 
 /// PUBSUB CHANNELS [pattern] and SHARDCHANNELS.
 fn channels(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResult {
     if args.len() > 3 {
-        let before = "ERR unknown subcommand or wrong number of arguments for '";
-        return Err(CommandError::quoting(before, &args[1], "'. Try PUBSUB HELP."));
+        return Err(unknown_form(args, "PUBSUB"));
     }
     let fitting = |name: &[u8]| args.get(2).is_none_or(|pattern| glob::matches(pattern, name, false));
     let array = cx.reply.begin_array();

@@ -3,6 +3,7 @@
 use super::optional_argument;
 use crate::base::client_ref::ClientRef;
 use crate::commands::clients::listing::describe;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::FirstContext;
 use crate::engine::core::Core;
@@ -39,29 +40,17 @@ pub(super) fn show(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult 
     for entry in entries.iter().take(count) {
         let refusal = &entry.refusal;
         reply.map(10);
-        reply.bulk(b"count");
-        reply.integer(entry.count as i64);
-        for (name, text) in [
-            ("reason", refusal.reason.name().as_bytes()),
-            ("context", refusal.place.name().as_bytes()),
-            ("object", &refusal.object),
-            ("username", &refusal.username),
-        ] {
-            reply.bulk(name.as_bytes());
-            reply.bulk(text);
-        }
+        integer_field(reply, "count", entry.count as i64);
+        bulk_field(reply, "reason", refusal.reason.name());
+        bulk_field(reply, "context", refusal.place.name());
+        bulk_field(reply, "object", &refusal.object);
+        bulk_field(reply, "username", &refusal.username);
         reply.bulk(b"age-seconds");
         reply.double(now.since(entry.updated) as f64 / 1000.0);
-        reply.bulk(b"client-info");
-        reply.bulk(&entry.client);
-        for (name, number) in [
-            ("entry-id", entry.id as i64),
-            ("timestamp-created", entry.created.get()),
-            ("timestamp-last-updated", entry.updated.get()),
-        ] {
-            reply.bulk(name.as_bytes());
-            reply.integer(number);
-        }
+        bulk_field(reply, "client-info", &entry.client);
+        integer_field(reply, "entry-id", entry.id as i64);
+        integer_field(reply, "timestamp-created", entry.created.get());
+        integer_field(reply, "timestamp-last-updated", entry.updated.get());
     }
     Ok(())
 }

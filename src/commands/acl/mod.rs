@@ -5,6 +5,7 @@ mod users;
 
 use crate::base::hex;
 use crate::base::random::fill_secret;
+use crate::commands::data::arguments::unknown_form;
 use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::integer;
 use crate::engine::context::Context;
@@ -146,14 +147,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 /// The argument of a subcommand that has one at most.
 fn optional_argument<'a>(args: &Args<'a>) -> Result<Option<&'a [u8]>, CommandError> {
-    if args.len() <= 3 {
-        return Ok(args.get(2));
-    }
-    Err(CommandError::quoting(
-        "ERR unknown subcommand or wrong number of arguments for '",
-        &args[1],
-        "'. Try ACL HELP.",
-    ))
+    if args.len() <= 3 { Ok(args.get(2)) } else { Err(unknown_form(args, "ACL")) }
 }
 
 /// ACL CAT [category].

@@ -13,9 +13,10 @@ pub mod unblocking;
 
 use killing::{kill_merge, kill_part};
 use listing::{list_merge, list_part};
-use pausing::{answer_ok, pause_part, unpause_part};
+use pausing::{pause_part, unpause_part};
 use settings::{capabilities, get_name, id, import_source, info, no_evict, no_touch, reply, set_info, set_name};
 
+use crate::commands::answer_ok;
 use crate::engine::context::Context;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;

@@ -2,17 +2,18 @@
 
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
+use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{CommandResult, Part};
+use crate::engine::spec::Part;
 use crate::resp::Args;
 
 /// CLIENT PAUSE timeout [WRITE | ALL], the timeout in milliseconds.
 pub(super) fn pause_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let now = cx.core.clock.unix();
     let everything = match args.get(3) {
-        _ if args.len() > 4 => return Err(malformed(args)),
+        _ if args.len() > 4 => return Err(unknown_form(args, "CLIENT")),
         None => true,
         Some(mode) if mode.eq_ignore_ascii_case(b"write") => false,
         Some(mode) if mode.eq_ignore_ascii_case(b"all") => true,
@@ -42,17 +43,6 @@ pub(super) fn unpause_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, C
     cx.core.stalls.unpause_clients();
     cx.core.effects.push(Effect::PauseChanged);
     Ok(Part::done())
-}
-
-pub(super) fn answer_ok(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
-}
-
-/// A known sub-command with arguments that no form of it has.
-fn malformed(args: &Args<'_>) -> CommandError {
-    let given = &args[1][..args[1].len().min(128)];
-    CommandError::quoting("ERR unknown subcommand or wrong number of arguments for '", given, "'. Try CLIENT HELP.")
 }
 
 #[cfg(test)]

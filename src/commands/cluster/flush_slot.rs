@@ -1,8 +1,9 @@
 //! CLUSTER FLUSHSLOT. A primary of Valkey sends this command to its replicas. Our own replicas and files get the keys by
 //! name, because Redis does not know it.
 
+use super::needs_cluster;
 use super::slots::slot as parse_slot;
-use super::{needs_cluster, unknown_or_wrong};
+use crate::commands::data::arguments::unknown_form;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
@@ -19,7 +20,7 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         needs_cluster(cx)?;
     }
     if args.len() > 4 {
-        return Err(unknown_or_wrong(args));
+        return Err(unknown_form(args, "CLUSTER"));
     }
     let slot = parse_slot(&args[2])?;
     let in_background = match args.get(3) {

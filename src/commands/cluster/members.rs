@@ -1,6 +1,6 @@
 //! CLUSTER's commands about nodes: who is a member, who copies whom, who takes over.
 
-use super::{ADMIN, ANY_TIME, ROW, membership, order, unknown_or_wrong};
+use super::{ADMIN, ANY_TIME, ROW, membership, order};
 use super::{migration, slots};
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
@@ -11,6 +11,7 @@ use crate::cluster::machine::{
 use crate::cluster::membership::Durability;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::settings::BUS_PORT_OFFSET;
+use crate::commands::data::arguments::unknown_form;
 use crate::commands::replication::upstream;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
@@ -118,7 +119,7 @@ fn find(cx: &mut FirstContext<'_>, id: &[u8]) -> Result<NodeIndex, CommandError>
 fn meet(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     if args.len() > 5 {
-        return Err(unknown_or_wrong(args));
+        return Err(unknown_form(args, "CLUSTER"));
     }
     let (ip, port) = (&args[2], &args[3]);
     let base_port =
@@ -183,7 +184,7 @@ fn replicate(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
         return Ok(());
     }
     if args.len() > 3 {
-        return Err(unknown_or_wrong(args));
+        return Err(unknown_form(args, "CLUSTER"));
     }
     let (id, has_keys) = (id_of(&args[2]), slots::total(parts) != 0);
     order(cx, |machine, now| machine.replicate(now, &id, has_keys))?.map_err(|refusal| match refusal {
@@ -223,7 +224,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     let accepts_loss = args.len() == 4 && is_word(&args[3], "ACCEPT-DATA-LOSS");
     let kind = match args.get(2) {
-        Some(_) if args.len() > 3 && !accepts_loss => return Err(unknown_or_wrong(args)),
+        Some(_) if args.len() > 3 && !accepts_loss => return Err(unknown_form(args, "CLUSTER")),
         None => FailoverKind::Ordered,
         Some(word) if is_word(word, "FORCE") => FailoverKind::Force,
         Some(word) if is_word(word, "TAKEOVER") => FailoverKind::Takeover,

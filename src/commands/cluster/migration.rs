@@ -5,7 +5,8 @@
 
 pub mod tasks;
 
-use super::{ADMIN, ROW, membership};
+use super::slots::slot;
+use super::{ADMIN, ROW, membership, needs_cluster};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
@@ -13,6 +14,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::migration::{Act, End, Event, Job, Moment, facts};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::accounts;
 use crate::engine::accounts::log::Place as LogPlace;
 use crate::engine::accounts::rights::Request;
@@ -123,7 +125,6 @@ impl Ranges {
     /// Reads pairs of slots until an argument is no number. `state`: none where it does not matter whose they are.
     fn parse(state: Option<&ClusterState>, args: &Args<'_>, begin: usize) -> Result<Ranges, CommandError> {
         let mut ranges = Ranges { list: Vec::new(), owner: NodeIndex::MYSELF, end: begin };
-        let slot = |digits: &[u8]| parse_i64(digits).and_then(Slot::checked).ok_or(CommandError::InvalidSlot);
         let mut owner = None;
         while let Some(first) = args.get(ranges.end).filter(|word| parse_i64(word).is_some()) {
             let first = slot(first)?;
@@ -239,27 +240,18 @@ fn list(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 fn describe(reply: &mut crate::resp::Reply<'_>, job: &Job) {
     let nodes = job.target.zip(job.source);
     reply.map(if nodes.is_some() { 14 } else { 12 });
-    let mut text = |name: &str, value: &str| {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    };
-    text("name", job.name.as_str());
-    text("operation", if job.end == End::Import { "IMPORT" } else { "EXPORT" });
-    text("slot_ranges", &job.ranges_text());
+    bulk_field(reply, "name", job.name.as_str());
+    bulk_field(reply, "operation", if job.end == End::Import { "IMPORT" } else { "EXPORT" });
+    bulk_field(reply, "slot_ranges", job.ranges_text());
     if let Some((target, source)) = nodes {
-        text("target_node", target.as_str());
-        text("source_node", source.as_str());
+        bulk_field(reply, "target_node", target.as_str());
+        bulk_field(reply, "source_node", source.as_str());
     }
-    for (name, seconds) in
-        [("create_time", job.created_s), ("last_update_time", job.updated_s), ("last_ack_time", job.acked_s)]
-    {
-        reply.bulk(name.as_bytes());
-        reply.integer(seconds);
-    }
-    for (name, value) in [("state", job.state.name()), ("message", &job.message)] {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+    integer_field(reply, "create_time", job.created_s);
+    integer_field(reply, "last_update_time", job.updated_s);
+    integer_field(reply, "last_ack_time", job.acked_s);
+    bulk_field(reply, "state", job.state.name());
+    bulk_field(reply, "message", &job.message);
     // Nothing is forked.
     let counts = [
         ("cow_size", 0),
@@ -268,8 +260,7 @@ fn describe(reply: &mut crate::resp::Reply<'_>, job: &Job) {
         ("sent_bytes", job.sent_bytes),
     ];
     for (name, count) in counts {
-        reply.bulk(name.as_bytes());
-        reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+        integer_field(reply, name, i64::try_from(count).unwrap_or(i64::MAX));
     }
 }
 
@@ -341,9 +332,7 @@ pub fn record(core: &mut Core, words: &[&[u8]], facts: &[String]) {
 
 /// SYNCSLOTS from a client: core 0 hears it, and answers, if at all, with a line of its own.
 fn pass_word_on(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    if !cx.core.cluster.enabled {
-        return Err(CommandError::ClusterDisabled);
-    }
+    needs_cluster(cx)?;
     let order = Order::Word { client: cx.caller.client, words: ArgsBuf::from(args) };
     cx.core.effects.push(Effect::Migration(order));
     Ok(())
@@ -527,7 +516,7 @@ fn slot_of_bundle(spec: &CommandSpec, args: &Args<'_>) -> Result<Slot, CommandEr
     if !spec.arity.accepts(args.len()) {
         return Err(CommandError::Syntax);
     }
-    parse_i64(&args[bundle::SLOT_AT]).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)
+    slot(&args[bundle::SLOT_AT])
 }
 
 fn slot_of_keys(spec: &CommandSpec, args: &Args<'_>) -> Result<Slot, CommandError> {

@@ -21,6 +21,7 @@ use crate::cluster::machine::{Machine, Now};
 use crate::cluster::membership::{Durability, Membership};
 use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
+use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::search;
@@ -297,7 +298,7 @@ fn membership<'c>(cx: &'c mut FirstContext<'_>) -> Result<&'c mut Membership, Co
 }
 
 /// Refuses in standalone mode; on any core.
-fn needs_cluster(cx: &Context<'_>) -> CommandResult {
+pub(super) fn needs_cluster(cx: &Context<'_>) -> CommandResult {
     if cx.core.cluster.enabled { Ok(()) } else { Err(CommandError::ClusterDisabled) }
 }
 
@@ -374,7 +375,7 @@ fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> 
         3 if args[2].eq_ignore_ascii_case(b"hard") => true,
         3 if args[2].eq_ignore_ascii_case(b"soft") => false,
         3 => return Err(CommandError::Syntax),
-        _ => return Err(unknown_or_wrong(args)),
+        _ => return Err(unknown_form(args, "CLUSTER")),
     };
     if is_primary && keys_count != 0 {
         return Err(CommandError::text_static("ERR CLUSTER RESET can't be called with master nodes containing keys"));
@@ -393,12 +394,6 @@ fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> 
     }
     cx.reply.ok();
     Ok(())
-}
-
-/// More arguments than any form of the sub-command has.
-fn unknown_or_wrong(args: &Args<'_>) -> CommandError {
-    let given = &args[1][..args[1].len().min(128)];
-    CommandError::quoting("ERR unknown subcommand or wrong number of arguments for '", given, "'. Try CLUSTER HELP.")
 }
 
 /// CLUSTER HELP.

@@ -2,10 +2,11 @@
 //!
 //! Every core reads the arguments and reports its figures. The client's core adds them up and sorts them.
 
+use super::needs_cluster;
 use super::slots::slot;
-use super::{needs_cluster, unknown_or_wrong};
 use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::commands::data::arguments::unknown_form;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
@@ -79,7 +80,7 @@ impl Query {
                 Ok(Query::Range { first, last })
             }
             Some(word) if args.len() >= 4 && is_word(word, "ORDERBY") => Query::parse_order(args, all),
-            _ => Err(unknown_or_wrong(args)),
+            _ => Err(unknown_form(args, "CLUSTER")),
         }
     }
 

@@ -5,6 +5,7 @@
 use crate::base::hash::HashMap;
 use crate::cluster::machine::{Link, LinkId};
 use crate::cluster::replies::{Replies, Shown};
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
@@ -63,12 +64,9 @@ pub fn links(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         let LinkBuffers { queued_bytes, allocated_bytes, .. } = node.links.get(&id).copied().unwrap_or_default();
         let reply = &mut cx.reply;
         reply.map(6);
-        reply.bulk(b"direction");
-        reply.bulk(if link.is_inbound { b"from" } else { b"to" });
-        reply.bulk(b"node");
-        reply.bulk(peer.as_bytes());
-        reply.bulk(b"create-time");
-        reply.integer(link.created.get());
+        bulk_field(reply, "direction", if link.is_inbound { "from" } else { "to" });
+        bulk_field(reply, "node", peer.as_bytes());
+        integer_field(reply, "create-time", link.created.get());
         reply.bulk(b"events");
         reply.bulk(match (link.is_up, queued_bytes > 0) {
             (false, _) => b"",
@@ -76,8 +74,7 @@ pub fn links(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             (true, true) => b"rw",
         });
         for (name, bytes) in [("send-buffer-allocated", allocated_bytes), ("send-buffer-used", queued_bytes)] {
-            reply.bulk(name.as_bytes());
-            reply.integer(bytes as i64);
+            integer_field(reply, name, bytes as i64);
         }
     }
     Ok(())

@@ -53,22 +53,11 @@ pub struct ScanOptions<'a> {
 
 impl<'a> ScanOptions<'a> {
     /// Reads what stands behind key and cursor. Redis reads it only once it has found a collection of the right kind.
-    ///
-    /// # Errors
-    /// `Syntax`, `NotAnInteger`.
-    pub fn parse(args: &Args<'a>) -> Result<ScanOptions<'a>, CommandError> {
-        ScanOptions::read(args, None)
-    }
-
-    /// Like [`ScanOptions::parse`], for a command that also has the option `own`.
+    /// `own` is the option that the command has beside COUNT and MATCH.
     ///
     /// # Errors
     /// `Syntax`, `NotAnInteger`, or the text that names the command to which an option belongs.
-    pub fn parse_with(args: &Args<'a>, own: NamesOnly) -> Result<ScanOptions<'a>, CommandError> {
-        ScanOptions::read(args, Some(own))
-    }
-
-    fn read(args: &Args<'a>, own: Option<NamesOnly>) -> Result<ScanOptions<'a>, CommandError> {
+    pub fn parse(args: &Args<'a>, own: Option<NamesOnly>) -> Result<ScanOptions<'a>, CommandError> {
         let mut options = ScanOptions { count: COUNT_DEFAULT, names_only: false, pattern: None };
         let mut index = 3;
         while let Some(option) = args.get(index) {

@@ -30,12 +30,9 @@ pub enum Member<'a> {
 
 impl<'a> Member<'a> {
     pub fn of(element: Element<'a>) -> Member<'a> {
-        match element.integer() {
-            Some(integer) => Member::Integer(integer),
-            None => match element {
-                Element::Integer(integer) => Member::Integer(integer),
-                Element::Bytes(bytes) => Member::Bytes(bytes),
-            },
+        match element {
+            Element::Integer(integer) => Member::Integer(integer),
+            Element::Bytes(bytes) => element.integer().map_or(Member::Bytes(bytes), Member::Integer),
         }
     }
 

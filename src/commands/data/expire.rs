@@ -35,13 +35,13 @@ fn pexpireat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set_expiry(cx, args, UnixMillis(0), MILLISECONDS, "pexpireat")
 }
 
-/// What the new expiry must satisfy, beside the one that the key has.
+/// What the new expiry must satisfy, beside the one that the key or the field of a hash has.
 #[derive(Clone, Copy, Default)]
-struct Conditions {
-    nx: bool,
-    xx: bool,
-    gt: bool,
-    lt: bool,
+pub(super) struct Conditions {
+    pub nx: bool,
+    pub xx: bool,
+    pub gt: bool,
+    pub lt: bool,
 }
 
 impl Conditions {
@@ -68,8 +68,8 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// A key without an expiry lives forever: nothing is greater.
-    fn allow(self, current: Option<UnixMillis>, new: UnixMillis) -> bool {
+    /// A key or a field without an expiry lives forever: nothing is greater.
+    pub fn allow(self, current: Option<UnixMillis>, new: UnixMillis) -> bool {
         match current {
             None => !self.xx && !self.gt,
             Some(current) => !self.nx && (!self.gt || new > current) && (!self.lt || new < current),

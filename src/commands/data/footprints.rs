@@ -1,6 +1,7 @@
 //! The footprints of the few data commands that need more than their keys (`engine::spec::footprint`). Their rows name them.
 
 use crate::base::number::parse_i64;
+use crate::commands::data::arguments::position;
 use crate::engine::arguments::is_word;
 use crate::engine::spec::footprint::{Footprint, Join, Links, Vacant};
 use crate::resp::Args;
@@ -16,8 +17,10 @@ pub const MSETEX: Footprint = Footprint { vacant: Some(|args| vacant_for_set(arg
 pub const SET: Footprint =
     Footprint { takes_brief_lock: Some(is_brief_lock), vacant: Some(|args| vacant_for_set(args, 3)), ..PLAIN };
 pub const JSON_SET: Footprint = Footprint { vacant: Some(vacant_for_document), ..PLAIN };
-pub const SORT: Footprint =
-    Footprint { has_patterns: Some(|args| find(args, 2, "BY").or_else(|| find(args, 2, "GET")).is_some()), ..PLAIN };
+pub const SORT: Footprint = Footprint {
+    has_patterns: Some(|args| position(args, 2, "BY").or_else(|| position(args, 2, "GET")).is_some()),
+    ..PLAIN
+};
 pub const MOVE: Footprint = Footprint { databases: Some(|_| vec![2]), vacant: Some(|_| Vacant::At(1)), ..PLAIN };
 pub const COPY: Footprint = Footprint {
     databases: Some(|args| (4..args.len()).filter(|at| is_word(&args[at - 1], "DB")).collect()),
@@ -30,23 +33,22 @@ pub const RESTORE: Footprint = Footprint { links: Links::Restored, vacant: Some(
 pub const USES_RULES: Footprint = Footprint::of_links(Links::Followed);
 pub const READS_SAMPLES: Footprint = Footprint::of_links(Links::FollowedForLatest);
 
-/// The index of an option, from the index `first` on.
-fn find(args: &Args<'_>, first: usize, option: &str) -> Option<usize> {
-    (first..args.len()).find(|at| is_word(&args[*at], option))
-}
-
 fn vacant_for_set(args: &Args<'_>, first_option: usize) -> Vacant {
-    let has = |option| find(args, first_option, option).is_some();
+    let has = |option| position(args, first_option, option).is_some();
     if !has("NX") && (has("XX") || has("KEEPTTL")) { Vacant::None } else { Vacant::All }
 }
 
 fn vacant_for_document(args: &Args<'_>) -> Vacant {
-    if matches!(args.get(2), Some(b"$" | b".")) && find(args, 4, "NX").is_some() { Vacant::All } else { Vacant::None }
+    if matches!(args.get(2), Some(b"$" | b".")) && position(args, 4, "NX").is_some() {
+        Vacant::All
+    } else {
+        Vacant::None
+    }
 }
 
 fn is_brief_lock(args: &Args<'_>) -> bool {
     const BRIEF_MAX_S: i64 = 60;
-    let find = |option| find(args, 3, option);
+    let find = |option| position(args, 3, option);
     let is_at_most = |word, max| find(word).and_then(|at| parse_i64(args.get(at + 1)?)).is_some_and(|time| time <= max);
     find("NX").or_else(|| find("IFEQ")).is_some()
         && (is_at_most("EX", BRIEF_MAX_S) || is_at_most("PX", BRIEF_MAX_S * 1000))

@@ -1,7 +1,6 @@
 //! PFADD, PFCOUNT, PFMERGE and what looks inside: PFDEBUG, PFSELFTEST. The bytes of a HyperLogLog, which is a string, are
 //! the business of `base::hyperloglog`.
 
-use super::strings::string;
 use crate::base::hyperloglog as hll;
 use crate::base::hyperloglog::{Damaged, Encoding, REGISTERS};
 use crate::config::NotifyFlags;
@@ -25,7 +24,7 @@ impl From<Damaged> for CommandError {
 /// # Errors
 /// `WrongType` for another type, and a text of its own for another string.
 fn encoding(value: Value<'_>) -> Result<Encoding, CommandError> {
-    Encoding::of(string(value)?.as_bytes(&mut Digits::new())).ok_or(NOT_ONE)
+    Encoding::of(value.string()?.as_bytes(&mut Digits::new())).ok_or(NOT_ONE)
 }
 
 /// PFADD key [element ...]: 1 when a register changed or the key was made.
@@ -116,7 +115,7 @@ fn merge(cx: &mut DataContext<'_>, args: &Args<'_>, registers: &mut hll::Registe
         let key = cx.key(name);
         if let Some(value) = cx.keyspace.read(cx.db(), key) {
             any_dense |= encoding(value)? == Encoding::Dense;
-            hll::merge_into(registers, string(value)?.as_bytes(&mut Digits::new()))?;
+            hll::merge_into(registers, value.string()?.as_bytes(&mut Digits::new()))?;
         }
     }
     Ok(any_dense)

@@ -2,11 +2,13 @@
 //!
 //! Their handlers get a `DataContext`, so they cannot reach clients, the cluster or replication.
 
+pub(super) mod arguments;
 pub mod arrays;
 pub mod bitmaps;
 pub mod collection_scan;
 mod elements;
 pub mod expire;
+pub(super) mod fields;
 pub mod filters;
 pub(super) mod footprints;
 pub mod geo;
@@ -16,6 +18,7 @@ pub mod json;
 pub mod keys;
 mod lengths;
 pub mod lists;
+mod multi_pop;
 pub mod object;
 mod sample;
 pub mod sets;

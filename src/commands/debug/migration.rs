@@ -1,6 +1,7 @@
 //! DEBUG SLOTMIGRATION: stops the migrations of whole slots at a step, so that a test can act there.
 
 use super::{is_on, unknown};
+use crate::commands::cluster::needs_cluster;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -11,9 +12,7 @@ use crate::resp::Args;
 ///
 /// Errors: another switch, no cluster mode.
 pub fn stall_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    if !cx.core.cluster.enabled {
-        return Err(CommandError::ClusterDisabled);
-    }
+    needs_cluster(cx)?;
     let Some(node) = &mut cx.core.node else { return Ok(Part::done()) };
     let stalls = &mut node.migrations.stalls;
     let switch = match &args[2] {

@@ -18,6 +18,7 @@ use crate::base::glob;
 use crate::base::hex::HexId;
 use crate::base::number::parse_f64;
 use crate::base::user_data;
+use crate::commands::answer_ok as ok;
 use crate::config;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
@@ -399,11 +400,6 @@ fn match_random(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError
 }
 
 // ---- answers ----------------------------------------------------------------------------------------------------
-
-fn ok(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
-}
 
 fn matched(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
     cx.reply.simple("Apparently Redis did not crash: test passed");

@@ -5,6 +5,7 @@ use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
 use crate::cluster::view::Serving;
+use crate::commands::cluster::needs_cluster;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandResult, Part};
@@ -14,9 +15,7 @@ use crate::resp::Args;
 ///
 /// Errors: no such slot or core, a slot of another node, no cluster mode.
 pub fn slot_core(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    if !cx.core.cluster.enabled {
-        return Err(CommandError::ClusterDisabled);
-    }
+    needs_cluster(cx)?;
     let slot = parse_i64(&args[2]).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)?;
     let Some(wanted) = args.get(3) else {
         let home = cx.core.owners.home(slot).index();

@@ -2,6 +2,7 @@
 
 use crate::base::core_id::CoreId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::commands::answer_ok;
 use crate::commands::server::flush::tell_node;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
@@ -10,7 +11,7 @@ use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
 use crate::engine::search;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
 use crate::resp::{Args, write_request};
@@ -131,11 +132,6 @@ fn record_keys_for_file(core: &mut Core, db: u16) {
     }
 }
 
-fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
-}
-
 /// A flush begins when its client's earlier requests have run. Otherwise one core's share could wait behind them, and
 /// remove what other clients have written there after they saw the flush on another core.
 const FLAGS: Flags = Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE);
@@ -150,7 +146,7 @@ const FLUSHDB: CommandSpec = CommandSpec {
     summary: "Removes all keys of the database.",
     complexity: "O(N) in the number of keys of the database",
     syntax: "[ASYNC | SYNC]",
-    run: Run::OnEveryCore { part: flushdb_part, merge: flush_merge },
+    run: Run::OnEveryCore { part: flushdb_part, merge: answer_ok },
 };
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -159,7 +155,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "flushall",
         summary: "Removes all keys of all databases.",
         complexity: "O(N) in the number of keys",
-        run: Run::OnEveryCore { part: flushall_part, merge: flush_merge },
+        run: Run::OnEveryCore { part: flushall_part, merge: answer_ok },
         ..FLUSHDB
     },
 ];

@@ -3,11 +3,12 @@
 
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
+use crate::commands::answer_ok;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::tell_removals;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::keyspace::Disposal;
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::Args;
@@ -60,11 +61,6 @@ fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     Ok(Part::done())
 }
 
-fn trim_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
-}
-
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "trimslots",
     arity: Arity::AtLeast(5),
@@ -75,5 +71,5 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     summary: "Removes the keys of slots that this node does not serve.",
     complexity: "O(N) in the number of keys of the slots",
     syntax: "RANGES <numranges start-slot end-slot [start-slot end-slot ...]>",
-    run: Run::OnEveryCore { part: trim_part, merge: trim_merge },
+    run: Run::OnEveryCore { part: trim_part, merge: answer_ok },
 }];

@@ -1,7 +1,7 @@
 //! WAIT and WAITAOF: how many replicas and files hold the writes of this connection (`engine::stamps`).
 
-use crate::base::number::parse_i64;
 use crate::base::stamp::Stamp;
+use crate::commands::data::arguments::plain_count;
 use crate::engine::arguments::integer;
 use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, waits};
 use crate::engine::context::Context;
@@ -58,9 +58,7 @@ fn waitaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         1 => true,
         _ => return Err(CommandError::text_static("ERR value is out of range, value must between 0 and 1")),
     };
-    let replicas = parse_i64(&args[2])
-        .and_then(|count| usize::try_from(count).ok())
-        .ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?;
+    let replicas = plain_count(&args[2])?;
     let timeout = Timeout::milliseconds(&args[3])?;
     if cx.core.replication.role.is_replica() {
         return Err(CommandError::text_static(

@@ -1,6 +1,7 @@
 //! COMMANDLOG, and SLOWLOG, which shows one of its three logs. Each core has the entries of its own clients.
 
 use crate::base::sorting::CompactSort;
+use crate::commands::answer_ok;
 use crate::engine::arguments::integer;
 use crate::engine::command_log::{LogEntry, LogKind};
 use crate::engine::context::Context;
@@ -51,7 +52,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "slowlog|reset",
         summary: "Empties the log of slow calls.",
         complexity: "O(N) where N is the number of entries in the slowlog",
-        run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..OF_SLOWLOG
     },
     CommandSpec {
@@ -91,7 +92,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Empties a log.",
         complexity: "O(N) where N is the number of entries in the log",
         syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
-        run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..OF_COMMANDLOG
     },
     CommandSpec {
@@ -173,15 +174,10 @@ fn len_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Command
     Ok(())
 }
 
+/// SLOWLOG RESET and COMMANDLOG RESET type.
 fn reset_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.observed.command_logs.clear(kind(args)?);
     Ok(Part::done())
-}
-
-/// SLOWLOG RESET and COMMANDLOG RESET type.
-fn reset_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
 }
 
 /// COMMANDLOG HELP.

@@ -8,6 +8,7 @@ use crate::base::whole_file;
 use crate::cluster::machine::SyncObstacle;
 use crate::cluster::membership::{Durability, SYNC_NEEDS_CLUSTER};
 use crate::cluster::settings::ClusterSettings;
+use crate::commands::answer_ok;
 use crate::config::ReplicationMode;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
@@ -80,7 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: ADMIN.and(Flags::ALL_CORES),
         summary: "Sets the counters of INFO back to zero.",
         complexity: "O(1)",
-        run: Run::OnEveryCore { part: reset_part, merge: reset_merge },
+        run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..CONFIG
     },
     CommandSpec {
@@ -356,11 +357,6 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
     };
     cx.core.keyspace.packing.reset_stats();
     Ok(Part::done())
-}
-
-fn reset_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
 }
 
 /// CONFIG HELP.

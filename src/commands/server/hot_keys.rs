@@ -2,6 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::commands::answer_ok;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
@@ -170,11 +171,6 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
     }
     cx.core.observed.hot_keys = None;
     Ok(Part::done())
-}
-
-fn answer_ok(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
 }
 
 fn get_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {

@@ -1,6 +1,7 @@
 //! MEMORY: what keys, clients and the node take.
 
 use super::info::{Figures, Share, Wanted, human};
+use crate::commands::answer_ok;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
@@ -67,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Arity::Exactly(2),
             Flags::LOADING.and(Flags::ALL_CORES),
             "Gives free memory back to the system.",
-            Run::OnEveryCore { part: purge_part, merge: purge_merge },
+            Run::OnEveryCore { part: purge_part, merge: answer_ok },
         )
     },
     row(
@@ -242,15 +243,10 @@ fn report(figures: &Figures<'_>) -> String {
     format!("This is unusual about the memory in use:\n\n{}", lines.concat())
 }
 
+/// MEMORY PURGE.
 fn purge_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.effects.push(Effect::PurgeMemory);
     Ok(Part::done())
-}
-
-/// MEMORY PURGE.
-fn purge_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
 }
 
 /// MEMORY MALLOC-STATS: Redis's answer where the allocator is not jemalloc.

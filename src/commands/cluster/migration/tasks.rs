@@ -8,6 +8,7 @@ use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::cluster::migration::{End, Event, Job, State};
 use crate::cluster::node::NodeIndex;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
@@ -139,11 +140,9 @@ fn describe(reply: &mut Reply<'_>, job: &Job) {
     ];
     reply.map(texts.len() + numbers.len());
     for (name, text) in texts {
-        reply.bulk(name.as_bytes());
-        reply.bulk(text.as_bytes());
+        bulk_field(reply, name, text);
     }
     for (name, number) in numbers {
-        reply.bulk(name.as_bytes());
-        reply.integer(number);
+        integer_field(reply, name, number);
     }
 }

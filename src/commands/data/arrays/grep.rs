@@ -3,8 +3,9 @@
 use memchr::memmem::Finder;
 
 use super::regex::{Matcher, Regex};
-use super::{Pace, read_index, read_limit, reply_index, reply_value};
+use super::{Pace, read_index, read_limit, reply_index};
 use crate::base::glob;
+use crate::commands::data::elements::reply_element;
 use crate::engine::arguments;
 use crate::engine::error::CommandError;
 use crate::keyspace::listpack::Digits;
@@ -112,7 +113,7 @@ impl Grep {
             }
             reply_index(reply, index);
             if self.has_values {
-                reply_value(reply, Some(value));
+                reply_element(reply, value);
             }
             count += 1;
             if self.limit == Some(count as u64) {

@@ -66,12 +66,3 @@ fn reply_index(reply: &mut Reply<'_>, index: u64) {
         Err(_) => reply.big_number(itoa::Buffer::new().format(index)),
     }
 }
-
-/// Writes an element as a string, and a gap as null.
-fn reply_value(reply: &mut Reply<'_>, value: Option<Element<'_>>) {
-    match value {
-        Some(Element::Integer(integer)) => reply.bulk_integer(integer),
-        Some(Element::Bytes(text)) => reply.bulk(text),
-        None => reply.null(),
-    }
-}

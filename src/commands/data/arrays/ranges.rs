@@ -5,9 +5,10 @@ use std::rc::Rc;
 use super::aggregate::Operation;
 use super::grep::Grep;
 use super::reads::READS;
-use super::{Pace, read_index, read_limit, reply_index, reply_value};
+use super::{Pace, read_index, read_limit, reply_index};
 use crate::base::number::parse_i64;
 use crate::base::steps;
+use crate::commands::data::elements::{reply_element, reply_element_or_null};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -131,7 +132,7 @@ async fn write_ranges(array: &Array, ranges: &[(u64, u64)], reply: &mut Reply<'_
         let mut elements = array.walk(first, last).peekable();
         for distance in 0..=first.abs_diff(last) {
             let value = elements.next_if(|(index, _)| index.abs_diff(first) == distance).map(|(_, value)| value);
-            reply_value(reply, value);
+            reply_element_or_null(reply, value);
             pace.spend(Pace::work_of(value)).await;
         }
     }
@@ -145,7 +146,7 @@ async fn write_pairs(array: &Array, first: u64, last: u64, limit: u64, reply: &m
     for (_, (index, value)) in (0..limit).zip(array.walk(first, last)) {
         reply.array(2);
         reply_index(reply, index);
-        reply_value(reply, Some(value));
+        reply_element(reply, value);
         count += 1;
         pace.spend(Pace::ELEMENT + Pace::work_of(Some(value))).await;
     }

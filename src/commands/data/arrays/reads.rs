@@ -1,6 +1,7 @@
 //! The reads of arrays whose work is bounded by the size of their request.
 
-use super::{read_index, reply_index, reply_value};
+use super::{read_index, reply_index};
+use crate::commands::data::elements::reply_element_or_null;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -17,7 +18,7 @@ const FULL_FIELDS_COUNT: usize = 5;
 fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let array = cx.keyspace.read_as::<Array>(cx.db(), cx.key(&args[1]))?;
     let index = read_index(&args[2])?;
-    reply_value(&mut cx.reply, array.and_then(|array| array.get(index)));
+    reply_element_or_null(&mut cx.reply, array.and_then(|array| array.get(index)));
     Ok(())
 }
 
@@ -26,7 +27,9 @@ fn get_many(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let array = cx.keyspace.read_as::<Array>(cx.db(), cx.key(&args[1]))?;
     let indexes = args.iter().skip(2).map(read_index).collect::<Result<Vec<_>, _>>()?;
     cx.reply.array(indexes.len());
-    indexes.into_iter().for_each(|index| reply_value(&mut cx.reply, array.and_then(|array| array.get(index))));
+    for index in indexes {
+        reply_element_or_null(&mut cx.reply, array.and_then(|array| array.get(index)));
+    }
     Ok(())
 }
 

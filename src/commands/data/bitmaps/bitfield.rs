@@ -6,7 +6,6 @@ use bytes::Bytes;
 use super::{BAD_OFFSET, bit_offset, grow, within};
 use crate::base::bits::{self, FIELD_MAX_BITS, mask};
 use crate::base::number::parse_i64;
-use crate::commands::data::strings::string;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
@@ -39,7 +38,7 @@ fn read(cx: &mut DataContext<'_>, args: &Args<'_>, steps: &[Step]) -> CommandRes
     let key = cx.key(&args[1]);
     let mut digits = Digits::new();
     let bytes = match cx.keyspace.read(cx.db(), key) {
-        Some(value) => string(value)?.as_bytes(&mut digits),
+        Some(value) => value.string()?.as_bytes(&mut digits),
         None => &[],
     };
     cx.reply.array(steps.len());
@@ -54,7 +53,7 @@ fn write(cx: &mut DataContext<'_>, args: &Args<'_>, steps: &[Step], last: u64) -
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     if let Some(value) = entry.value() {
-        string(value)?;
+        value.string()?;
     }
     let is_new = !entry.exists();
     let reply = &mut cx.reply;

@@ -5,7 +5,6 @@ pub mod bitfield;
 
 use bytes::Bytes;
 
-use super::strings::string;
 use crate::base::bits::{self, Operation};
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
@@ -42,7 +41,7 @@ fn setbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     if let Some(value) = entry.value() {
-        string(value)?;
+        value.string()?;
     }
     let (before, changed) = entry.update_ranges(std::iter::once(bytes_of(offset, 1)), |bytes| {
         let grew = grow(bytes, offset);
@@ -78,7 +77,7 @@ fn getbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let offset = bit_offset(&args[2], cx.string_bytes_max())?;
     let key = cx.key(&args[1]);
     let bit = match cx.keyspace.read(cx.db(), key) {
-        Some(value) => bits::field(string(value)?.as_bytes(&mut Digits::new()), offset, 1),
+        Some(value) => bits::field(value.string()?.as_bytes(&mut Digits::new()), offset, 1),
         None => 0,
     };
     cx.reply.integer(bit as i64);
@@ -99,7 +98,7 @@ fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     };
     let mut digits = Digits::new();
-    let bytes = string(value)?.as_bytes(&mut digits);
+    let bytes = value.string()?.as_bytes(&mut digits);
     let is_backwards = start < 0 && end < 0 && start > end;
     let range = unit.range(start, end, bytes.len()).filter(|_| !is_backwards);
     let count = range.map_or(0, |(first, last)| bits::count_ones_between(bytes, first, last));
@@ -127,7 +126,7 @@ fn bitpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     };
     let mut digits = Digits::new();
-    let bytes = string(value)?.as_bytes(&mut digits);
+    let bytes = value.string()?.as_bytes(&mut digits);
     let position = match unit.range(start, end.unwrap_or(-1), bytes.len()) {
         None => -1,
         Some((first, last)) => match bits::find_bit(bytes, wanted, first, last) {
@@ -202,7 +201,7 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let key = cx.key(name);
         sources.push(match cx.keyspace.read(cx.db(), key) {
             None => Bytes::new(),
-            Some(value) => match string(value)? {
+            Some(value) => match value.string()? {
                 StringValue::Shared(bytes) => bytes.clone(),
                 short => Bytes::copy_from_slice(short.as_bytes(&mut Digits::new())),
             },

@@ -4,6 +4,7 @@ use super::{
     READS, SLOW_WRITE, WRITES, create, edit, error, existing, integer_at, is_taken, position, reply_facts, wrong_arity,
 };
 use crate::base::number::parse_f64;
+use crate::commands::data::arguments::at_least_one;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -32,10 +33,7 @@ fn initialize(
 
 /// CMS.INITBYDIM key width depth.
 fn given_dimensions(args: &Args<'_>) -> Result<(usize, usize), CommandError> {
-    let positive = |index, invalid| {
-        usize::try_from(integer_at(args, index, invalid)?).ok().filter(|size| *size > 0).ok_or(error(invalid))
-    };
-    Ok((positive(2, "CMS: invalid width")?, positive(3, "CMS: invalid depth")?))
+    Ok((at_least_one(&args[2], "CMS: invalid width")?, at_least_one(&args[3], "CMS: invalid depth")?))
 }
 
 /// CMS.INITBYPROB key error probability.

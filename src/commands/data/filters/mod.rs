@@ -10,8 +10,8 @@ pub mod t_digest;
 pub mod top_k;
 
 use crate::base::number::parse_i64;
+use crate::commands::data::arguments::position;
 use crate::config::NotifyFlags;
-use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -51,11 +51,6 @@ const fn error(text: &'static str) -> CommandError {
 
 fn wrong_arity(args: &Args<'_>) -> CommandError {
     CommandError::WrongArity(String::from_utf8_lossy(&args[0]).to_lowercase().into())
-}
-
-/// The index of an option from `first` on, wherever it stands. Redis ignores other words there.
-fn position(args: &Args<'_>, first: usize, option: &str) -> Option<usize> {
-    (first..args.len()).find(|index| is_word(&args[*index], option))
 }
 
 /// The integer at an index, which must be there.

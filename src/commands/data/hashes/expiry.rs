@@ -4,9 +4,10 @@
 //! only for the fields that have changed. Redis 8 and Valkey 9 both understand these forms.
 
 use super::limits;
-use super::options::{self, Conditions, Lifetime, Options, Unit};
+use super::options::{self, Lifetime, Options, Unit};
 use crate::base::clock::UnixMillis;
 use crate::commands::data::elements::reply_element_or_null;
+use crate::commands::data::expire::Conditions;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;

@@ -199,7 +199,7 @@ fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(hash) = cx.keyspace.read_hash(cx.db(), key)? {
-        let options = ScanOptions::parse_with(args, NamesOnly::NoValues)?;
+        let options = ScanOptions::parse(args, Some(NamesOnly::NoValues))?;
         next = hash.scan(cursor, options.count, &mut |field, value| {
             if options.wants(field) {
                 found.push(field);

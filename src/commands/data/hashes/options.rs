@@ -4,7 +4,8 @@
 //! Valkey's `XX GT` and `HSETEX NX` are accepted. The errors have the texts of Redis.
 
 use crate::base::clock::UnixMillis;
-use crate::base::number::parse_i64;
+use crate::commands::data::arguments::at_least_one;
+use crate::commands::data::expire::Conditions;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -51,25 +52,6 @@ impl Unit {
     }
 }
 
-/// NX, XX, GT and LT: what a field's expiry must be like to be replaced.
-#[derive(Clone, Copy, Default)]
-pub struct Conditions {
-    nx: bool,
-    xx: bool,
-    gt: bool,
-    lt: bool,
-}
-
-impl Conditions {
-    /// A field without an expiry lives forever, so no expiry is greater.
-    pub fn allow(self, current: Option<UnixMillis>, new: UnixMillis) -> bool {
-        match current {
-            None => !self.xx && !self.gt,
-            Some(current) => !self.nx && (!self.gt || new > current) && (!self.lt || new < current),
-        }
-    }
-}
-
 /// Reads the arguments after the time of HEXPIRE and its like.
 pub fn of_expire<'a>(args: &Args<'a>) -> Result<(Vec<&'a [u8]>, Conditions), CommandError> {
     let (mut fields, mut conditions, mut index) = (None, Conditions::default(), 3);
@@ -101,7 +83,7 @@ pub fn only_fields<'a>(args: &Args<'a>, bad_count: &'static str) -> Result<Vec<&
     if !is_word(&args[2], "FIELDS") {
         return Err(error("ERR Mandatory argument FIELDS is missing or not at the right position"));
     }
-    if positive(&args[3]).ok_or_else(|| error(bad_count))? != args.len() - 4 {
+    if at_least_one(&args[3], bad_count)? != args.len() - 4 {
         return Err(error("ERR The `numfields` parameter must match the number of arguments"));
     }
     Ok(args.iter().skip(4).collect())
@@ -186,8 +168,8 @@ fn take_fields<'a>(
     if words.is_some() {
         return Err(error("ERR FIELDS keyword specified multiple times"));
     }
-    let count = args.get(*index).and_then(positive).filter(|count| i32::try_from(*count).is_ok());
-    let count = count.ok_or_else(|| error(bad_count))? * step;
+    let count = at_least_one(args.get(*index).unwrap_or_default(), bad_count)?;
+    let count = i32::try_from(count).map_err(|_| error(bad_count))? as usize * step;
     let first = *index + 1;
     if count > args.len() - first {
         return Err(error("ERR wrong number of arguments"));
@@ -195,10 +177,6 @@ fn take_fields<'a>(
     *words = Some(args.iter().skip(first).take(count).collect());
     *index = first + count;
     Ok(())
-}
-
-fn positive(word: &[u8]) -> Option<usize> {
-    usize::try_from(parse_i64(word)?).ok().filter(|count| *count > 0)
 }
 
 fn unknown(word: &[u8]) -> CommandError {

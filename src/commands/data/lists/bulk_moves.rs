@@ -4,7 +4,7 @@
 
 use super::pops::{end_of, pop_event};
 use super::{limits, push_event, uncount_one};
-use crate::base::number::parse_i64;
+use crate::commands::data::arguments::at_least_one;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
@@ -62,8 +62,7 @@ impl Move {
         if !(is_exact || is_word(selector, "COUNT")) || !(keeps_order || is_word(order, "OBO")) {
             return Err(CommandError::Syntax);
         }
-        let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
-        let count = count.ok_or(CommandError::text_static("ERR count should be greater than 0"))?;
+        let count = at_least_one(count, "ERR count should be greater than 0")?;
         Ok(Move { count, is_exact, keeps_order, ..one })
     }
 

@@ -1,8 +1,10 @@
 //! Taking elements from the ends of lists: LPOP, RPOP, LMPOP, and the same waiting for an element.
 
 use super::{limits, write_item};
+use crate::commands::data::arguments::plain_count;
+use crate::commands::data::multi_pop::MultiPop;
 use crate::config::NotifyFlags;
-use crate::engine::arguments::{integer, is_word};
+use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -28,7 +30,7 @@ fn pop(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
             return Err(CommandError::WrongArity(if end == End::Front { "lpop".into() } else { "rpop".into() }));
         }
         None => None,
-        Some(count) => Some(positive(count)?),
+        Some(count) => Some(plain_count(count)?),
     };
     let taken = match count {
         None => take(cx, &args[1], end, 1, write_one)?,
@@ -40,18 +42,6 @@ fn pop(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
         (None, Some(_)) => cx.reply.null_array(),
     }
     Ok(())
-}
-
-/// A count that is not negative.
-fn positive(argument: &[u8]) -> Result<usize, CommandError> {
-    let count = integer(argument).ok().and_then(|count| usize::try_from(count).ok());
-    count.ok_or(CommandError::text_static("ERR value is out of range, must be positive"))
-}
-
-/// A number of at least one, else the error with `text`.
-fn at_least_one(argument: &[u8], text: &'static str) -> Result<usize, CommandError> {
-    let number = integer(argument).ok().and_then(|number| usize::try_from(number).ok());
-    number.filter(|number| *number > 0).ok_or(CommandError::text_static(text))
 }
 
 /// Shows up to `count` elements from an end of the list at a key to `write`, which replies, then removes them; how many they
@@ -116,50 +106,20 @@ fn write_some(reply: &mut Reply<'_>, list: &List, end: End, count: usize) {
 
 // ---- several keys -------------------------------------------------------------------------------------------------------
 
-/// What LMPOP and BLMPOP are asked for.
-struct ManyPop {
-    /// Where the keys begin, and how many there are.
-    first: usize,
-    keys_count: usize,
-    end: End,
-    count: usize,
-}
-
-impl ManyPop {
-    /// Reads `numkeys key [key ...] LEFT|RIGHT [COUNT count]` from index `at` on.
-    fn parse(args: &Args<'_>, at: usize) -> Result<ManyPop, CommandError> {
-        let keys_count = at_least_one(&args[at], "ERR numkeys should be greater than 0")?;
-        let end_at = keys_count.checked_add(at + 1).ok_or(CommandError::Syntax)?;
-        let end = end_of(args.get(end_at).ok_or(CommandError::Syntax)?)?;
-        let mut count = None;
-        let mut index = end_at + 1;
-        while let Some(option) = args.get(index) {
-            match args.get(index + 1) {
-                Some(number) if count.is_none() && is_word(option, "COUNT") => {
-                    count = Some(at_least_one(number, "ERR count should be greater than 0")?);
-                }
-                _ => return Err(CommandError::Syntax),
-            }
-            index += 2;
+/// Takes from the first of the lists that is there; false when none is.
+fn pop_many(cx: &mut DataContext<'_>, args: &Args<'_>, asked: &MultiPop<End>) -> Result<bool, CommandError> {
+    for name in asked.keys(args) {
+        let write = |reply: &mut Reply<'_>, list: &List, end: End, count: usize| {
+            reply.array(2);
+            reply.bulk(name);
+            write_some(reply, list, end, count);
+        };
+        if let Some(taken) = take(cx, name, asked.end, asked.count, write)? {
+            cx.journal_as_number(&[pop_command(asked.end), name], taken as i64);
+            return Ok(true);
         }
-        Ok(ManyPop { first: at + 1, keys_count, end, count: count.unwrap_or(1) })
     }
-
-    /// Takes from the first of the lists that is there; false when none is.
-    fn run(&self, cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
-        for name in args.iter().skip(self.first).take(self.keys_count) {
-            let write = |reply: &mut Reply<'_>, list: &List, end: End, count: usize| {
-                reply.array(2);
-                reply.bulk(name);
-                write_some(reply, list, end, count);
-            };
-            if let Some(taken) = take(cx, name, self.end, self.count, write)? {
-                cx.journal_as_number(&[pop_command(self.end), name], taken as i64);
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
+    Ok(false)
 }
 
 /// LEFT or RIGHT.
@@ -175,7 +135,7 @@ pub(super) fn end_of(argument: &[u8]) -> Result<End, CommandError> {
 
 /// LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]: the key and the elements.
 fn lmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    if !ManyPop::parse(args, 1)?.run(cx, args)? {
+    if !pop_many(cx, args, &MultiPop::parse(args, 1, end_of)?)? {
         cx.reply.null_array();
     }
     Ok(())
@@ -194,9 +154,9 @@ fn brpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
-    let keys_count = args.len() - 2;
+    let keys = args.iter().skip(1).take(args.len() - 2);
     let timeout = Timeout::seconds(&args[args.len() - 1])?;
-    for name in args.iter().skip(1).take(keys_count) {
+    for name in keys.clone() {
         let write = |reply: &mut Reply<'_>, list: &List, end: End, count: usize| {
             reply.array(2);
             reply.bulk(name);
@@ -207,22 +167,22 @@ fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandRe
             return Ok(());
         }
     }
-    wait(cx, args, 1, keys_count, timeout)
+    wait(cx, keys, timeout)
 }
 
 /// BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].
 fn blmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let asked = ManyPop::parse(args, 2)?;
+    let asked = MultiPop::parse(args, 2, end_of)?;
     let timeout = Timeout::seconds(&args[1])?;
-    if asked.run(cx, args)? {
+    if pop_many(cx, args, &asked)? {
         return Ok(());
     }
-    wait(cx, args, asked.first, asked.keys_count, timeout)
+    wait(cx, asked.keys(args), timeout)
 }
 
 /// Waits until one of the keys holds a list.
-fn wait(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, count: usize, timeout: Timeout) -> CommandResult {
-    let keys = args.iter().skip(first).take(count).map(<[u8]>::to_vec).collect();
+fn wait<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, timeout: Timeout) -> CommandResult {
+    let keys = keys.map(<[u8]>::to_vec).collect();
     cx.wait(Wait::for_keys(keys, ValueKind::List, timeout, Nothing::NullArray))
 }
 

@@ -2,7 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use crate::engine::arguments::{integer, is_word, negatable};
+use crate::commands::data::arguments::not_negative;
+use crate::engine::arguments::{is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -81,11 +82,6 @@ fn rank(argument: &[u8]) -> Result<i64, CommandError> {
         )),
         rank => Ok(rank),
     }
-}
-
-fn not_negative(argument: &[u8], text: &'static str) -> Result<usize, CommandError> {
-    let number = integer(argument).ok().and_then(|number| usize::try_from(number).ok());
-    number.ok_or(CommandError::text_static(text))
 }
 
 /// LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]: an index or null; with COUNT an array of them.

@@ -11,9 +11,9 @@ use super::collection_scan::{Found, ScanOptions, parse_cursor};
 use super::elements::{reply_element, reply_element_or_null};
 use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
+use crate::commands::data::arguments::plain_count;
 use crate::commands::data::lengths::scard;
 use crate::config::{Config, NotifyFlags};
-use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -152,7 +152,7 @@ fn sscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(set) = cx.keyspace.read_as::<Set>(cx.db(), key)? {
-        let options = ScanOptions::parse(args)?;
+        let options = ScanOptions::parse(args, None)?;
         next = set.scan(cursor, options.count, &mut |member| {
             if options.wants(member) {
                 found.push(member);
@@ -221,10 +221,7 @@ impl OwnedMember {
 
 fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
-    let count = integer(&args[2])
-        .ok()
-        .and_then(|count| usize::try_from(count).ok())
-        .ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?;
+    let count = plain_count(&args[2])?;
     let limits = limits(cx.config);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let random = &mut *cx.random;

@@ -6,16 +6,17 @@
 use super::sources::{Operation, Sources};
 use super::{limits, reply_members};
 use crate::base::hash::HashSet;
+use crate::commands::data::arguments::{at_least_one, not_negative};
 use crate::commands::data::elements::{Member, reply_element};
 use crate::config::NotifyFlags;
-use crate::engine::arguments::{integer, is_word};
+use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Key;
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
-use crate::resp::Args;
+use crate::resp::{Args, Reply};
 
 /// So many searches in a listpack cost about as much as hashing its members.
 const SEARCHES_MAX: usize = 4;
@@ -33,13 +34,7 @@ fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         reply_members(&mut cx.reply, &common);
         return Ok(());
     }
-    let deferred = cx.reply.begin_set();
-    let mut count = 0;
-    for member in intersection(&sets) {
-        reply_element(&mut cx.reply, member);
-        count += 1;
-    }
-    cx.reply.finish(deferred, count);
+    reply_uncounted(&mut cx.reply, intersection(&sets));
     Ok(())
 }
 
@@ -87,15 +82,10 @@ fn parse_counting<'a>(
     args: &Args<'a>,
     takes_approx: bool,
 ) -> Result<(Vec<Key<'a>>, usize), CommandError> {
-    let given = args.len() - 2;
-    let keys_count = integer(&args[1])
-        .ok()
-        .filter(|count| *count > 0)
-        .ok_or(CommandError::text_static("ERR numkeys should be greater than 0"))?;
-    let keys_count = usize::try_from(keys_count)
-        .ok()
-        .filter(|count| *count <= given)
-        .ok_or(CommandError::text_static("ERR Number of keys can't be greater than number of args"))?;
+    let keys_count = at_least_one(&args[1], "ERR numkeys should be greater than 0")?;
+    if keys_count > args.len() - 2 {
+        return Err(CommandError::text_static("ERR Number of keys can't be greater than number of args"));
+    }
     let limit = parse_limit(args, 2 + keys_count, takes_approx)?;
     Ok((args.iter().skip(2).take(keys_count).map(|name| cx.key(name)).collect(), limit))
 }
@@ -109,13 +99,10 @@ fn parse_limit(args: &Args<'_>, mut index: usize, takes_approx: bool) -> Result<
             continue;
         }
         let argument = args.get(index + 1).filter(|_| is_word(option, "LIMIT")).ok_or(CommandError::Syntax)?;
-        limit = integer(argument)
-            .ok()
-            .filter(|limit| *limit >= 0)
-            .ok_or(CommandError::text_static("ERR LIMIT can't be negative"))?;
+        limit = not_negative(argument, "ERR LIMIT can't be negative")?;
         index += 2;
     }
-    Ok(if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) })
+    Ok(if limit == 0 { usize::MAX } else { limit })
 }
 
 /// SINTERSTORE destination key [key ...].
@@ -201,13 +188,7 @@ fn sdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         && matches!(first.form(), SetForm::Large(_))
     {
         // What is big goes out without a copy in between.
-        let deferred = cx.reply.begin_set();
-        let mut count = 0;
-        for member in only_in(first, others) {
-            reply_element(&mut cx.reply, member);
-            count += 1;
-        }
-        cx.reply.finish(deferred, count);
+        reply_uncounted(&mut cx.reply, only_in(first, others));
     } else {
         reply_members(&mut cx.reply, &plan.result(limits));
     }
@@ -223,6 +204,17 @@ fn sdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let result = Difference::plan(&sets).result(limits);
     store(cx, args, result, "sdiffstore");
     Ok(())
+}
+
+/// Writes a set whose size is known only at its end.
+fn reply_uncounted<'s>(reply: &mut Reply<'_>, members: impl Iterator<Item = Element<'s>>) {
+    let deferred = reply.begin_set();
+    let mut count = 0;
+    for member in members {
+        reply_element(reply, member);
+        count += 1;
+    }
+    reply.finish(deferred, count);
 }
 
 fn keys_from<'a>(cx: &DataContext<'_>, args: &Args<'a>, first: usize) -> Vec<Key<'a>> {

@@ -32,7 +32,7 @@ impl Reach {
 }
 
 /// The options behind the key.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Options<'a> {
     pub descending: bool,
     /// By text, not by number.
@@ -55,15 +55,7 @@ impl<'a> Options<'a> {
     /// # Errors
     /// Of several mistakes, the first one's.
     pub fn parse(args: &Args<'a>, may_store: bool, reach: Reach) -> Result<Options<'a>, CommandError> {
-        let mut options = Options {
-            descending: false,
-            alpha: false,
-            limit: (0, -1),
-            store_at: None,
-            by: None,
-            unsorted: false,
-            get: Vec::new(),
-        };
+        let mut options = Options { limit: (0, -1), ..Options::default() };
         let mut index = 2;
         while let Some(word) = args.get(index) {
             let (first, second) = (args.get(index + 1), args.get(index + 2));

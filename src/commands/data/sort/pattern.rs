@@ -31,11 +31,8 @@ impl<'a> Found<'a> {
         'a: 'b,
     {
         match self {
-            Found::String(StringValue::Integer(integer)) => digits.format(integer).as_bytes(),
-            Found::String(StringValue::Bytes(bytes)) => bytes,
-            Found::String(StringValue::Shared(bytes)) => bytes,
-            Found::Element(Element::Integer(integer)) => digits.format(integer).as_bytes(),
-            Found::Element(Element::Bytes(bytes)) => bytes,
+            Found::String(string) => string.as_bytes(digits),
+            Found::Element(element) => element.as_bytes(digits),
         }
     }
 }

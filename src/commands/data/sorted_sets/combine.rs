@@ -7,7 +7,8 @@ use hashbrown::HashMap;
 
 use super::source::{Source, look_up};
 use super::{limits, reply_entries, store, store_and_journal_members};
-use crate::base::number::{parse_f64, parse_i64};
+use crate::base::number::parse_f64;
+use crate::commands::data::arguments::not_negative;
 use crate::commands::data::elements::Member;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
@@ -47,20 +48,9 @@ impl Aggregate {
     fn of(self, score: f64, other: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => number_or_zero(score + other),
-            Aggregate::Min => {
-                if other < score {
-                    other
-                } else {
-                    score
-                }
-            }
-            Aggregate::Max => {
-                if other > score {
-                    other
-                } else {
-                    score
-                }
-            }
+            Aggregate::Min if other < score => other,
+            Aggregate::Max if other > score => other,
+            Aggregate::Min | Aggregate::Max => score,
         }
     }
 }
@@ -133,8 +123,7 @@ impl Options {
             } else if form.result == ResultKind::Members && is_word(option, "WITHSCORES") {
                 options.with_scores = true;
             } else if form.result == ResultKind::Count && left >= 2 && is_word(option, "LIMIT") {
-                let limit = parse_i64(&args[index]).and_then(|limit| usize::try_from(limit).ok());
-                let limit = limit.ok_or(CommandError::text_static("ERR LIMIT can't be negative"))?;
+                let limit = not_negative(&args[index], "ERR LIMIT can't be negative")?;
                 options.limit = if limit == 0 { usize::MAX } else { limit };
                 index += 1;
             } else {

@@ -39,36 +39,18 @@ fn reply_entries<'a>(
 ) {
     let in_pairs = with_scores && reply.version() == RespVersion::V3;
     reply.array(if with_scores && !in_pairs { count.saturating_mul(2) } else { count });
-    let mut scores = Scores::default();
     for (member, score) in entries {
         if in_pairs {
             reply.array(2);
         }
         reply_element(reply, member);
         if with_scores {
-            scores.reply(reply, score);
+            reply.double(score);
         }
         // Draws that repeat may be more than anybody can take.
         if reply.is_cut_off() {
             return;
         }
-    }
-}
-
-/// Writes scores one after another without an allocation for each.
-#[derive(Default)]
-struct Scores {
-    text: Vec<u8>,
-}
-
-impl Scores {
-    fn reply(&mut self, reply: &mut Reply<'_>, score: f64) {
-        if reply.version() == RespVersion::V3 {
-            return reply.double(score);
-        }
-        self.text.clear();
-        format_double(score, &mut self.text);
-        reply.bulk(&self.text);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Taking members from either end: ZPOPMIN, ZPOPMAX, ZMPOP, and the same waiting for some: BZPOPMIN, BZPOPMAX, BZMPOP.
 
-use super::Scores;
-use crate::base::number::parse_i64;
+use crate::commands::data::arguments::plain_count;
 use crate::commands::data::elements::reply_element;
+use crate::commands::data::multi_pop::MultiPop;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
@@ -81,13 +81,12 @@ fn pop_first<'a>(
                     cx.reply.array(count);
                 }
             }
-            let mut scores = Scores::default();
             for (member, score) in set.walk(ranks.clone(), is_max) {
                 if matches!(layout, Layout::Pairs | Layout::KeyAndPairs) {
                     cx.reply.array(2);
                 }
                 reply_element(&mut cx.reply, member);
-                scores.reply(&mut cx.reply, score);
+                cx.reply.double(score);
             }
             set.remove_ranks(ranks);
             count
@@ -119,10 +118,7 @@ fn pop(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let count = match args.get(2) {
         _ if args.len() > 3 => return Err(CommandError::Syntax),
         None => None,
-        Some(count) => {
-            let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
-            Some(count.ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?)
-        }
+        Some(count) => Some(plain_count(count)?),
     };
     let in_pairs = count.is_some() && cx.reply.version() == RespVersion::V3;
     let layout = if in_pairs { Layout::Pairs } else { Layout::Flat };
@@ -157,55 +153,27 @@ fn wait_for<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, 
     cx.wait(Wait::for_keys(keys, ValueKind::SortedSet, timeout, Nothing::NullArray))
 }
 
-/// The arguments that ZMPOP and BZMPOP have in common.
-struct Several {
-    /// Where the keys stand.
-    first: usize,
-    keys_count: usize,
-    end: End,
-    count: usize,
+/// MIN or MAX.
+fn end_of(argument: &[u8]) -> Result<End, CommandError> {
+    match argument {
+        word if is_word(word, "MIN") => Ok(End::Min),
+        word if is_word(word, "MAX") => Ok(End::Max),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
-impl Several {
-    fn parse(args: &Args<'_>, count_at: usize) -> Result<Several, CommandError> {
-        let positive = |argument: &[u8], text| {
-            let number = parse_i64(argument).filter(|number| *number > 0);
-            number.map(|number| number as usize).ok_or(CommandError::text_static(text))
-        };
-        let keys_count = positive(&args[count_at], "ERR numkeys should be greater than 0")?;
-        let first = count_at + 1;
-        let end_at = first.checked_add(keys_count).ok_or(CommandError::Syntax)?;
-        let end = match args.get(end_at) {
-            Some(word) if is_word(word, "MIN") => End::Min,
-            Some(word) if is_word(word, "MAX") => End::Max,
-            _ => return Err(CommandError::Syntax),
-        };
-        let (mut count, mut index) = (None, end_at + 1);
-        while let Some(option) = args.get(index) {
-            let argument = args.get(index + 1).filter(|_| count.is_none() && is_word(option, "COUNT"));
-            count = Some(positive(argument.ok_or(CommandError::Syntax)?, "ERR count should be greater than 0")?);
-            index += 2;
-        }
-        Ok(Several { first, keys_count, end, count: count.unwrap_or(1) })
+/// Takes members of the first of the sorted sets that is there; false when none is.
+fn pop_many(cx: &mut DataContext<'_>, args: &Args<'_>, asked: &MultiPop<End>) -> Result<bool, CommandError> {
+    let popped = pop_first(cx, asked.keys(args), asked.end, asked.count, Layout::KeyAndPairs)?;
+    if let Some((name, count)) = popped {
+        cx.journal_as_number(&[asked.end.command(), name], count as i64);
     }
-
-    fn keys<'a>(&self, args: &Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        args.iter().skip(self.first).take(self.keys_count)
-    }
-
-    /// Takes members of the first of the sorted sets that is there; false when none is.
-    fn run(&self, cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
-        let popped = pop_first(cx, self.keys(args), self.end, self.count, Layout::KeyAndPairs)?;
-        if let Some((name, count)) = popped {
-            cx.journal_as_number(&[self.end.command(), name], count as i64);
-        }
-        Ok(popped.is_some())
-    }
+    Ok(popped.is_some())
 }
 
 /// ZMPOP numkeys key [key ...] MIN | MAX [COUNT count].
 fn zmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    if !Several::parse(args, 1)?.run(cx, args)? {
+    if !pop_many(cx, args, &MultiPop::parse(args, 1, end_of)?)? {
         cx.reply.null_array();
     }
     Ok(())
@@ -213,12 +181,12 @@ fn zmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count].
 fn bzmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let several = Several::parse(args, 2)?;
+    let asked = MultiPop::parse(args, 2, end_of)?;
     let timeout = Timeout::seconds(&args[1])?;
-    if several.run(cx, args)? {
+    if pop_many(cx, args, &asked)? {
         return Ok(());
     }
-    wait_for(cx, several.keys(args), timeout)
+    wait_for(cx, asked.keys(args), timeout)
 }
 
 const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M the number of members taken";

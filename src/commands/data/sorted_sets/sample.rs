@@ -75,7 +75,7 @@ fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         found.reply(0, &mut cx.reply);
         return Ok(());
     };
-    let options = ScanOptions::parse_with(args, NamesOnly::NoScores)?;
+    let options = ScanOptions::parse(args, Some(NamesOnly::NoScores))?;
     if let Some(listpack) = set.listpack() {
         // The compact form's scores are shown as they are written there.
         let mut elements = listpack.iter();

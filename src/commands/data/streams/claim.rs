@@ -98,6 +98,7 @@ fn is_next_entry(log: &Log, group: &Group, id: StreamId) -> bool {
 }
 
 /// What stands behind the ids of XCLAIM.
+#[derive(Default)]
 struct ClaimOptions {
     ids_count: usize,
     delivered_ms: i64,
@@ -111,14 +112,7 @@ impl ClaimOptions {
     /// A negative RETRYCOUNT is ignored unless the command `is_replayed`: then it is a count that has overflowed.
     fn parse(args: &Args<'_>, now_ms: i64, is_replayed: bool) -> Result<ClaimOptions, CommandError> {
         let ids_count = args.iter().skip(5).take_while(|id| ids::strict(id, 0).is_ok()).count();
-        let mut options = ClaimOptions {
-            ids_count,
-            delivered_ms: now_ms,
-            retry_count: None,
-            force: false,
-            just_id: false,
-            last_id: StreamId::MIN,
-        };
+        let mut options = ClaimOptions { ids_count, delivered_ms: now_ms, ..ClaimOptions::default() };
         let mut at = 5 + ids_count;
         while let Some(option) = args.get(at) {
             let value = args.get(at + 1);

@@ -1,7 +1,8 @@
 //! XGROUP: creating and removing consumer groups and consumers, and setting where a group has got to.
 
 use super::ids;
-use super::{SHRINK, no_group, now_ms, unknown_form};
+use super::{SHRINK, no_group, now_ms};
+use crate::commands::data::arguments::unknown_form;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;

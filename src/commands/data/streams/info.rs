@@ -1,6 +1,8 @@
 //! XINFO: what there is to know about a stream, its groups and their consumers.
 
-use super::{at_most, no_group, now_ms, reply_entries, reply_entry, reply_id, reply_known, unknown_form};
+use super::{at_most, no_group, now_ms, reply_entries, reply_entry, reply_id, reply_known};
+use crate::commands::data::arguments::unknown_form;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -20,22 +22,22 @@ fn stream(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let count = full_count(args)?;
     let (log, reply) = (&stream.log, &mut cx.reply);
     reply.map(if count.is_some() { 9 } else { 10 } + if log.idempotency().is_some() { 6 } else { 0 });
-    field(reply, "length", log.len() as i64);
+    integer_field(reply, "length", log.len() as i64);
     // Redis counts the nodes of a radix tree here; ours is another tree, of which the root and the stream's nodes are told.
-    field(reply, "radix-tree-keys", log.nodes_count() as i64);
-    field(reply, "radix-tree-nodes", log.nodes_count() as i64 + 1);
+    integer_field(reply, "radix-tree-keys", log.nodes_count() as i64);
+    integer_field(reply, "radix-tree-nodes", log.nodes_count() as i64 + 1);
     id_field(reply, "last-generated-id", log.last_id());
     id_field(reply, "max-deleted-entry-id", log.max_deleted_id());
-    field(reply, "entries-added", log.entries_added().cast_signed());
+    integer_field(reply, "entries-added", log.entries_added().cast_signed());
     id_field(reply, "recorded-first-entry-id", log.first_id());
     if let Some(state) = log.idempotency() {
         let (producers_count, ids_count) = state.tracked(now_ms);
-        field(reply, "idmp-duration", state.retention().duration_s.cast_signed());
-        field(reply, "idmp-maxsize", state.retention().ids_max.cast_signed());
-        field(reply, "pids-tracked", producers_count as i64);
-        field(reply, "iids-tracked", ids_count as i64);
-        field(reply, "iids-added", state.added_count.cast_signed());
-        field(reply, "iids-duplicates", state.duplicates_count.cast_signed());
+        integer_field(reply, "idmp-duration", state.retention().duration_s.cast_signed());
+        integer_field(reply, "idmp-maxsize", state.retention().ids_max.cast_signed());
+        integer_field(reply, "pids-tracked", producers_count as i64);
+        integer_field(reply, "iids-tracked", ids_count as i64);
+        integer_field(reply, "iids-added", state.added_count.cast_signed());
+        integer_field(reply, "iids-duplicates", state.duplicates_count.cast_signed());
     }
     match count {
         None => short_form(reply, stream),
@@ -60,7 +62,7 @@ fn full_count(args: &Args<'_>) -> Result<Option<u64>, CommandError> {
 /// The number of groups, and the entries at either end.
 fn short_form(reply: &mut Reply<'_>, stream: &Stream) {
     let log = &stream.log;
-    field(reply, "groups", stream.groups.len() as i64);
+    integer_field(reply, "groups", stream.groups.len() as i64);
     let first = log.range(StreamId::MIN, StreamId::MAX).next();
     let last = log.range_back(StreamId::MIN, StreamId::MAX).next();
     for (name, entry) in [("first-entry", first), ("last-entry", last)] {
@@ -92,9 +94,9 @@ fn full_group(reply: &mut Reply<'_>, log: &Log, name: &[u8], group: &Group, coun
     reply_known(reply, group.entries_read);
     reply.bulk(b"lag");
     reply_known(reply, group.lag(log));
-    field(reply, "pel-count", group.pending().len() as i64);
+    integer_field(reply, "pel-count", group.pending().len() as i64);
     if released_count > 0 {
-        field(reply, "nacked-count", released_count as i64);
+        integer_field(reply, "nacked-count", released_count as i64);
     }
     reply.bulk(b"pending");
     reply.array(group.pending().len().min(at_most(count)));
@@ -114,9 +116,9 @@ fn full_group(reply: &mut Reply<'_>, log: &Log, name: &[u8], group: &Group, coun
 fn full_consumer(reply: &mut Reply<'_>, group: &Group, consumer: &Consumer, count: u64) {
     reply.map(5);
     bulk_field(reply, "name", consumer.name());
-    field(reply, "seen-time", consumer.seen_ms);
-    field(reply, "active-time", consumer.active_ms);
-    field(reply, "pel-count", consumer.pending().len() as i64);
+    integer_field(reply, "seen-time", consumer.seen_ms);
+    integer_field(reply, "active-time", consumer.active_ms);
+    integer_field(reply, "pel-count", consumer.pending().len() as i64);
     reply.bulk(b"pending");
     reply.array(consumer.pending().len().min(at_most(count)));
     for id in consumer.pending().iter().take(at_most(count)) {
@@ -137,8 +139,8 @@ fn groups(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     for (name, group) in stream.groups.iter() {
         reply.map(6);
         bulk_field(reply, "name", name);
-        field(reply, "consumers", group.consumers().len() as i64);
-        field(reply, "pending", group.pending().len() as i64);
+        integer_field(reply, "consumers", group.consumers().len() as i64);
+        integer_field(reply, "pending", group.pending().len() as i64);
         id_field(reply, "last-delivered-id", group.last_id);
         reply.bulk(b"entries-read");
         reply_known(reply, group.entries_read);
@@ -163,21 +165,11 @@ fn consumers(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         };
         reply.map(4);
         bulk_field(reply, "name", consumer.name());
-        field(reply, "pending", consumer.pending().len() as i64);
-        field(reply, "idle", now_ms.saturating_sub(consumer.seen_ms).max(0));
-        field(reply, "inactive", inactive_ms);
+        integer_field(reply, "pending", consumer.pending().len() as i64);
+        integer_field(reply, "idle", now_ms.saturating_sub(consumer.seen_ms).max(0));
+        integer_field(reply, "inactive", inactive_ms);
     }
     Ok(())
-}
-
-fn field(reply: &mut Reply<'_>, name: &str, value: i64) {
-    reply.bulk(name.as_bytes());
-    reply.integer(value);
-}
-
-fn bulk_field(reply: &mut Reply<'_>, name: &str, value: &[u8]) {
-    reply.bulk(name.as_bytes());
-    reply.bulk(value);
 }
 
 fn id_field(reply: &mut Reply<'_>, name: &str, id: StreamId) {

@@ -17,19 +17,16 @@ pub mod references;
 pub mod release;
 mod trim;
 
+use crate::commands::data::elements::reply_element;
 use crate::engine::arguments::text;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, CommandResult};
-use crate::keyspace::listpack::Element;
 use crate::keyspace::stream::{Entry, IdText, StreamId};
 use crate::resp::{Args, Reply};
 
 /// What commands do with a key whose stream they only make smaller.
 const SHRINK: Access = Access::REMOVE_SOME;
-
-/// The longest part of a sub-command's name that is quoted back.
-const QUOTED_BYTES_MAX: usize = 128;
 
 fn reply_id(reply: &mut Reply<'_>, id: StreamId) {
     reply.bulk(id.format(&mut IdText::new()));
@@ -49,13 +46,6 @@ fn reply_id_and_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     for (name, value) in fields {
         reply_element(reply, name);
         reply_element(reply, value);
-    }
-}
-
-fn reply_element(reply: &mut Reply<'_>, element: Element<'_>) {
-    match element {
-        Element::Integer(integer) => reply.bulk_integer(integer),
-        Element::Bytes(bytes) => reply.bulk(bytes),
     }
 }
 
@@ -107,14 +97,6 @@ fn no_group_to_read(key: &[u8], group: &[u8]) -> CommandError {
 /// The key has no such group.
 fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     quoting_two("NOGROUP No such consumer group '", group, "' for key name '", key, "'")
-}
-
-/// The arguments are none that the sub-command knows.
-fn unknown_form(args: &Args<'_>, container: &str) -> CommandError {
-    let given = text(&args[1]);
-    let after = format!("'. Try {container} HELP.");
-    let given = &given[..given.len().min(QUOTED_BYTES_MAX)];
-    CommandError::quoting("ERR unknown subcommand or wrong number of arguments for '", given, &after)
 }
 
 /// Milliseconds since the unix epoch, the same throughout a call.

@@ -100,6 +100,7 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// The options, and where keys and ids stand.
+#[derive(Default)]
 struct Request {
     /// 0: all.
     count: u64,
@@ -120,16 +121,7 @@ impl Request {
         args: &Args<'a>,
         mut group: Option<&mut Option<(&'a [u8], &'a [u8])>>,
     ) -> Result<Request, CommandError> {
-        let mut request = Request {
-            count: 0,
-            total_count: usize::MAX,
-            total_bytes: usize::MAX,
-            block: None,
-            no_ack: false,
-            min_idle_ms: None,
-            first_key: 0,
-            keys_count: 0,
-        };
+        let mut request = Request { total_count: usize::MAX, total_bytes: usize::MAX, ..Request::default() };
         let mut at = 1;
         while let Some(option) = args.get(at) {
             let value = args.get(at + 1);
@@ -189,16 +181,8 @@ impl Request {
     }
 
     fn wait(&self, args: &Args<'_>, timeout: Timeout, request: Option<ArgsBuf>) -> Wait {
-        Wait {
-            keys: self.streams(args).map(|(key, _)| key.to_vec()).collect(),
-            kind: ValueKind::Stream,
-            or_removed: false,
-            group: None,
-            timeout,
-            retry_ms: None,
-            nothing: Nothing::NullArray,
-            request,
-        }
+        let keys = self.streams(args).map(|(key, _)| key.to_vec()).collect();
+        Wait { request, ..Wait::for_keys(keys, ValueKind::Stream, timeout, Nothing::NullArray) }
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{SHRINK, ids};
-use crate::base::number::parse_i64;
+use crate::commands::data::arguments::at_least_one;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -190,8 +190,7 @@ fn parse_options<'a>(args: &Args<'a>, mut at: usize) -> Result<(Policy, Vec<&'a 
         match (Policy::parse(option), args.get(at + 1)) {
             (Some(given), _) if policy.is_none() => policy = Some(given),
             (None, Some(count)) if is_word(option, "IDS") => {
-                let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
-                let count = count.ok_or(CommandError::text_static("ERR Number of IDs must be a positive integer"))?;
+                let count = at_least_one(count, "ERR Number of IDs must be a positive integer")?;
                 if count > args.len() - at - 2 {
                     return Err(CommandError::text_static(
                         "ERR The `numids` parameter must match the number of arguments",

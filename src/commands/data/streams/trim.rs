@@ -21,6 +21,7 @@ pub(super) enum Command {
 }
 
 /// The options as they were given.
+#[derive(Default)]
 pub(super) struct Options {
     pub trim: Option<Trim>,
     /// Where the threshold of `trim` stands.
@@ -58,15 +59,7 @@ impl Options {
         is_obeyed: bool,
     ) -> Result<Options, CommandError> {
         let mut reader = OptionsReader { args, at: 2, to: None, to_at: 0, whole_nodes: false, limit: None };
-        let mut options = Options {
-            trim: None,
-            threshold_at: 0,
-            no_stream: false,
-            id: None,
-            id_at: args.len(),
-            policy: None,
-            idempotent: None,
-        };
+        let mut options = Options { id_at: args.len(), ..Options::default() };
         while let Some(option) = args.get(reader.at) {
             let has_more = reader.at + 1 < args.len();
             match () {

@@ -4,7 +4,6 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::string;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -45,7 +44,7 @@ impl Comparison {
         let wants_equal = matches!(self, Comparison::Equal | Comparison::DigestEqual);
         let Some(value) = value else { return Ok(!wants_equal) };
         let mut digits = Digits::new();
-        let bytes = string(value)?.as_bytes(&mut digits);
+        let bytes = value.string()?.as_bytes(&mut digits);
         let is_equal = match self {
             Comparison::Equal | Comparison::NotEqual => bytes == operand,
             _ if operand.len() == DIGEST_DIGITS => digest_of(bytes).as_bytes().eq_ignore_ascii_case(operand),
@@ -63,7 +62,7 @@ fn digest_of(bytes: &[u8]) -> String {
 fn digest(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     match cx.keyspace.read(cx.db(), key) {
-        Some(value) => cx.reply.bulk(digest_of(string(value)?.as_bytes(&mut Digits::new())).as_bytes()),
+        Some(value) => cx.reply.bulk(digest_of(value.string()?.as_bytes(&mut Digits::new())).as_bytes()),
         None => cx.reply.null(),
     }
     Ok(())

@@ -1,6 +1,5 @@
 //! Numbers in strings: INCR, DECR, INCRBY, DECRBY, INCRBYFLOAT.
 
-use super::string;
 use crate::base::long_double::LongDouble;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
@@ -39,7 +38,7 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => 0,
-        Some(value) => string(value)?.integer().ok_or(CommandError::NotAnInteger)?,
+        Some(value) => value.string()?.integer().ok_or(CommandError::NotAnInteger)?,
     };
     let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
     entry.set_integer(after);
@@ -54,7 +53,9 @@ fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => LongDouble::ZERO,
-        Some(value) => LongDouble::parse(string(value)?.as_bytes(&mut Digits::new())).ok_or(CommandError::NotAFloat)?,
+        Some(value) => {
+            LongDouble::parse(value.string()?.as_bytes(&mut Digits::new())).ok_or(CommandError::NotAFloat)?
+        }
     };
     let delta = LongDouble::parse(&args[2]).ok_or(CommandError::NotAFloat)?;
     let after = before.plus(delta);

@@ -1,7 +1,6 @@
 //! INCREX: an increment with bounds and an expiry. Replicas and files get the result as a plain SET.
 
 use super::set_options::Clause;
-use super::string;
 use crate::base::clock::UnixMillis;
 use crate::base::long_double::LongDouble;
 use crate::base::number::{format_i64, parse_i64};
@@ -177,7 +176,8 @@ fn increx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let deadline = options.deadline(now)?;
     let key = cx.key(name);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let Outcome { value, applied, is_taken } = step.apply(entry.value().map(string).transpose()?, options.saturate)?;
+    let Outcome { value, applied, is_taken } =
+        step.apply(entry.value().map(|value| value.string()).transpose()?, options.saturate)?;
     cx.reply.array(2);
     value.reply(&mut cx.reply);
     applied.reply(&mut cx.reply);

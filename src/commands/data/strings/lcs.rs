@@ -1,6 +1,5 @@
 //! LCS: the longest common subsequence of two strings, its length, or where its parts lie.
 
-use super::string;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -73,7 +72,7 @@ fn value_of(cx: &mut DataContext<'_>, name: &[u8]) -> Result<Vec<u8>, CommandErr
     let key = cx.key(name);
     match cx.keyspace.read(cx.db(), key) {
         None => Ok(Vec::new()),
-        Some(value) => match string(value) {
+        Some(value) => match value.string() {
             Ok(value) => Ok(value.to_vec()),
             Err(_) => Err(CommandError::text_static("ERR The specified keys must contain string values")),
         },

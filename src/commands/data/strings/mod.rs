@@ -331,21 +331,12 @@ pub(super) fn store(entry: &mut Entry<'_>, args: &Args<'_>, value_at: usize) {
 /// `WrongType`: the value is no string.
 #[inline]
 pub(super) fn reply_string(reply: &mut Reply<'_>, value: Value<'_>) -> CommandResult {
-    match string(value)? {
+    match value.string()? {
         StringValue::Integer(integer) => reply.bulk_integer(integer),
         StringValue::Bytes(bytes) => reply.bulk(bytes),
         StringValue::Shared(bytes) => reply.bulk_shared(bytes),
     }
     Ok(())
-}
-
-/// Lets a string through.
-///
-/// # Errors
-/// `WrongType`: the value is no string.
-#[inline]
-pub(super) fn string(value: Value<'_>) -> Result<StringValue<'_>, CommandError> {
-    Ok(value.string()?)
 }
 
 /// The value at the write door as a bulk string, or null. Counts as a read.

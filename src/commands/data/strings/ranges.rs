@@ -1,6 +1,6 @@
 //! Parts of strings: APPEND, STRLEN, GETRANGE (SUBSTR), SETRANGE.
 
-use super::{store, string};
+use super::store;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
@@ -20,7 +20,7 @@ fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             args[2].len()
         }
         Some(value) => {
-            let before = string(value)?.len();
+            let before = value.string()?.len();
             check_length(before, args[2].len(), bytes_max)?;
             entry.append(&args[2])
         }
@@ -49,7 +49,7 @@ fn getrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.bulk(b"");
         return Ok(());
     };
-    let value = string(value)?;
+    let value = value.string()?;
     let part = part_of(start, end, value.len());
     match value {
         StringValue::Shared(bytes) => cx.reply.bulk_shared(&bytes.slice(part)),
@@ -78,7 +78,7 @@ fn setrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let bytes_max = cx.string_bytes_max();
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let before = entry.value().map_or(Ok(0), |value| string(value).map(|value| value.len()))?;
+    let before = entry.value().map_or(Ok(0), |value| value.string().map(|value| value.len()))?;
     let length = if args[3].is_empty() {
         before
     } else {

@@ -9,7 +9,7 @@ mod figures;
 
 pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
-pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, add_resting_calls, human, ratio};
+pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, add_resting_calls, human};
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;

@@ -150,28 +150,19 @@ const DEPRECATED: &[(&str, &str, &str)] = &[
 /// Commands for the system itself and for tests.
 const SYSTEM: &[&str] = &["debug", "pfdebug", "pfselftest", "restore-asking"];
 
-/// Arguments whose type their name does not tell: the command and the argument.
-const DOUBLES: &[(&str, &str)] = &[
-    ("blmove", "timeout"),
-    ("blmpop", "timeout"),
-    ("blpop", "timeout"),
-    ("brpop", "timeout"),
-    ("brpoplpush", "timeout"),
-    ("hincrbyfloat", "increment"),
-    ("incrbyfloat", "increment"),
-    ("increx", "float"),
-];
-
-/// Is this argument of the command a double, though others of its name are not?
-pub fn is_double(command: &str, argument: &str) -> bool {
-    DOUBLES.contains(&(command, argument))
-}
-
 /// Arguments of other types than their names tell elsewhere: the command, the argument, the type.
 const TYPES: &[(&str, &str, &str)] = &[
+    ("blmove", "timeout", "double"),
+    ("blmpop", "timeout", "double"),
+    ("blpop", "timeout", "double"),
+    ("brpop", "timeout", "double"),
+    ("brpoplpush", "timeout", "double"),
     ("clusterscan", "cursor", "string"),
     ("geosearch", "num-vertices", "integer"),
     ("geosearchstore", "num-vertices", "integer"),
+    ("hincrbyfloat", "increment", "double"),
+    ("incrbyfloat", "increment", "double"),
+    ("increx", "float", "double"),
     ("xautoclaim", "start", "string"),
     ("xclaim", "ms", "integer"),
     ("xgroup|create", "entries-read", "integer"),

@@ -8,6 +8,7 @@ mod syntax;
 use syntax::{Argument, Kind};
 
 use crate::base::glob;
+use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -250,11 +251,8 @@ fn legacy_keys(specs: &[KeySpec]) -> (i64, i64, i64) {
         }
         _ => None,
     });
-    let Some((first, mut last, step)) = ranges.next() else { return (0, 0, 0) };
-    for (_, next_last, _) in ranges {
-        last = next_last;
-    }
-    (first, last, step)
+    let Some((first, last, step)) = ranges.next() else { return (0, 0, 0) };
+    (first, ranges.next_back().map_or(last, |(_, last, _)| last), step)
 }
 
 /// The row's flags, and `movablekeys` when the keys are not all in ranges.
@@ -272,10 +270,8 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &KeySpec) {
         Begin::At(index) => search(reply, "index", &[("index", index as i64)]),
         Begin::Behind(word, from) => {
             begin_search(reply, "keyword", 2);
-            reply.bulk(b"keyword");
-            reply.bulk(word.as_bytes());
-            reply.bulk(b"startfrom");
-            reply.integer(from as i64);
+            bulk_field(reply, "keyword", word);
+            integer_field(reply, "startfrom", from as i64);
         }
         Begin::Unknown => search(reply, "unknown", &[]),
     }
@@ -295,16 +291,14 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &KeySpec) {
 fn search(reply: &mut Reply<'_>, kind: &str, numbers: &[(&str, i64)]) {
     begin_search(reply, kind, numbers.len());
     for (name, number) in numbers {
-        reply.bulk(name.as_bytes());
-        reply.integer(*number);
+        integer_field(reply, name, *number);
     }
 }
 
 /// The kind of a search; its `length` details follow.
 fn begin_search(reply: &mut Reply<'_>, kind: &str, length: usize) {
     reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(kind.as_bytes());
+    bulk_field(reply, "type", kind);
     reply.bulk(b"spec");
     reply.map(length);
 }
@@ -459,14 +453,14 @@ fn document(reply: &mut Reply<'_>, command: CommandId) {
         texts.len() + more.iter().filter(|present| **present).count() + if deprecation.is_some() { 2 } else { 0 };
     reply.bulk(spec.name.as_bytes());
     reply.map(fields_count);
-    texts.into_iter().for_each(|(name, text)| field(reply, name, text));
+    texts.into_iter().for_each(|(name, text)| bulk_field(reply, name, text));
     if !flags.is_empty() {
         reply.bulk(b"doc_flags");
         words(reply, flags);
     }
     if let Some((since, instead)) = deprecation {
-        field(reply, "deprecated_since", since);
-        field(reply, "replaced_by", instead);
+        bulk_field(reply, "deprecated_since", since);
+        bulk_field(reply, "replaced_by", instead);
     }
     if !arguments.is_empty() {
         reply.bulk(b"arguments");
@@ -478,11 +472,6 @@ fn document(reply: &mut Reply<'_>, command: CommandId) {
         reply.map(subcommands.len());
         subcommands.into_iter().for_each(|sub| document(reply, sub));
     }
-}
-
-fn field(reply: &mut Reply<'_>, name: &str, text: &str) {
-    reply.bulk(name.as_bytes());
-    reply.bulk(text.as_bytes());
 }
 
 /// Tells which key specification each key argument belongs to: they come in the same order, and the last one takes
@@ -525,7 +514,6 @@ fn document_argument(reply: &mut Reply<'_>, argument: &Argument, keys: &mut KeyA
     // An argument called like a key in a command without keys, as in CLUSTER KEYSLOT, is a string.
     let kind = match &argument.kind {
         Kind::Key if key_spec.is_none() => "string",
-        _ if facts::is_double(keys.command, &argument.name) => "double",
         kind => facts::argument_type(keys.command, &argument.name).unwrap_or(kind.name()),
     };
     let parts = match &argument.kind {
@@ -540,17 +528,16 @@ fn document_argument(reply: &mut Reply<'_>, argument: &Argument, keys: &mut KeyA
     let more = [key_spec.is_some(), argument.token.is_some(), !flags.is_empty()];
     // Name, type, and the text or the parts.
     reply.map(3 + more.iter().filter(|present| **present).count());
-    field(reply, "name", &argument.name);
-    field(reply, "type", kind);
+    bulk_field(reply, "name", &argument.name);
+    bulk_field(reply, "type", kind);
     if parts.is_none() {
-        field(reply, "display_text", &argument.name);
+        bulk_field(reply, "display_text", &argument.name);
     }
     if let Some(index) = key_spec {
-        reply.bulk(b"key_spec_index");
-        reply.integer(index as i64);
+        integer_field(reply, "key_spec_index", index as i64);
     }
     if let Some(token) = &argument.token {
-        field(reply, "token", token);
+        bulk_field(reply, "token", token);
     }
     if !flags.is_empty() {
         reply.bulk(b"flags");

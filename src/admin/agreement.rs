@@ -62,8 +62,8 @@ pub fn wait_for_all(
     members: &mut [Member],
     limit: Duration,
     output: &mut Output,
-    lack_of: impl Fn(&[Member], &Member) -> Option<String>,
-    mut help: impl FnMut(&mut [Member]) -> Result<(), Failure>,
+    lack_of: &dyn Fn(&[Member], &Member) -> Option<String>,
+    help: &mut dyn FnMut(&mut [Member]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     loop {
@@ -108,7 +108,7 @@ fn refresh_all(members: &mut [Member]) -> Result<Vec<bool>, Failure> {
 /// Those of `wait_for_all`, and a node that refuses.
 pub fn bring_together(
     members: &mut [Member],
-    expected: impl Fn(&[Member]) -> Vec<Expected>,
+    expected: &dyn Fn(&[Member]) -> Vec<Expected>,
     replicas: &[(HexId, HexId)],
     limit: Duration,
     output: &mut Output,
@@ -119,7 +119,7 @@ pub fn bring_together(
         if has_left { None } else { lack(&member.view, &expected).or_else(|| lack_of_service(member)) }
     };
     let mut met = Instant::now();
-    wait_for_all(members, limit, output, lack_of, |members| {
+    wait_for_all(members, limit, output, &lack_of, &mut |members| {
         for (id, primary) in replicas {
             let waiting = |member: &&mut Member| member.id() == *id && member.myself().primary != Some(*primary);
             if let Some(member) = members.iter_mut().find(waiting).filter(|member| member.view.get(*primary).is_some())
@@ -159,11 +159,8 @@ pub fn wait_for_sets(members: &mut [Member], limit: Duration) -> Result<(), Fail
             };
             lacks.push(format!("{} is in no in-sync set: {lack}", member.name()));
         }
-        if lacks.is_empty() {
-            return Ok(());
-        }
-        if begun.elapsed() >= limit {
-            return Err(Failure::Failed(lacks));
+        if lacks.is_empty() || begun.elapsed() >= limit {
+            return Failure::if_any(lacks);
         }
         std::thread::sleep(LOOK_INTERVAL);
     }

@@ -15,13 +15,12 @@ use std::time::Duration;
 use clap::ArgMatches;
 use serde_json::Value;
 
+use super::Failure;
 use super::access;
-use super::arguments::{self, Words, grammar};
+use super::arguments;
 use super::client::{Client, Credentials, HostPort, Trouble};
 use super::json_api::{self, array};
 use super::output::Output;
-use super::reply::Reply;
-use super::{EXIT_FAILED, EXIT_OK, EXIT_USAGE, Failure};
 use crate::config::process_variable;
 use crate::tls::ConnectorOptions;
 
@@ -56,37 +55,26 @@ struct Published {
     bus_port: u16,
 }
 
-/// Runs `slotcore announce` with the words that follow it, for ever, or once. Returns the exit code.
-pub fn run(words: &[Vec<u8>]) -> u8 {
+/// Runs `slotcore announce`, for ever, or once.
+///
+/// # Errors
+/// The command line is wrong, or with `--once` a node was not told.
+pub fn run(given: &ArgMatches) -> Result<(), Failure> {
+    let task = read(given).map_err(Failure::Usage)?;
+    let mut credentials = credentials(given).map_err(Failure::Usage)?;
     let mut output = Output::new();
-    let task = match arguments::read(grammar::announce(), words) {
-        Ok(Words::Help(text)) => {
-            output.line(&text);
-            return EXIT_OK;
-        }
-        Ok(Words::Given(given)) => read(&given).and_then(|task| Ok((task, credentials(&given)?))),
-        Err(line) => Err(line),
-    };
-    let (task, mut credentials) = match task {
-        Ok(read) => read,
-        Err(line) => {
-            output.error(&line);
-            return EXIT_USAGE;
-        }
-    };
     let mut said = String::new();
     loop {
-        let errors = announce_all(&task, &credentials, &mut output);
-        let line = errors.join("; ");
+        let line = announce_all(&task, &credentials, &mut output).join("; ");
+        if task.once {
+            return if line.is_empty() { Ok(()) } else { Err(Failure::line(line)) };
+        }
         if line != said && !line.is_empty() {
             output.error(&line);
         }
         said = line;
-        if task.once {
-            return if errors.is_empty() { EXIT_OK } else { EXIT_FAILED };
-        }
         std::thread::sleep(INTERVAL);
-        if !errors.is_empty() && credentials.tls.is_some() {
+        if !said.is_empty() && credentials.tls.is_some() {
             // The certificates may have been renewed. Files that cannot be read now leave the old ones in use.
             let renewed =
                 access::configuration_of_variables().and_then(|config| access::connector(task.tls.as_ref(), &config));
@@ -96,7 +84,7 @@ pub fn run(words: &[Vec<u8>]) -> u8 {
 }
 
 fn credentials(given: &ArgMatches) -> Result<Credentials, String> {
-    let password = super::password_variable().map_err(|lines| lines.join("; "))?;
+    let password = super::password_variable()?;
     let config = access::configuration_of_variables()?;
     let account = arguments::account(given, password).map_err(Failure::text)?;
     let tls = access::connector(arguments::tls_options(given).as_ref(), &config)?;
@@ -142,11 +130,7 @@ fn announce(published: &Published, credentials: &Credentials) -> Result<bool, Tr
     let mut client = Client::connect(&published.node, credentials)?;
     let mut words = vec!["CONFIG", "SET"];
     for (name, value) in wanted {
-        let has = match client.ask(&["CONFIG", "GET", name])? {
-            Reply::Array(pair) => pair.get(1).map(Reply::text).unwrap_or_default(),
-            _ => String::new(),
-        };
-        if has != value {
+        if client.setting(name)? != value {
             words.extend([name, value]);
         }
     }

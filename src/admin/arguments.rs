@@ -262,7 +262,7 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
         }
         "rebalance" => {
             let balance = Balance {
-                weights: given.get_many("weight").into_iter().flatten().cloned().collect(),
+                weights: many(given, "weight"),
                 use_empty: given.get_flag("use-empty-masters"),
                 threshold_percent: one(given, "threshold"),
                 simulate: given.get_flag("simulate"),
@@ -286,8 +286,10 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
             Command::Call { node: node(), words: words.map(|word| word.clone().into_vec()).collect(), only }
         }
         "set-timeout" => Command::SetTimeout { node: node(), timeout_ms: one(given, "milliseconds") },
-        "backup" => Command::Copy(Job::backup(given)),
-        "restore" => Command::Copy(Job::restore(given)),
+        "backup" => Command::Copy(Job::Backup { node: node(), folder: one(given, "folder") }),
+        "restore" => {
+            Command::Copy(Job::Restore { node: node(), paths: many(given, "paths"), load: copy::load_options(given) })
+        }
         "import" => Command::Copy(Job::import(about(given)?, given)?),
         _ => unreachable!("the grammar has no subcommand {name}"),
     })
@@ -302,10 +304,14 @@ pub fn one<T: Clone + Send + Sync + 'static>(given: &ArgMatches, name: &str) -> 
     given.get_one::<T>(name).cloned().expect("a value that is required")
 }
 
+/// All values of an argument.
+pub fn many<T: Clone + Send + Sync + 'static>(given: &ArgMatches, name: &str) -> Vec<T> {
+    given.get_many(name).into_iter().flatten().cloned().collect()
+}
+
 /// `host:port`, or `host` and `port`.
 fn about(given: &ArgMatches) -> Result<HostPort, Failure> {
-    let words: Vec<&str> = given.get_many::<String>("node").into_iter().flatten().map(String::as_str).collect();
-    let word = words.join(":");
+    let word = many::<String>(given, "node").join(":");
     host_port(&word).map_err(|line| usage(format!("'{word}': {line}")))
 }
 
@@ -319,7 +325,7 @@ fn moving(given: &ArgMatches) -> Moving {
 }
 
 fn create(given: &ArgMatches) -> Result<Command, Failure> {
-    let nodes: Vec<HostPort> = given.get_many("nodes").into_iter().flatten().cloned().collect();
+    let nodes: Vec<HostPort> = many(given, "nodes");
     if let Some(twice) = nodes.iter().enumerate().find(|(number, node)| nodes[..*number].contains(node)) {
         return Err(usage(format!("{} is named twice", twice.1)));
     }

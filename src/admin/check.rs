@@ -6,13 +6,11 @@
 
 pub mod json;
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 
 use super::Failure;
 use super::arguments::Settings;
-use super::client::{HostPort, Trouble};
+use super::client::HostPort;
 use super::databases;
 use super::members::{Cluster, Member, nodes_table, short};
 use super::output::{Output, count, table};
@@ -20,6 +18,7 @@ use super::successor;
 use super::topology::show_ranges;
 use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 /// One verdict.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -62,15 +61,14 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
 
 /// Slots cannot move to a node that lacks one of their databases, and such a replica cannot follow.
 fn warn_of_different_databases(cluster: &mut Cluster, output: &mut Output) {
-    let mut by_count: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-    for member in &mut cluster.members {
-        if let Some(count) = databases::configured(&mut member.client) {
-            by_count.entry(count).or_default().push(member.name().to_owned());
-        }
-    }
-    if by_count.len() > 1 {
-        let groups: Vec<String> =
-            by_count.iter().map(|(count, names)| format!("{count} on {}", names.join(", "))).collect();
+    let configured = |member: &mut Member| Some((databases::configured(&mut member.client)?, member.name().to_owned()));
+    let mut counts: Vec<(u64, String)> = cluster.members.iter_mut().filter_map(configured).collect();
+    counts.compact_sort_by_key(|(count, _)| *count);
+    let group = |same: &[(u64, String)]| {
+        format!("{} on {}", same[0].0, Vec::from_iter(same.iter().map(|(_, name)| name.as_str())).join(", "))
+    };
+    let groups: Vec<String> = counts.chunk_by(|one, other| one.0 == other.0).map(group).collect();
+    if groups.len() > 1 {
         output.warning(&format!(
             "cluster-databases differs: {}; a node cannot take over keys of a database that it lacks",
             groups.join("; ")
@@ -94,8 +92,7 @@ fn outcome(entry: &HostPort, findings: &[Finding]) -> Result<(), Failure> {
 /// The entry does not answer, or a primary does not say how many keys it has.
 pub fn info(entry: &HostPort, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     let mut cluster = Cluster::load(entry, settings, output)?;
-    let troubles = overview(&mut cluster, output);
-    if troubles.is_empty() { Ok(()) } else { Err(Failure::Failed(troubles.iter().map(Trouble::to_string).collect())) }
+    Failure::if_any(overview(&mut cluster, output))
 }
 
 /// Fails with the bad verdicts, if there are any.
@@ -103,8 +100,7 @@ pub fn info(entry: &HostPort, settings: &Settings, output: &mut Output) -> Resul
 /// # Errors
 /// One line for each bad verdict.
 pub fn must_be_in_order(cluster: &Cluster) -> Result<(), Failure> {
-    let lines = bad(&findings(&cluster.members, false));
-    if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
+    Failure::if_any(bad(&findings(&cluster.members, false)))
 }
 
 fn bad(findings: &[Finding]) -> Vec<String> {
@@ -112,18 +108,18 @@ fn bad(findings: &[Finding]) -> Vec<String> {
 }
 
 /// A table of the primaries, and the sums. Returns what went wrong on the way.
-fn overview(cluster: &mut Cluster, output: &mut Output) -> Vec<Trouble> {
+fn overview(cluster: &mut Cluster, output: &mut Output) -> Vec<String> {
     let (mut troubles, mut rows) = (Vec::new(), Vec::new());
     let mut keys_sum = 0_u64;
     let replicas: Vec<usize> = cluster.members.iter().map(|member| cluster.replicas_count(member.id())).collect();
     for (member, replicas) in cluster.members.iter_mut().zip(&replicas).filter(|(member, _)| member.is_primary()) {
-        let keys = match databases::keys_count(&mut member.client) {
+        let keys = match member.keys_count() {
             Ok(keys) => {
                 keys_sum = keys_sum.saturating_add(keys);
                 keys.to_string()
             }
             Err(trouble) => {
-                troubles.push(trouble);
+                troubles.push(trouble.to_string());
                 "?".to_owned()
             }
         };
@@ -153,10 +149,7 @@ fn findings_with_sets(cluster: &mut Cluster) -> Vec<Finding> {
 fn findings(members: &[Member], is_sync: bool) -> Vec<Finding> {
     let mut findings = verdicts("agreement", disagreements(members), "All nodes agree about slots configuration.");
     findings.extend(verdicts("open_slots", members.iter().flat_map(open_slots), "No slot is migrating or importing."));
-    let mut served = SlotSet::new();
-    for (first, last) in members.iter().flat_map(|member| member.myself().slots.iter()) {
-        served.extend((first.get()..=last.get()).map(Slot::new));
-    }
+    let served: SlotSet = members.iter().flat_map(|member| member.myself().served()).collect();
     let is_there = |id: HexId| members.iter().any(|member| member.id() == id);
     let has_heir = members.iter().filter_map(|member| member.myself().primary).any(|primary| !is_there(primary));
     let remedy = match (is_sync, has_heir) {
@@ -221,14 +214,11 @@ fn open_slots(member: &Member) -> Vec<String> {
 
 /// Names the slots that are not served, if there are any.
 fn uncovered(served: &SlotSet, remedy: &str) -> Option<String> {
-    let lost: SlotSet = Slot::all().filter(|slot| !served.contains(*slot)).collect();
-    match lost.count() {
-        0 => None,
-        number => {
-            let ranges = show_ranges(lost.ranges());
-            Some(format!("{number} of {SLOTS_COUNT} slots are served by no node that answers: {ranges}; {remedy}"))
-        }
-    }
+    let lost = SlotSet::full().without(served);
+    let number = lost.count();
+    let ranges = show_ranges(lost.ranges());
+    (number > 0)
+        .then(|| format!("{number} of {SLOTS_COUNT} slots are served by no node that answers: {ranges}; {remedy}"))
 }
 
 /// Slots whose keys lie on more than one primary.
@@ -236,10 +226,7 @@ fn owners(cluster: &mut Cluster) -> Result<Vec<Finding>, Failure> {
     let mut holders: Vec<Vec<String>> = vec![Vec::new(); SLOTS_COUNT];
     let slots: Vec<Slot> = Slot::all().collect();
     for member in cluster.members.iter_mut().filter(|member| member.is_primary()) {
-        let mut serves = SlotSet::new();
-        for (first, last) in &member.myself().slots {
-            serves.extend((first.get()..=last.get()).map(Slot::new));
-        }
+        let serves: SlotSet = member.myself().served().collect();
         let counts = databases::keys_of_slots(&mut member.client, &slots)?;
         for ((slot, keys), holders) in Slot::all().zip(counts).zip(&mut holders) {
             if serves.contains(slot) || keys > 0 {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::Failure;
+use super::monitor::Info;
 use super::names::Names;
 use super::own_node::ListenAddress;
 use super::reply::{Reply, read_reply};
@@ -28,7 +29,7 @@ const LOADING_INTERVAL: Duration = Duration::from_millis(50);
 const PIPELINE_MAX: usize = 512;
 
 /// Where the user says a node is: a host name or an IP address, and a port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     pub host: String,
     pub port: u16,
@@ -113,14 +114,19 @@ impl Trouble {
         }
     }
 
+    /// Whether it is an error reply that begins with `start`.
+    pub fn is_refusal(&self, start: &str) -> bool {
+        self.reply().is_some_and(|reply| reply.starts_with(start))
+    }
+
     /// Whether the node is there but loads its data.
     pub fn is_loading(&self) -> bool {
-        self.reply().is_some_and(|reply| reply.starts_with("LOADING "))
+        self.is_refusal("LOADING ")
     }
 
     /// Whether the node has no such command, or has given it another name.
     pub fn is_unknown_command(&self) -> bool {
-        self.reply().is_some_and(|reply| reply.starts_with("ERR unknown command"))
+        self.is_refusal("ERR unknown command")
     }
 }
 
@@ -164,6 +170,12 @@ impl fmt::Display for Trouble {
 impl From<Trouble> for Failure {
     fn from(trouble: Trouble) -> Failure {
         Failure::line(trouble.to_string())
+    }
+}
+
+impl From<Trouble> for String {
+    fn from(trouble: Trouble) -> String {
+        trouble.to_string()
     }
 }
 
@@ -318,12 +330,12 @@ impl Client {
     /// No reply came, or the last password is refused.
     pub fn log_in(&mut self, credentials: &Credentials) -> Result<(), Trouble> {
         let first = credentials.password.as_ref().map(|password| self.auth(credentials.user.as_deref(), password));
-        let is_wrong = |trouble: &Trouble| trouble.reply().is_some_and(|reply| reply.starts_with("WRONGPASS"));
-        match &credentials.spare {
-            Some((user, password)) if first.as_ref().is_none_or(|first| first.as_ref().is_err_and(is_wrong)) => {
+        match (first, &credentials.spare) {
+            (None, Some((user, password))) => self.auth(Some(user), password),
+            (Some(Err(trouble)), Some((user, password))) if trouble.is_refusal("WRONGPASS") => {
                 self.auth(Some(user), password)
             }
-            _ => first.unwrap_or(Ok(())),
+            (first, _) => first.unwrap_or(Ok(())),
         }
     }
 
@@ -415,8 +427,24 @@ impl Client {
     /// # Errors
     /// Those of `ask`.
     pub fn settings(&mut self, pattern: &str) -> Result<Vec<(String, String)>, Trouble> {
-        let Reply::Array(items) = self.ask(&["CONFIG", "GET", pattern])? else { return Ok(Vec::new()) };
-        Ok(items.as_chunks().0.iter().map(|[name, value]| (name.text(), value.text())).collect())
+        let reply = self.ask(&["CONFIG", "GET", pattern])?;
+        Ok(reply.items().as_chunks().0.iter().map(|[name, value]| (name.text(), value.text())).collect())
+    }
+
+    /// The value of one directive. Empty if the node has no such directive.
+    ///
+    /// # Errors
+    /// Those of `ask`.
+    pub fn setting(&mut self, name: &str) -> Result<String, Trouble> {
+        Ok(self.ask(&["CONFIG", "GET", name])?.items().get(1).map(Reply::text).unwrap_or_default())
+    }
+
+    /// These sections of INFO, or without any the default ones.
+    ///
+    /// # Errors
+    /// Those of `ask`.
+    pub fn info(&mut self, sections: &[&str]) -> Result<Info, Trouble> {
+        Ok(Info::parse(self.ask(&[&["INFO"], sections].concat())?.bytes()))
     }
 
     /// Asks for the node's view of the cluster, with the nodes' own addresses where the node can tell them. Waits for a
@@ -447,7 +475,7 @@ impl Client {
             reply = self.raw(&words[..2])?;
         }
         View::parse(self.accepted("CLUSTER NODES", reply)?.bytes())
-            .map_err(|why| Trouble { node: self.name.clone(), kind: TroubleKind::Unclear(why) })
+            .map_err(|why| self.trouble(TroubleKind::Unclear(why)))
     }
 
     /// Sends a request and returns its reply, which may be an error reply.
@@ -544,8 +572,7 @@ impl Client {
     pub fn accepted(&self, command: &str, reply: Reply) -> Result<Reply, Trouble> {
         match reply {
             Reply::Error(_) => {
-                let kind = TroubleKind::Refused { command: command.to_owned(), reply: reply.text() };
-                Err(Trouble { node: self.name.clone(), kind })
+                Err(self.trouble(TroubleKind::Refused { command: command.to_owned(), reply: reply.text() }))
             }
             other => Ok(other),
         }
@@ -573,18 +600,18 @@ impl Client {
         let mut limited = self.stream.by_ref().take(self.reply_bytes_max);
         let (reply, is_too_long) = (read_reply(&mut limited), limited.limit() == 0);
         self.is_broken |= reply.is_err();
-        reply.map_err(|error| match is_too_long {
-            true => Trouble { node: self.name.clone(), kind: TroubleKind::TooLong },
-            false => self.broken(error),
-        })
+        reply.map_err(|error| if is_too_long { self.trouble(TroubleKind::TooLong) } else { self.broken(error) })
     }
 
     fn broken(&self, error: io::Error) -> Trouble {
-        let kind = match error.kind() {
+        self.trouble(match error.kind() {
             _ if is_tls_fault(&error) => TroubleKind::Tls(error),
             io::ErrorKind::InvalidData => TroubleKind::NotRedis,
             _ => TroubleKind::Broken(error),
-        };
+        })
+    }
+
+    fn trouble(&self, kind: TroubleKind) -> Trouble {
         Trouble { node: self.name.clone(), kind }
     }
 }

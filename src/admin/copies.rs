@@ -1,11 +1,10 @@
 //! The report on a shard whose in-sync set has no member left: which copy has what, and what each choice loses.
 
-use std::collections::BTreeMap;
-
 use super::members::{Cluster, Member};
 use super::monitor::Info;
-use super::output::count;
+use super::output::keys;
 use crate::base::hex::HexId;
+use crate::base::sorting::CompactSort;
 
 const ORDER: &str = "CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS";
 
@@ -47,7 +46,7 @@ impl Copy {
             true => ("primary", "the writes that it has not loaded from files at its start"),
             false => ("replica", "the writes that were acknowledged since it left the set"),
         };
-        let keys = count(usize::try_from(self.keys_count).unwrap_or(usize::MAX), "key");
+        let keys = keys(self.keys_count);
         let offset = self.place.as_ref().map_or("no known offset".to_owned(), |(_, offset)| format!("offset {offset}"));
         let ahead = all.iter().filter_map(|other| Some((self.bytes_behind(other).filter(|bytes| *bytes > 0)?, other)));
         let gap = ahead
@@ -58,20 +57,19 @@ impl Copy {
 }
 
 /// Returns the report on each shard that is down until an operator acts, by the id of its primary.
-pub fn reports(cluster: &mut Cluster) -> BTreeMap<HexId, Vec<String>> {
-    let mut shards: BTreeMap<HexId, Vec<(String, HexId, Info)>> = BTreeMap::new();
-    for member in &mut cluster.members {
-        let primary = member.myself().primary.unwrap_or(member.id());
-        shards.entry(primary).or_default().push((member.name().to_owned(), member.id(), info_of(member)));
-    }
-    shards.retain(|_, nodes| nodes.iter().all(|(_, _, info)| info.text("sync_state") == "no-member"));
-    let report = |nodes: Vec<(String, HexId, Info)>| {
-        let is_in_set = |id: HexId| nodes.iter().any(|(_, _, info)| info.text("sync_set").contains(id.as_str()));
+pub fn reports(cluster: &mut Cluster) -> Vec<(HexId, Vec<String>)> {
+    let mut nodes: Vec<(Info, &Member)> =
+        cluster.members.iter_mut().map(|member| (info_of(member), &*member)).collect();
+    let primary_of = |(_, member): &(Info, &Member)| member.myself().primary.unwrap_or(member.id());
+    nodes.compact_sort_by_key(primary_of);
+    let shards = nodes.chunk_by(|one, other| primary_of(one) == primary_of(other));
+    let report = |nodes: &[(Info, &Member)]| {
+        let is_in_set = |id: HexId| nodes.iter().any(|(info, _)| info.text("sync_set").contains(id.as_str()));
         let silent = cluster.missing.iter().filter(|missing| is_in_set(missing.node.id)).map(|missing| missing.name());
-        let copies: Vec<Copy> = nodes.iter().map(|(name, _, info)| Copy::of(name, info)).collect();
-        lines(silent, &copies)
+        let copies: Vec<Copy> = nodes.iter().map(|(info, member)| Copy::of(member.name(), info)).collect();
+        (primary_of(&nodes[0]), lines(silent, &copies))
     };
-    shards.into_iter().map(|(primary, nodes)| (primary, report(nodes))).collect()
+    shards.filter(|nodes| nodes.iter().all(|(info, _)| info.text("sync_state") == "no-member")).map(report).collect()
 }
 
 /// Only a node whose shard is down is asked for its keys. One that refuses INFO says nothing.
@@ -80,7 +78,7 @@ fn info_of(member: &mut Member) -> Info {
     if replication.text("sync_state") != "no-member" {
         return replication;
     }
-    member.client.ask(&["INFO"]).map_or(replication, |reply| Info::parse(reply.bytes()))
+    member.client.info(&[]).unwrap_or(replication)
 }
 
 /// `silent` are the members of the set that do not answer.

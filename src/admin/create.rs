@@ -61,7 +61,7 @@ fn collect(results: impl Iterator<Item = Result<(), Failure>>) -> Result<(), Fai
             other => other?,
         }
     }
-    if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
+    Failure::if_any(lines)
 }
 
 fn connect_all(nodes: &[HostPort], settings: &Settings) -> Result<Vec<Member>, Failure> {
@@ -74,17 +74,14 @@ fn connect_all(nodes: &[HostPort], settings: &Settings) -> Result<Vec<Member>, F
 }
 
 fn must_be_distinct(members: &[Member]) -> Result<(), Failure> {
-    collect(members.iter().enumerate().map(|(number, member)| {
-        match members.iter().take(number).find(|earlier| earlier.id() == member.id()) {
-            None => Ok(()),
-            Some(earlier) => {
-                let (one, other) = (earlier.name(), member.name());
-                Err(Failure::line(format!(
-                    "{one} and {other} are the same node, or one is a copy of the other's nodes.conf; name it once, or send one of them CLUSTER RESET HARD"
-                )))
-            }
-        }
-    }))
+    let twin = |(number, member): (usize, &Member)| {
+        let one = members[..number].iter().find(|earlier| earlier.id() == member.id())?.name();
+        let other = member.name();
+        Some(format!(
+            "{one} and {other} are the same node, or one is a copy of the other's nodes.conf; name it once, or send one of them CLUSTER RESET HARD"
+        ))
+    };
+    Failure::if_any(members.iter().enumerate().filter_map(twin).collect())
 }
 
 /// Whether every member knows the members and nobody else.
@@ -109,7 +106,7 @@ fn must_be_whole(
         let first = all.first()?;
         lack(&member.view, &expected_by(&first.view)).or_else(|| lack_of_service(member))
     };
-    wait_for_all(members, settings.wait, output, lack_of, |_| Ok(()))?;
+    wait_for_all(members, settings.wait, output, &lack_of, &mut |_| Ok(()))?;
     let served: usize = members.iter().map(|member| member.myself().slots_count()).sum();
     if served != SLOTS_COUNT {
         let line = format!(
@@ -185,7 +182,7 @@ fn form(members: &mut [Member], plan: &Plan, settings: &Settings, output: &mut O
     let replicas: Vec<(HexId, HexId)> =
         plan.replicas.iter().map(|replica| (ids[replica.node], ids[replica.primary])).collect();
     output.begin(&format!("Waiting until all {} agree and serve", count(members.len(), "node")));
-    bring_together(members, |_| expected.clone(), &replicas, settings.wait, output)?;
+    bring_together(members, &|_| expected.clone(), &replicas, settings.wait, output)?;
     wait_for_sets(members, settings.wait)
 }
 

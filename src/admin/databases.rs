@@ -10,12 +10,8 @@ use crate::base::slot::Slot;
 /// # Errors
 /// The node is gone, or it refuses INFO and may have such databases.
 fn others(client: &mut Client) -> Result<Vec<(u64, u64)>, Trouble> {
-    let database = |line: &str| {
-        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-        Some((number.parse().ok().filter(|db| *db != 0)?, rest.split(',').next()?.parse().ok()?))
-    };
-    match client.ask(&["INFO", "keyspace"]) {
-        Ok(reply) => Ok(reply.text().lines().filter_map(database).collect()),
+    match client.info(&["keyspace"]) {
+        Ok(info) => Ok(info.databases().into_iter().filter(|(db, _)| *db != 0).collect()),
         Err(refusal) if refusal.reply().is_some() && !may_have(client, 1)? => Ok(Vec::new()),
         Err(trouble) => Err(trouble),
     }

@@ -88,10 +88,10 @@ pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
         steps.extend(moved(source, target));
         for part in importing.iter().filter(|part| part.id != target.id) {
             if part.keys > 0 {
-                steps.push(Step::Import { node: part.id, from: target.id });
-                steps.push(Step::MoveKeys { from: part.id, to: target.id });
+                steps.extend(handed_over(part, target));
+            } else {
+                steps.push(Step::Close { node: part.id });
             }
-            steps.push(Step::Close { node: part.id });
         }
         return Ok(steps);
     }
@@ -167,6 +167,12 @@ fn moved(source: &Part, target: &Part) -> Vec<Step> {
     closed.into_iter().chain([Step::Move { from: source.id, to: target.id }]).collect()
 }
 
+/// The keys of `part` go to `owner`. It imports the slot meanwhile: else it would send MIGRATE itself away.
+fn handed_over(part: &Part, owner: &Part) -> [Step; 3] {
+    let node = part.id;
+    [Step::Import { node, from: owner.id }, Step::MoveKeys { from: node, to: owner.id }, Step::Close { node }]
+}
+
 /// What gives a slot that nobody serves a server: whoever has most of its keys, or `any`.
 pub fn unserved_slot(parts: &[Part], any: HexId) -> Vec<Step> {
     let holders: Vec<&Part> = parts.iter().filter(|part| part.keys > 0).collect();
@@ -176,10 +182,7 @@ pub fn unserved_slot(parts: &[Part], any: HexId) -> Vec<Step> {
     let mut steps = vec![Step::Claim { node: owner.id, closes: holders.len() > 1 }];
     for part in holders.iter().filter(|part| part.id != owner.id) {
         steps.push(Step::Tell { node: part.id, owner: owner.id });
-        // Else it would send MIGRATE itself away.
-        steps.push(Step::Import { node: part.id, from: owner.id });
-        steps.push(Step::MoveKeys { from: part.id, to: owner.id });
-        steps.push(Step::Close { node: part.id });
+        steps.extend(handed_over(part, owner));
     }
     steps
 }
@@ -192,9 +195,7 @@ pub fn several_owners(parts: &[Part]) -> Vec<Step> {
     for part in parts.iter().filter(|part| part.id != owner.id) {
         steps.push(Step::Cede { node: part.id, owner: owner.id });
         if part.keys > 0 {
-            steps.push(Step::Import { node: part.id, from: owner.id });
-            steps.push(Step::MoveKeys { from: part.id, to: owner.id });
-            steps.push(Step::Close { node: part.id });
+            steps.extend(handed_over(part, owner));
         }
     }
     steps

@@ -77,5 +77,5 @@ pub fn set_timeout(entry: &HostPort, timeout_ms: u64, settings: &Settings, outpu
     lines.extend(missing.map(|missing| {
         format!("{} keeps its node timeout: it does not answer; repeat this when it does", missing.name())
     }));
-    if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
+    Failure::if_any(lines)
 }

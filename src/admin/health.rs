@@ -20,7 +20,7 @@ use nix::unistd::{geteuid, seteuid};
 use super::access;
 use super::arguments::{self, Words, grammar};
 use super::client::{CONNECT_LIMIT, Client, Credentials, HostPort, Trouble, TroubleKind};
-use super::monitor::verdict;
+use super::monitor::{Info, verdict};
 use super::own_node;
 use super::reply::Reply;
 use super::{EXIT_FAILED, EXIT_OK};
@@ -99,7 +99,7 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
     let (tls, is_live) = (arguments::tls_options(&given), given.get_flag("live"));
     let mut client = match connect(given.get_one("node"), tls.as_ref(), &own)? {
         Err(trouble) if is_live => return alive_despite(trouble),
-        client => client.map_err(|trouble| trouble.to_string())?,
+        client => client?,
     };
     client.wait_for_replies(REPLY_LIMIT);
     if is_live {
@@ -108,7 +108,7 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
     log_in(&mut client, &accounts(given.get_one("user"), &own)?)?;
     let requests = [Question::Reads, Question::Writes];
     if let Some(question) = requests.into_iter().find(|question| given.get_flag(question.name())) {
-        let verdict = verdict::ask(&mut client).map_err(|trouble| trouble.to_string())?;
+        let verdict = verdict::ask(&mut client)?;
         let line = format!("{} {}", client.name(), verdict.describe(question));
         return if verdict.allows(question) { Ok(line) } else { Err(line) };
     }
@@ -157,7 +157,7 @@ fn connect(
 /// Who to log in as: what the command line and the environment say stands before the node's configuration.
 pub(super) fn accounts(user: Option<&OsString>, own: &Config) -> Result<Credentials, String> {
     let user = user.map(|user| user.clone().into_vec());
-    let password = super::password_variable().map_err(|lines| lines.join("; "))?;
+    let password = super::password_variable()?;
     let own = access::accounts(own);
     match (user, password) {
         (Some(_), None) => Err("--user needs a password: give it in REDISCLI_AUTH".to_owned()),
@@ -214,29 +214,28 @@ fn log_in(client: &mut Client, accounts: &Credentials) -> Result<(), String> {
 
 /// Reads the node's own readiness. INFO needs every core, so a core that is blocked or runs a slow script fails this too.
 fn own_readiness(client: &mut Client) -> Result<String, String> {
-    let reply = client.raw(&[b"INFO", b"server"]).map_err(|trouble| trouble.to_string())?;
-    match (&reply, field(reply.bytes(), "readiness")) {
+    let reply = client.raw(&[b"INFO", b"server"])?;
+    match (&reply, Info::parse(reply.bytes()).text("readiness")) {
         (Reply::Error(line), _) => Err(not_ready(client.name(), &String::from_utf8_lossy(line))),
-        (_, Some("ready")) => Ok("ready".to_owned()),
-        (_, Some(why)) => Err(not_ready(client.name(), why)),
-        (_, None) => Err(format!("{} does not say whether it is ready: --ready needs a later slotcore", client.name())),
+        (_, "ready") => Ok("ready".to_owned()),
+        (_, "") => Err(format!("{} does not say whether it is ready: --ready needs a later slotcore", client.name())),
+        (_, why) => Err(not_ready(client.name(), why)),
     }
 }
 
 fn readiness(client: &mut Client) -> Result<String, String> {
-    let text = |trouble: Trouble| trouble.to_string();
-    match client.raw(&[b"CLUSTER", b"INFO"]).map_err(text)? {
+    match client.raw(&[b"CLUSTER", b"INFO"])? {
         Reply::Error(line) if line.starts_with(b"ERR This instance has cluster support disabled") => {
-            let reply = client.raw(&[b"INFO", b"persistence"]).map_err(text)?;
-            match field(reply.bytes(), "loading") {
-                Some("0") => Ok("ready, not in cluster mode".to_owned()),
-                Some(_) => Err(not_ready(client.name(), "it loads its data")),
-                None => Err(not_ready(client.name(), &reply.text())),
+            let reply = client.raw(&[b"INFO", b"persistence"])?;
+            match Info::parse(reply.bytes()).text("loading") {
+                "0" => Ok("ready, not in cluster mode".to_owned()),
+                "" => Err(not_ready(client.name(), &reply.text())),
+                _ => Err(not_ready(client.name(), "it loads its data")),
             }
         }
         // CLUSTER has another name. What any key is answered tells whether the cluster is up.
         Reply::Error(line) if line.starts_with(b"ERR unknown command") => {
-            match client.raw(&[b"EXISTS", b"slotcore"]).map_err(text)? {
+            match client.raw(&[b"EXISTS", b"slotcore"])? {
                 Reply::Error(line) if !ANSWERS_OF_READY.iter().any(|ready| line.starts_with(ready)) => {
                     Err(not_ready(client.name(), &String::from_utf8_lossy(&line)))
                 }
@@ -247,8 +246,8 @@ fn readiness(client: &mut Client) -> Result<String, String> {
         reply => {
             let verdict = judge_cluster(reply.bytes()).map_err(|why| not_ready(client.name(), &why))?;
             // The cluster is ok also while a replica loads its primary's snapshot.
-            match field(client.raw(&[b"INFO", b"persistence"]).map_err(text)?.bytes(), "loading") {
-                Some("1") => Err(not_ready(client.name(), "it loads its data")),
+            match Info::parse(client.raw(&[b"INFO", b"persistence"])?.bytes()).text("loading") {
+                "1" => Err(not_ready(client.name(), "it loads its data")),
                 _ => Ok(verdict),
             }
         }
@@ -257,23 +256,17 @@ fn readiness(client: &mut Client) -> Result<String, String> {
 
 /// What CLUSTER INFO says of readiness.
 fn judge_cluster(info: &[u8]) -> Result<String, String> {
-    let is = |name: &str, value: &str| field(info, name) == Some(value);
+    let info = Info::parse(info);
+    let is = |name: &str, value: &str| info.text(name) == value;
     if is("cluster_state", "ok") {
         return Ok("ready, cluster_state:ok".to_owned());
     }
     if is("cluster_known_nodes", "1") && is("cluster_slots_assigned", "0") {
         return Ok("ready, not part of a cluster yet".to_owned());
     }
-    let shown = |name: &str| format!("{name}:{}", field(info, name).unwrap_or("?"));
+    let shown = |name: &str| format!("{name}:{}", if is(name, "") { "?" } else { info.text(name) });
     let names = ["cluster_state", "cluster_known_nodes", "cluster_slots_assigned", "cluster_slots_fail"];
     Err(names.map(shown).join(" "))
-}
-
-/// The value of a line `name:value`.
-fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a str> {
-    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
-    let mut values = lines.filter_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'));
-    values.next()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::client::{Client, Credentials, HostPort, Trouble, takes_connections};
 use super::monitor::Info;
-use super::output::{Output, count, table};
+use super::output::{Output, count, keys, table};
 use super::place::Place;
 use super::reply::Reply;
 use super::topology::{ClusterInfo, KnownNode, View, show_ranges};
@@ -79,8 +79,21 @@ impl Member {
     /// # Errors
     /// The node is gone or refuses.
     pub fn meet(&mut self, to: &Meeting) -> Result<(), Trouble> {
-        let words: Vec<&str> = ["CLUSTER", "MEET"].into_iter().chain(to.words.iter().map(String::as_str)).collect();
+        let ports: Vec<String> = [to.port].iter().chain(&to.bus_port).map(u16::to_string).collect();
+        let words: Vec<&str> =
+            ["CLUSTER", "MEET", &to.ip].into_iter().chain(ports.iter().map(String::as_str)).collect();
         self.client.ask(&words).map(drop)
+    }
+
+    /// Sends CLUSTER FORGET. The node may have forgotten `id` already, in a run that was interrupted.
+    ///
+    /// # Errors
+    /// The node is gone or refuses.
+    pub fn forget(&mut self, id: HexId) -> Result<(), Trouble> {
+        match self.client.ask(&["CLUSTER", "FORGET", id.as_str()]) {
+            Err(trouble) if trouble.is_refusal("ERR Unknown node") => Ok(()),
+            other => other.map(drop),
+        }
     }
 
     /// The address by which other nodes know this one. That is the address of our connection, unless the node has
@@ -114,12 +127,9 @@ impl Member {
     /// Where other nodes meet this one.
     pub fn meeting(&self) -> Meeting {
         let address = self.own_address();
-        let mut words = vec![address.ip().to_canonical().to_string(), address.port().to_string()];
         // Redis 3 knows no third word.
-        if !self.myself().has_usual_bus_port() {
-            words.push(self.myself().bus_port.to_string());
-        }
-        Meeting { words }
+        let bus_port = (!self.myself().has_usual_bus_port()).then_some(self.myself().bus_port);
+        Meeting { ip: address.ip().to_canonical().to_string(), port: address.port(), bus_port }
     }
 
     /// Where other nodes reach this one with MIGRATE.
@@ -156,8 +166,8 @@ impl Member {
     ///
     /// # Errors
     /// It is gone or refuses.
-    pub fn keys_count(&mut self) -> Result<usize, Trouble> {
-        Ok(usize::try_from(databases::keys_count(&mut self.client)?).unwrap_or(usize::MAX))
+    pub fn keys_count(&mut self) -> Result<u64, Trouble> {
+        databases::keys_count(&mut self.client)
     }
 
     /// Whether the node could join a cluster: no keys, no slots, no other nodes.
@@ -167,10 +177,10 @@ impl Member {
     pub fn must_be_empty(&mut self) -> Result<(), Failure> {
         // Other nodes may have taken long to answer.
         self.client.renew()?;
-        let keys = self.keys_count()?;
+        let keys_count = self.keys_count()?;
         let others = self.view.nodes().len().saturating_sub(1);
-        let has = if keys > 0 {
-            format!("it has {}", count(keys, "key"))
+        let has = if keys_count > 0 {
+            format!("it has {}", keys(keys_count))
         } else if others > 0 {
             format!("it knows {}", count(others, "other node"))
         } else if self.myself().slots_count() > 0 {
@@ -199,8 +209,11 @@ impl Member {
 }
 
 /// The words that CLUSTER MEET takes.
+#[derive(Clone)]
 pub struct Meeting {
-    words: Vec<String>,
+    pub ip: String,
+    pub port: u16,
+    pub bus_port: Option<u16>,
 }
 
 fn look(client: &mut Client) -> Result<(View, ClusterInfo), Trouble> {
@@ -308,11 +321,25 @@ impl Cluster {
 
     /// The node that the cluster was loaded from.
     pub fn entry(&mut self) -> &mut Member {
-        self.members.iter_mut().find(|member| member.id() == self.entry).expect("the entry is a member")
+        self.member_mut(self.entry).expect("the entry is a member")
+    }
+
+    /// The node with this id, if it answers.
+    pub fn member(&self, id: HexId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id() == id)
+    }
+
+    pub fn member_mut(&mut self, id: HexId) -> Option<&mut Member> {
+        self.members.iter_mut().find(|member| member.id() == id)
     }
 
     pub fn primaries(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.is_primary())
+    }
+
+    /// The address of a member, or else the id.
+    pub fn name_of(&self, id: HexId) -> String {
+        self.member(id).map_or(id.to_string(), |member| member.name().to_owned())
     }
 
     /// How many members replicate this node.

@@ -5,9 +5,9 @@ use super::agreement::{Expected, bring_together, expected_by};
 use super::arguments::{NewRole, Settings};
 use super::check::must_be_in_order;
 use super::client::{HostPort, Trouble};
-use super::members::{Cluster, Member};
+use super::members::{Cluster, Member, Missing};
 use super::monitor::Info;
-use super::output::{Output, count};
+use super::output::{Output, keys};
 use super::reply::Reply;
 use super::turns;
 use crate::base::hex::HexId;
@@ -58,21 +58,20 @@ pub fn add(
     };
     member.meet(&cluster.entry().meeting())?;
     cluster.members.push(member);
-    let name_of = |id: HexId| cluster.members.iter().find(|member| member.id() == id).map_or("", Member::name);
     let role = match primary {
-        Some(primary) => format!("a replica of {}", name_of(primary)),
+        Some(primary) => format!("a replica of {}", cluster.member(primary).map_or("", Member::name)),
         None => "a primary without slots".to_owned(),
     };
     let replicas: Vec<(HexId, HexId)> = primary.into_iter().map(|primary| (id, primary)).collect();
     output.begin(&format!("Waiting until all nodes know {new} as {role}"));
-    bring_together(&mut cluster.members, expected, &replicas, settings.wait, output)?;
+    bring_together(&mut cluster.members, &expected, &replicas, settings.wait, output)?;
     output.line(&format!("[OK] {new} is part of the cluster: {role} ({id})."));
     Ok(())
 }
 
 fn primary_with_id(cluster: &Cluster, text: &str) -> Result<HexId, Failure> {
     let id = cluster.find_id(text)?;
-    match cluster.members.iter().find(|member| member.id() == id) {
+    match cluster.member(id) {
         Some(member) if member.is_primary() => Ok(id),
         Some(member) => Err(Failure::line(format!("{} is itself a replica; name its primary", member.name()))),
         None => Err(Failure::line(format!("the primary {id} does not answer; start it, or name another"))),
@@ -107,11 +106,7 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     let mut cluster = Cluster::load(entry, settings, output)?;
     let id = cluster.find_id(id)?;
     let missing = cluster.missing.iter().find(|missing| missing.node.id == id);
-    let name = match (missing, cluster.members.iter().find(|member| member.id() == id)) {
-        (Some(missing), _) => missing.name(),
-        (None, Some(member)) => member.name().to_owned(),
-        (None, None) => id.to_string(),
-    };
+    let name = missing.map_or_else(|| cluster.name_of(id), Missing::name);
     let is_missing = missing.is_some();
     let views = cluster.members.iter().filter_map(|member| member.view.get(id));
     let slots = views.map(|node| node.slots_count()).max().unwrap_or(0);
@@ -121,15 +116,11 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     move_replicas(&mut cluster, id, output)?;
     // It goes first: a node with keys refuses, and nobody has forgotten it then. With another id it can be added again at once, while
     // others do not let the old one in.
-    if let Some(member) = cluster.members.iter_mut().find(|member| member.id() == id) {
+    if let Some(member) = cluster.member_mut(id) {
         reset(member)?;
     }
     for member in cluster.members.iter_mut().filter(|member| member.id() != id) {
-        match member.client.ask(&["CLUSTER", "FORGET", id.as_str()]) {
-            // A run of this that was interrupted has been here.
-            Err(trouble) if trouble.reply().is_some_and(|reply| reply.starts_with("ERR Unknown node")) => {}
-            other => drop(other?),
-        }
+        member.forget(id)?;
     }
     if is_missing {
         output.warning(&format!("{name} does not answer: before it starts again, remove its nodes.conf"));
@@ -153,7 +144,7 @@ fn reset(member: &mut Member) -> Result<(), Trouble> {
 
 /// Fails for a replica with data whose primary is down or has lost its data.
 fn must_not_be_last_copy(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(), Failure> {
-    let Some(replica) = cluster.members.iter_mut().find(|member| member.id() == id) else { return Ok(()) };
+    let Some(replica) = cluster.member_mut(id) else { return Ok(()) };
     let Some(primary_id) = replica.myself().primary else { return Ok(()) };
     let replication = replica.replication()?;
     let is_member = replication.is_set("sync_member");
@@ -162,7 +153,7 @@ fn must_not_be_last_copy(cluster: &mut Cluster, id: HexId, name: &str) -> Result
     if !(is_member || has_slots && replica.keys_count()? > 0) {
         return Ok(());
     }
-    if let Some(primary) = cluster.members.iter_mut().find(|member| member.id() == primary_id)
+    if let Some(primary) = cluster.member_mut(primary_id)
         && (is_linked && !is_member || has_its_data(primary, is_member)?)
     {
         return Ok(());
@@ -195,26 +186,22 @@ fn must_hold_nothing(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(),
     let is_other_end = |(_, node): &&(Slot, String)| node.as_str() == id.as_str();
     // Replicas repeat what their primaries say.
     let half_moved = cluster.primaries().find_map(|member| {
-        let myself = member.myself();
-        let mut open = myself.migrating.iter().chain(&myself.importing);
-        open.find(|slot| member.id() == id || is_other_end(slot)).map(|(slot, _)| *slot)
+        member.myself().open_slots().find(|slot| member.id() == id || is_other_end(slot)).map(|(slot, _)| *slot)
     });
     if let Some(slot) = half_moved {
         return Err(Failure::line(format!(
             "slot {slot} is half moved, and {name} may have some of its keys; 'slotcore cluster fix' finishes that, then repeat this"
         )));
     }
-    let Some(member) = cluster.members.iter_mut().find(|member| member.id() == id && member.is_primary()) else {
-        return Ok(());
-    };
+    let Some(member) = cluster.member_mut(id).filter(|member| member.is_primary()) else { return Ok(()) };
     turns::take(&mut member.client)?;
     member.refresh()?;
     must_serve_nothing(name, member.myself().slots_count())?;
     match member.keys_count()? {
         0 => Ok(()),
-        keys => Err(Failure::line(format!(
+        keys_count => Err(Failure::line(format!(
             "{name} has {} of slots that others serve; 'slotcore cluster fix --cluster-search-multiple-owners' brings them there, or send it FLUSHALL if they can go",
-            count(keys, "key")
+            keys(keys_count)
         ))),
     }
 }
@@ -222,11 +209,9 @@ fn must_hold_nothing(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(),
 /// Gives the replicas of `id` to the primaries that have the fewest.
 fn move_replicas(cluster: &mut Cluster, id: HexId, output: &mut Output) -> Result<(), Failure> {
     while let Some(number) = cluster.members.iter().position(|member| member.myself().primary == Some(id)) {
-        let (primary, name) = {
-            let place = cluster.members[number].place()?;
-            let primary = cluster.primary_for(&place, Some(id))?;
-            (primary.id(), primary.name().to_owned())
-        };
+        let place = cluster.members[number].place()?;
+        let primary = cluster.primary_for(&place, Some(id))?.id();
+        let name = cluster.name_of(primary);
         let replica = &mut cluster.members[number];
         replica.client.ask(&["CLUSTER", "REPLICATE", primary.as_str()])?;
         replica.refresh()?;

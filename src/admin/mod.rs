@@ -38,6 +38,7 @@
 //! | `dashboard` | `slotcore dashboard`: that model as a web page |
 //! | `top` | `slotcore top`: that model in a terminal |
 //! | `target`, `threads` | the node that such a tool is pointed at, and its threads |
+//! | `trees` | B-trees built with little machine code |
 //! | `output` | tables, progress, questions |
 
 mod access;
@@ -78,6 +79,7 @@ mod threads;
 mod top;
 mod topology;
 mod transfer;
+mod trees;
 mod turns;
 
 use std::ffi::OsString;
@@ -87,7 +89,7 @@ use crate::config::{password_file, password_in, process_variable};
 pub use arguments::usage::tools as usage_of_tools;
 use arguments::{Command, Environment, Invocation, Words, grammar};
 pub use discovery::Discoverer;
-pub use health::arguments_to_leave;
+pub use health::{arguments_to_leave, run as health};
 use output::Output;
 
 /// The password for AUTH where the command line has none; redis-cli reads it too.
@@ -111,6 +113,11 @@ enum Failure {
 impl Failure {
     fn line(line: impl Into<String>) -> Failure {
         Failure::Failed(vec![line.into()])
+    }
+
+    /// Fails with these lines, if there are any.
+    fn if_any(lines: Vec<String>) -> Result<(), Failure> {
+        if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
     }
 
     /// All of it on one line.
@@ -175,14 +182,9 @@ fn exit_code(result: Result<(), Failure>, output: &mut Output) -> u8 {
     }
 }
 
-/// Runs `slotcore health` with the words that follow it: one line, and the exit code 0 or 1.
-pub fn health(words: &[Vec<u8>]) -> u8 {
-    health::run(words)
-}
-
 /// Runs `slotcore announce` with the words that follow it. Returns the exit code.
 pub fn announce(words: &[Vec<u8>]) -> u8 {
-    announce::run(words)
+    run_tool(grammar::announce(), words, announce::run)
 }
 
 /// Runs `slotcore --completion` with the name of a shell: prints the script that completes these tools' words there. Returns the exit code.
@@ -236,7 +238,7 @@ fn given_or_helped(grammar: clap::Command, words: &[Vec<u8>]) -> Result<Option<c
     match arguments::read(grammar, words)? {
         Words::Given(given) => Ok(Some(given)),
         Words::Help(text) => {
-            println!("{text}");
+            Output::new().line(&text);
             Ok(None)
         }
     }
@@ -244,14 +246,14 @@ fn given_or_helped(grammar: clap::Command, words: &[Vec<u8>]) -> Result<Option<c
 
 fn environment() -> Result<Environment, Failure> {
     let yes = process_variable(YES_VARIABLE).is_some_and(|value| value == b"1");
-    Ok(Environment { password: password_variable().map_err(Failure::Failed)?, yes })
+    Ok(Environment { password: password_variable().map_err(Failure::line)?, yes })
 }
 
 /// The password that the environment has: in a variable that redis-cli reads too, or in the file that a container is given.
 /// Empty variables count as none.
-fn password_variable() -> Result<Option<Vec<u8>>, Vec<String>> {
+fn password_variable() -> Result<Option<Vec<u8>>, String> {
     match (process_variable(PASSWORD_VARIABLE), password_file()) {
-        (None, Some(file)) => password_in(&file).map_err(|line| vec![line]),
+        (None, Some(file)) => password_in(&file),
         (password, _) => Ok(password),
     }
 }

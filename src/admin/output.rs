@@ -191,6 +191,18 @@ pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
+/// `1 key`, `2 keys`.
+pub fn keys(number: u64) -> String {
+    count(usize::try_from(number).unwrap_or(usize::MAX), "key")
+}
+
+/// `bytes` as lower-case hex digits.
+pub fn hex_text(bytes: &[u8]) -> String {
+    let mut digits = Vec::new();
+    crate::base::hex::encode(bytes, &mut digits);
+    String::from_utf8_lossy(&digits).into_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

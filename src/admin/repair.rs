@@ -9,6 +9,7 @@ use super::agreement::wait_for_all;
 use super::arguments::{Moving, Settings};
 use super::check::{check, must_be_in_order};
 use super::client::HostPort;
+use super::databases;
 use super::diagnosis::{self, Part, Step};
 use super::members::{Cluster, Member};
 use super::output::{Output, count};
@@ -82,7 +83,7 @@ pub fn fix(
     }
     if fixed > 0 {
         output.begin("Waiting until all nodes agree");
-        wait_for_all(&mut cluster.members, settings.wait, output, lack_of_agreement, |_| Ok(()))?;
+        wait_for_all(&mut cluster.members, settings.wait, output, &lack_of_agreement, &mut |_| Ok(()))?;
         output.line(&format!("[OK] {} put in order.", count(fixed, "slot")));
     } else if must_be_in_order(&cluster).is_ok() {
         output.line("[OK] Nothing to fix.");
@@ -95,8 +96,7 @@ fn lack_of_agreement(all: &[Member], member: &Member) -> Option<String> {
     if member.view.slot_map() != all.first()?.view.slot_map() {
         return Some("does not agree with the others".to_owned());
     }
-    let has_open_slots =
-        |member: &Member| !member.myself().migrating.is_empty() || !member.myself().importing.is_empty();
+    let has_open_slots = |member: &Member| member.myself().open_slots().next().is_some();
     let are_all_closed = !all.iter().any(|other| !other.myself().is_replica && has_open_slots(other));
     (are_all_closed && has_open_slots(member)).then(|| "has a slot open that its primary has closed".to_owned())
 }
@@ -107,7 +107,8 @@ fn load(entry: &HostPort, extent: Extent, settings: &Settings, output: &mut Outp
     let serves = |node: &KnownNode| !node.is_replica && !node.slots.is_empty();
     let unreachable = cluster.missing.iter().filter(|missing| serves(&missing.node)).count();
     must_be_gone(&cluster, settings)?;
-    must_have_no_heir(&mut cluster)?;
+    // A shard may need an operator to choose its primary, or a primary that does not answer may still have a replica.
+    Failure::if_any(successor::advice(&mut cluster))?;
     if unreachable > 0 && !extent.without_unreachable {
         return Err(Failure::line(format!(
             "{} not answer: what they serve would be taken from them, and their keys be lost to it; start them, or add --cluster-fix-with-unreachable-masters",
@@ -181,8 +182,9 @@ impl Work<'_> {
     fn several_owners(&mut self, cluster: &mut Cluster) -> Result<usize, Failure> {
         let (mut held, mut several) = (SlotSet::new(), SlotSet::new());
         for member in cluster.primaries() {
-            let mut own = self.ground.slots_with_keys(member.id())?;
-            own.extend(slots_of(member));
+            let counts = databases::keys_of_slots(self.ground.client(member.id())?, &Vec::from_iter(Slot::all()))?;
+            let with_keys = Slot::all().zip(counts).filter(|(_, keys)| *keys > 0).map(|(slot, _)| slot);
+            let own: SlotSet = with_keys.chain(member.myself().served()).collect();
             several.extend(held.common(&own).iter());
             held.extend(own.iter());
         }
@@ -209,7 +211,7 @@ impl Work<'_> {
                 serves: myself.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)),
                 migrating_to: is_here(&myself.migrating),
                 is_importing: is_here(&myself.importing).is_some(),
-                keys: self.ground.keys_of(member.id(), slot)?,
+                keys: databases::keys_of_slots(self.ground.client(member.id())?, &[slot])?.into_iter().sum(),
             });
         }
         Ok(parts)
@@ -221,18 +223,13 @@ impl Work<'_> {
             match *step {
                 Step::Claim { node, closes } => self.claim(node, &number, closes)?,
                 Step::Cede { node, owner } => {
-                    self.ground.suggest(node, &["CLUSTER", "DELSLOTS", &number])?;
-                    self.ground.order(node, &["CLUSTER", "SETSLOT", &number, "NODE", owner.as_str()])?;
+                    // Whatever it answers.
+                    self.ground.client(node)?.raw(&[b"CLUSTER", b"DELSLOTS", number.as_bytes()])?;
+                    self.set_slot(node, &number, &["NODE", owner.as_str()])?;
                 }
-                Step::Tell { node, owner } => {
-                    self.ground.order(node, &["CLUSTER", "SETSLOT", &number, "NODE", owner.as_str()])?;
-                }
-                Step::Import { node, from } => {
-                    self.ground.order(node, &["CLUSTER", "SETSLOT", &number, "IMPORTING", from.as_str()])?;
-                }
-                Step::Close { node } => {
-                    self.ground.order(node, &["CLUSTER", "SETSLOT", &number, "STABLE"])?;
-                }
+                Step::Tell { node, owner } => self.set_slot(node, &number, &["NODE", owner.as_str()])?,
+                Step::Import { node, from } => self.set_slot(node, &number, &["IMPORTING", from.as_str()])?,
+                Step::Close { node } => self.set_slot(node, &number, &["STABLE"])?,
                 Step::Move { from, to } => {
                     self.ground.move_slots(&[Move { slot, from, to }], self.output)?;
                 }
@@ -248,29 +245,27 @@ impl Work<'_> {
         Ok(())
     }
 
+    fn set_slot(&mut self, node: HexId, slot: &str, state: &[&str]) -> Result<(), Failure> {
+        Ok(self.ground.client(node)?.ask(&[&["CLUSTER", "SETSLOT", slot], state].concat()).map(drop)?)
+    }
+
     /// In one transaction, so that no gossip comes between.
     fn claim(&mut self, node: HexId, slot: &str, closes: bool) -> Result<(), Failure> {
-        self.ground.order(node, &["MULTI"])?;
+        self.ground.client(node)?.ask(&["MULTI"])?;
         // It may serve it already, in its own opinion.
-        self.ground.order(node, &["CLUSTER", "DELSLOTS", slot])?;
-        self.ground.order(node, &["CLUSTER", "ADDSLOTS", slot])?;
+        self.ground.client(node)?.ask(&["CLUSTER", "DELSLOTS", slot])?;
+        self.ground.client(node)?.ask(&["CLUSTER", "ADDSLOTS", slot])?;
         if closes {
-            self.ground.order(node, &["CLUSTER", "SETSLOT", slot, "STABLE"])?;
+            self.set_slot(node, slot, &["STABLE"])?;
         }
-        self.ground.order(node, &["CLUSTER", "BUMPEPOCH"])?;
-        let Reply::Array(replies) = self.ground.order(node, &["EXEC"])? else { return Ok(()) };
+        self.ground.client(node)?.ask(&["CLUSTER", "BUMPEPOCH"])?;
+        let Reply::Array(replies) = self.ground.client(node)?.ask(&["EXEC"])? else { return Ok(()) };
         // The first may fail: then nobody served it there.
         match replies.iter().skip(1).find(|reply| matches!(reply, Reply::Error(_))) {
             Some(error) => Err(Failure::line(format!("{node} does not take slot {slot}: {}", error.text()))),
             None => Ok(()),
         }
     }
-}
-
-/// Fails when a shard needs an operator to choose its primary, or a primary does not answer that still has a replica.
-fn must_have_no_heir(cluster: &mut Cluster) -> Result<(), Failure> {
-    let lines = successor::advice(cluster);
-    if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
 }
 
 /// Fails when a primary lives that was left out: what it still serves stays its own.
@@ -288,11 +283,7 @@ fn must_be_gone(cluster: &Cluster, settings: &Settings) -> Result<(), Failure> {
 
 /// The slots that no primary that answers serves.
 fn unserved(cluster: &Cluster) -> SlotSet {
-    SlotSet::full().without(&cluster.primaries().flat_map(slots_of).collect())
-}
-
-fn slots_of(member: &Member) -> impl Iterator<Item = Slot> {
-    member.myself().slots.iter().flat_map(|(first, last)| (first.get()..=last.get()).map(Slot::new))
+    SlotSet::full().without(&cluster.primaries().flat_map(|member| member.myself().served()).collect())
 }
 
 fn is_or_are(number: usize) -> String {

@@ -74,7 +74,7 @@ impl Report<'_> {
 /// A node does not answer or refuses a question, or a verdict is bad.
 pub fn check(entry: &HostPort, commands: &[&str], settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     let mut client = Client::connect(entry, &settings.credentials)?;
-    let (clients, missing) = if info(&mut client, "cluster")?.is_set("cluster_enabled") {
+    let (clients, missing) = if client.info(&["cluster"])?.is_set("cluster_enabled") {
         let Cluster { members, missing, .. } = Cluster::load(entry, settings, output)?;
         (members.into_iter().map(|member| member.client).collect(), missing)
     } else {
@@ -98,17 +98,13 @@ pub fn check(entry: &HostPort, commands: &[&str], settings: &Settings, output: &
     }
 }
 
-fn info(client: &mut Client, section: &str) -> Result<Info, Trouble> {
-    client.ask(&["INFO", section]).map(|reply| Info::parse(reply.bytes()))
-}
-
 fn check_node(
     client: &mut Client,
     commands: &[&str],
     credentials: &Credentials,
     report: &mut Report<'_>,
 ) -> Result<(), Trouble> {
-    let (name, facts) = (client.name().to_owned(), info(client, "all")?);
+    let (name, facts) = (client.name().to_owned(), client.info(&["all"])?);
     let (program, version) = facts.server();
     let release = Release::of(program, version);
     let remark = match release {

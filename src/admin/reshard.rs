@@ -45,15 +45,12 @@ pub fn reshard(
     settings: &Settings,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let mut cluster = Cluster::load(entry, settings, output)?;
+    let cluster = Cluster::load(entry, settings, output)?;
     must_be_in_order(&cluster)?;
     if wish.slots.is_none() || wish.to.is_none() || wish.from.is_none() {
         output.line(&nodes_table(&cluster.members));
     }
-    let count_wanted = match wish.slots {
-        Some(slots) => slots,
-        None => ask_count(output)?,
-    };
+    let count_wanted = wish.slots.map_or_else(|| ask_count(output), Ok)?;
     let to = match &wish.to {
         Some(to) => primary(&cluster, to)?,
         None => primary(&cluster, &ask_word(output, "To which primary (its id, as in the table)?")?)?,
@@ -70,8 +67,13 @@ pub fn reshard(
     if moves.is_empty() {
         return Err(Failure::line("the sources serve no slots: nothing can be moved"));
     }
-    let question = format!("Move {} to {}?", count(moves.len(), "slot"), name_of(&cluster, to));
-    carry_out(&mut cluster, &moves, &question, moving, settings, output)
+    let question = format!("Move {} to {}?", count(moves.len(), "slot"), cluster.name_of(to));
+    let plan = Rebalancing { cluster, moves };
+    output.line(&plan.table());
+    if !settings.yes && !output.ask(&question) {
+        return Err(Failure::line("nothing was changed"));
+    }
+    plan.carry_out(moving, settings, output)
 }
 
 /// Evens out what primaries serve.
@@ -117,7 +119,18 @@ impl Rebalancing {
         output: &mut Output,
     ) -> Result<Option<Rebalancing>, Failure> {
         let cluster = Cluster::load(entry, settings, output)?;
-        Ok(balancing_moves(&cluster, balance)?.map(|moves| Rebalancing { cluster, moves }))
+        must_be_in_order(&cluster)?;
+        let mut weights: Vec<(HexId, f32)> = Vec::new();
+        for (id, weight) in &balance.weights {
+            weights.push((primary(&cluster, id)?, *weight));
+        }
+        let weight_of = |id: HexId| weights.iter().rev().find(|(of, _)| *of == id).map_or(1.0, |(_, weight)| *weight);
+        let primaries: Vec<Weighted> = cluster
+            .primaries()
+            .filter(|member| balance.use_empty || member.myself().slots_count() > 0)
+            .map(|member| Weighted { share: share(member), weight: weight_of(member.id()) })
+            .collect();
+        Ok(shares::rebalance(&primaries, balance.threshold_percent).map(|moves| Rebalancing { cluster, moves }))
     }
 
     /// Plans at most `moves_max` of the moves that share all slots evenly among `takers`, and returns how many more
@@ -163,67 +176,56 @@ impl Rebalancing {
         Ok((!moves.is_empty()).then_some(Rebalancing { cluster, moves }))
     }
 
-    /// Returns which slots move between which nodes.
+    /// Returns which slots move between which nodes: one line for each pair.
     pub fn table(&self) -> String {
-        plan_table(&self.cluster, &self.moves)
+        let Rebalancing { cluster, moves } = self;
+        let mut pairs: Vec<(HexId, HexId, Vec<Slot>)> = Vec::new();
+        for step in moves {
+            match pairs.iter_mut().find(|(from, to, _)| (*from, *to) == (step.from, step.to)) {
+                Some((_, _, slots)) => slots.push(step.slot),
+                None => pairs.push((step.from, step.to, vec![step.slot])),
+            }
+        }
+        let row = |(from, to, slots): &(HexId, HexId, Vec<Slot>)| {
+            let set: SlotSet = slots.iter().copied().collect();
+            let ranges = super::topology::show_ranges(set.ranges());
+            vec![cluster.name_of(*from), cluster.name_of(*to), slots.len().to_string(), ranges]
+        };
+        let rows: Vec<Vec<String>> = pairs.iter().map(row).collect();
+        table(&["From", "To", "Slots", "Which"], &rows)
     }
 
     /// Moves the slots, without a question.
     ///
     /// # Errors
     /// The cluster has changed since the plan, or something went wrong on the way.
-    pub fn run(mut self, moving: &Moving, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
-        carry_out(&mut self.cluster, &self.moves, "", moving, &Settings { yes: true, ..settings.clone() }, output)
+    pub fn run(self, moving: &Moving, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
+        output.line(&self.table());
+        self.carry_out(moving, settings, output)
     }
-}
 
-/// Returns the moves that even out the cluster; `None` if it is even enough.
-fn balancing_moves(cluster: &Cluster, balance: &Balance) -> Result<Option<Vec<Move>>, Failure> {
-    must_be_in_order(cluster)?;
-    let mut weights: Vec<(HexId, f32)> = Vec::new();
-    for (id, weight) in &balance.weights {
-        weights.push((primary(cluster, id)?, *weight));
+    fn carry_out(mut self, moving: &Moving, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
+        let Rebalancing { cluster, moves } = &mut self;
+        let begun = Instant::now();
+        let mut ground = Ground::new(cluster, settings, moving)?;
+        ground.reserve(|id| moves.iter().any(|step| step.from == id))?;
+        // The answer may have taken long, and another administrator may have been at work.
+        cluster.refresh()?;
+        must_be_in_order(cluster)?;
+        must_fit(cluster, moves)?;
+        let moved = ground.move_slots(moves, output)?;
+        let seconds = begun.elapsed().as_secs_f64();
+        output.begin("Waiting until all nodes agree");
+        wait_for_all(&mut cluster.members, settings.wait, output, &lack_of_agreement, &mut |_| Ok(()))?;
+        output.line(&result_table(cluster, moves));
+        output.line(&format!(
+            "[OK] {} and {} keys moved in {}.",
+            count(moved.slots, "slot"),
+            moved.keys,
+            duration(seconds)
+        ));
+        Ok(())
     }
-    let weight_of = |id: HexId| weights.iter().rev().find(|(of, _)| *of == id).map_or(1.0, |(_, weight)| *weight);
-    let primaries: Vec<Weighted> = cluster
-        .primaries()
-        .filter(|member| balance.use_empty || member.myself().slots_count() > 0)
-        .map(|member| Weighted { share: share(member), weight: weight_of(member.id()) })
-        .collect();
-    Ok(shares::rebalance(&primaries, balance.threshold_percent))
-}
-
-fn carry_out(
-    cluster: &mut Cluster,
-    moves: &[Move],
-    question: &str,
-    moving: &Moving,
-    settings: &Settings,
-    output: &mut Output,
-) -> Result<(), Failure> {
-    output.line(&plan_table(cluster, moves));
-    if !settings.yes && !output.ask(question) {
-        return Err(Failure::line("nothing was changed"));
-    }
-    let begun = Instant::now();
-    let mut ground = Ground::new(cluster, settings, moving)?;
-    ground.reserve(|id| moves.iter().any(|step| step.from == id))?;
-    // The answer may have taken long, and another administrator may have been at work.
-    cluster.refresh()?;
-    must_be_in_order(cluster)?;
-    must_fit(cluster, moves)?;
-    let moved = ground.move_slots(moves, output)?;
-    let seconds = begun.elapsed().as_secs_f64();
-    output.begin("Waiting until all nodes agree");
-    wait_for_all(&mut cluster.members, settings.wait, output, lack_of_agreement, |_| Ok(()))?;
-    output.line(&result_table(cluster, moves));
-    output.line(&format!(
-        "[OK] {} and {} keys moved in {}.",
-        count(moved.slots, "slot"),
-        moved.keys,
-        duration(seconds)
-    ));
-    Ok(())
 }
 
 /// Fails unless every slot is still where it is to be taken from, and its target a primary.
@@ -237,8 +239,8 @@ fn must_fit(cluster: &Cluster, moves: &[Move]) -> Result<(), Failure> {
         Some(step) => Err(Failure::line(format!(
             "nothing was changed: slot {} can no longer go from {} to {}, since the cluster has changed meanwhile; repeat this",
             step.slot,
-            name_of(cluster, step.from),
-            name_of(cluster, step.to)
+            cluster.name_of(step.from),
+            cluster.name_of(step.to)
         ))),
     }
 }
@@ -248,24 +250,6 @@ fn lack_of_agreement(all: &[Member], member: &Member) -> Option<String> {
     let first = all.first()?;
     (member.view.slot_map() != first.view.slot_map())
         .then(|| format!("does not agree with {} about who serves which slots", first.name()))
-}
-
-/// One line for each pair between which slots move.
-fn plan_table(cluster: &Cluster, moves: &[Move]) -> String {
-    let mut pairs: Vec<(HexId, HexId, Vec<Slot>)> = Vec::new();
-    for step in moves {
-        match pairs.iter_mut().find(|(from, to, _)| (*from, *to) == (step.from, step.to)) {
-            Some((_, _, slots)) => slots.push(step.slot),
-            None => pairs.push((step.from, step.to, vec![step.slot])),
-        }
-    }
-    let row = |(from, to, slots): &(HexId, HexId, Vec<Slot>)| {
-        let set: crate::base::slot::SlotSet = slots.iter().copied().collect();
-        let ranges = super::topology::show_ranges(set.ranges());
-        vec![name_of(cluster, *from), name_of(cluster, *to), slots.len().to_string(), ranges]
-    };
-    let rows: Vec<Vec<String>> = pairs.iter().map(row).collect();
-    table(&["From", "To", "Slots", "Which"], &rows)
 }
 
 /// What the primaries that took part in it have now.
@@ -284,15 +268,13 @@ fn result_table(cluster: &Cluster, moves: &[Move]) -> String {
 }
 
 fn share(member: &Member) -> Share {
-    let ranges = member.myself().slots.iter();
-    let slots = ranges.flat_map(|(first, last)| (first.get()..=last.get()).map(Slot::new)).collect();
-    Share { id: member.id(), slots }
+    Share { id: member.id(), slots: member.myself().served().collect() }
 }
 
 /// The primary whose id begins so.
 fn primary(cluster: &Cluster, text: &str) -> Result<HexId, Failure> {
     let id = cluster.find_id(text)?;
-    match cluster.members.iter().find(|member| member.id() == id) {
+    match cluster.member(id) {
         Some(member) if member.is_primary() => Ok(id),
         Some(member) => Err(Failure::line(format!("{} is a replica: name its primary", member.name()))),
         None => Err(Failure::line(format!("the node {id} does not answer; start it, or name another"))),
@@ -307,18 +289,13 @@ fn sources(cluster: &Cluster, from: &[String], to: HexId) -> Result<Vec<Share>, 
     for text in from {
         let id = primary(cluster, text)?;
         if id == to {
-            return Err(Failure::line(format!("{} cannot be source and target", name_of(cluster, id))));
+            return Err(Failure::line(format!("{} cannot be source and target", cluster.name_of(id))));
         }
-        let member = cluster.members.iter().find(|member| member.id() == id);
-        if let Some(member) = member.filter(|_| sources.iter().all(|known| known.id != id)) {
+        if let Some(member) = cluster.member(id).filter(|_| sources.iter().all(|known| known.id != id)) {
             sources.push(share(member));
         }
     }
     Ok(sources)
-}
-
-fn name_of(cluster: &Cluster, id: HexId) -> String {
-    cluster.members.iter().find(|member| member.id() == id).map_or(id.to_string(), |member| member.name().to_owned())
 }
 
 fn ask_count(output: &mut Output) -> Result<usize, Failure> {
@@ -328,9 +305,6 @@ fn ask_count(output: &mut Output) -> Result<usize, Failure> {
 }
 
 fn ask_word(output: &mut Output, question: &str) -> Result<String, Failure> {
-    let answer = output.question(question).unwrap_or_default();
-    match answer.as_str() {
-        "" => Err(Failure::line("no answer: nothing was changed")),
-        _ => Ok(answer),
-    }
+    let answer = output.question(question).filter(|answer| !answer.is_empty());
+    answer.ok_or_else(|| Failure::line("no answer: nothing was changed"))
 }

@@ -78,11 +78,7 @@ impl Stream {
     /// # Errors
     /// The other side has gone already.
     pub fn peer(&self) -> io::Result<SocketAddr> {
-        match self {
-            Stream::Tcp(stream) => stream.peer_addr(),
-            Stream::Tls(stream) => stream.get_ref().peer_addr(),
-            Stream::Unix(_) => Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)),
-        }
+        self.tcp().map_or(Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)), TcpStream::peer_addr)
     }
 
     fn tcp(&self) -> Option<&TcpStream> {

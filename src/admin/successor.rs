@@ -61,8 +61,9 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
     let reports = copies::reports(cluster);
     let Cluster { members, missing, .. } = cluster;
     let is_sync = !missing.is_empty() && has_sync_sets(members);
-    let lost =
-        missing.iter().filter(|missing| !missing.node.slots.is_empty() && !reports.contains_key(&missing.node.id));
+    let lost = missing
+        .iter()
+        .filter(|missing| !missing.node.slots.is_empty() && reports.iter().all(|(id, _)| *id != missing.node.id));
     lost.filter_map(|primary| {
         let is_its_replica = |member: &&mut Member| member.myself().primary == Some(primary.node.id);
         if is_sync && members.iter().all(|member| member.myself().primary != Some(primary.node.id)) {
@@ -98,7 +99,7 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
             ),
         })
     })
-    .chain(reports.values().flatten().cloned())
+    .chain(reports.iter().flat_map(|(_, lines)| lines).cloned())
     .collect()
 }
 
@@ -113,7 +114,7 @@ fn has_set(info: Info) -> bool {
 
 /// Returns the data of a replica in cluster mode as its elections judge them. `None` if it does not answer.
 fn ask_for_copy(client: &mut Client) -> Option<DataCopy> {
-    let info = Info::parse(client.ask(&["INFO"]).ok()?.bytes());
+    let info = client.info(&[]).ok()?;
     let mut copy = copy_of(&info);
     if let Some(down_s) = info.number("master_link_down_since_seconds")
         && info.text(CONDITION_FIELD).is_empty()

@@ -23,7 +23,7 @@ impl Target {
     /// # Errors
     /// A user without a password, a wrong variable, or a file that cannot be used.
     pub fn read(given: &ArgMatches, name: &'static str) -> Result<Target, Failure> {
-        let mut credentials = arguments::account(given, password_variable().map_err(Failure::Failed)?)?;
+        let mut credentials = arguments::account(given, password_variable().map_err(Failure::line)?)?;
         let is_from_file = !given.contains_id("password") && process_variable(PASSWORD_VARIABLE).is_none();
         (credentials.password_file, credentials.name) = (password_file().filter(|_| is_from_file), Some(name));
         let config = access::configuration_of_variables().map_err(Failure::line)?;

@@ -9,6 +9,7 @@
 use std::net::SocketAddr;
 
 use super::client::HostPort;
+use super::monitor::Info;
 use crate::base::hex::HexId;
 use crate::base::number::{parse_i64, parse_u64};
 use crate::base::slot::Slot;
@@ -55,6 +56,16 @@ impl KnownNode {
     /// How many slots the node serves.
     pub fn slots_count(&self) -> usize {
         self.slots.iter().map(|(first, last)| last.index() - first.index() + 1).sum()
+    }
+
+    /// The slots that the node serves, in ascending order.
+    pub fn served(&self) -> impl Iterator<Item = Slot> + Clone {
+        self.slots.iter().flat_map(|(first, last)| first.get()..=last.get()).map(Slot::new)
+    }
+
+    /// The slots that move away or come, each with the node at the other end.
+    pub fn open_slots(&self) -> impl Iterator<Item = &(Slot, String)> {
+        self.migrating.iter().chain(&self.importing)
     }
 
     /// The addresses at which a tool may reach the node, in the order in which to try them. Empty if none is known.
@@ -211,30 +222,19 @@ pub struct ClusterInfo {
 impl ClusterInfo {
     /// Reads the reply of CLUSTER INFO; fields that are missing are 0.
     pub fn parse(text: &[u8]) -> ClusterInfo {
-        let mut info = ClusterInfo::default();
-        for line in text.split(|byte| *byte == b'\n') {
-            let line = line.trim_ascii();
-            let number = |name: &[u8]| line.strip_prefix(name).and_then(parse_u64);
-            info.is_ok |= line == b"cluster_state:ok";
-            info.my_epoch = number(b"cluster_my_epoch:").unwrap_or(info.my_epoch);
+        let info = Info::parse(text);
+        ClusterInfo {
+            is_ok: info.text("cluster_state") == "ok",
+            my_epoch: info.number("cluster_my_epoch").unwrap_or(0),
         }
-        info
     }
 }
 
 /// Ranges as text: `0-5460,5462`; `-` for none.
 pub fn show_ranges(ranges: impl IntoIterator<Item = SlotRange>) -> String {
-    let mut text = String::new();
-    for (first, last) in ranges {
-        if !text.is_empty() {
-            text.push(',');
-        }
-        text.push_str(&first.to_string());
-        if first != last {
-            text.push_str(&format!("-{last}"));
-        }
-    }
-    if text.is_empty() { "-".to_owned() } else { text }
+    let show = |(first, last): SlotRange| if first == last { first.to_string() } else { format!("{first}-{last}") };
+    let texts: Vec<String> = ranges.into_iter().map(show).collect();
+    if texts.is_empty() { "-".to_owned() } else { texts.join(",") }
 }
 
 #[cfg(test)]

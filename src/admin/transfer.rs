@@ -19,7 +19,7 @@
 mod strays;
 mod whole;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::Failure;
@@ -27,12 +27,12 @@ use super::arguments::{Moving, Settings};
 use super::client::{Client, HostPort, Trouble};
 use super::databases;
 use super::members::{Cluster, Member};
-use super::output::{Output, count, duration};
+use super::output::{Output, count, duration, keys};
 use super::reply::Reply;
 use super::shares::Move;
 use super::turns;
 use crate::base::hex::HexId;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::{SLOTS_COUNT, Slot};
 
 /// Slots of one source under way at once, where it serves others meanwhile, and where it does not.
 const LANES_OF_SLOTCORE: usize = 16;
@@ -106,7 +106,8 @@ impl Lane {
     /// Reads the answer into `sent`, and goes on to the next databases while there are no keys.
     fn receive_keys(&mut self, count: u64) -> Result<(), Trouble> {
         loop {
-            self.sent = key_names(self.source.receive_reply("CLUSTER GETKEYSINSLOT")?);
+            let listed = self.source.receive_reply("CLUSTER GETKEYSINSLOT")?;
+            self.sent = listed.items().iter().map(|key| key.bytes().to_vec()).collect();
             let Some(db) = self.databases.pop_if(|_| self.sent.is_empty()) else { return Ok(()) };
             self.source.select(db)?;
             self.ask_for_keys(count)?;
@@ -228,7 +229,10 @@ impl<'c> Ground<'c> {
     }
 
     /// The connection to a primary, for a request: one that was idle may have been closed.
-    fn client(&mut self, id: HexId) -> Result<&mut Client, Failure> {
+    ///
+    /// # Errors
+    /// It is gone, or another administrator is at work there.
+    pub fn client(&mut self, id: HexId) -> Result<&mut Client, Failure> {
         self.place(id)?.client()
     }
 
@@ -238,7 +242,7 @@ impl<'c> Ground<'c> {
     /// What went wrong first, and which slots are half moved.
     pub fn move_slots(&mut self, moves: &[Move], output: &mut Output) -> Result<Moved, Failure> {
         let counts = self.count_keys(moves)?;
-        let keys_total = counts.values().fold(0u64, |sum, keys| sum.saturating_add(*keys));
+        let keys_total = counts.iter().fold(0u64, |sum, keys| sum.saturating_add(*keys));
         let mut progress =
             Progress { begun: Instant::now(), slots_total: moves.len(), keys_total, moved: Moved::default(), bytes: 0 };
         let (whole, single): (Vec<Move>, Vec<Move>) = moves.iter().partition(|step| self.can_move_whole(step));
@@ -289,9 +293,9 @@ impl<'c> Ground<'c> {
         self.primaries.iter().map(of).filter(|(_, _, own)| !own.is_empty()).collect()
     }
 
-    /// How many keys each of the slots has now. Fails if a target lacks a database that has some.
-    fn count_keys(&mut self, moves: &[Move]) -> Result<HashMap<Slot, u64>, Failure> {
-        let (mut counts, mut needed) = (HashMap::<Slot, u64>::new(), Vec::new());
+    /// How many keys each of the slots has now, by its number. Fails if a target lacks a database that has some.
+    fn count_keys(&mut self, moves: &[Move]) -> Result<Vec<u64>, Failure> {
+        let (mut counts, mut needed) = (vec![0_u64; SLOTS_COUNT], Vec::new());
         for place in &mut self.primaries {
             let own: Vec<&Move> = moves.iter().filter(|step| step.from == place.id).collect();
             let slots: Vec<Slot> = own.iter().map(|step| step.slot).collect();
@@ -299,7 +303,7 @@ impl<'c> Ground<'c> {
             let in_use = if own.is_empty() { Vec::new() } else { databases::in_use(client)? };
             for db in in_use {
                 for (step, keys) in own.iter().zip(databases::keys_of_slots_in(client, db, &slots)?) {
-                    let sum = counts.entry(step.slot).or_default();
+                    let sum = &mut counts[step.slot.index()];
                     *sum = sum.saturating_add(keys);
                     if db != 0 && keys > 0 && !needed.contains(&(step.to, db)) {
                         needed.push((step.to, db));
@@ -325,7 +329,7 @@ impl<'c> Ground<'c> {
             steps.extend(queue.drain(..queue.len().min(width.saturating_sub(used))));
         }
         let importing = steps.iter().map(|step| (step.to, set_slot(step.slot, "IMPORTING", step.from)));
-        self.order_all(&importing.collect::<Vec<_>>())?;
+        self.order_all(&importing.collect::<Vec<_>>(), &[])?;
         for step in &steps {
             lanes.push(self.lane(*step)?);
         }
@@ -342,20 +346,11 @@ impl<'c> Ground<'c> {
     /// Opens the slots on their sources. Only a primary that owns the slot accepts that.
     fn set_migrating(&mut self, steps: &[Move]) -> Result<(), Failure> {
         let orders = steps.iter().map(|step| (step.from, set_slot(step.slot, "MIGRATING", step.to)));
-        self.order_all(&orders.collect::<Vec<_>>())
+        self.order_all(&orders.collect::<Vec<_>>(), &[])
     }
 
-    /// Sends orders to primaries, all of them before the first reply is read.
-    fn order_all(&mut self, orders: &[(HexId, Vec<String>)]) -> Result<(), Failure> {
-        self.order_and_pass_over(orders, |_| false)
-    }
-
-    /// As `order_all`; some refusals do not matter.
-    fn order_and_pass_over(
-        &mut self,
-        orders: &[(HexId, Vec<String>)],
-        does_not_matter: impl Fn(&str) -> bool,
-    ) -> Result<(), Failure> {
+    /// Sends orders to primaries, all of them before the first reply is read. The refusals in `harmless` do not matter.
+    fn order_all(&mut self, orders: &[(HexId, Vec<String>)], harmless: &[&str]) -> Result<(), Failure> {
         for (id, _) in orders {
             self.client(*id)?;
         }
@@ -367,7 +362,7 @@ impl<'c> Ground<'c> {
         let mut failure = None;
         for (id, words) in orders {
             match self.place(*id)?.client.receive_reply(&words.join(" ")) {
-                Err(trouble) if trouble.reply().is_some_and(&does_not_matter) => {}
+                Err(trouble) if trouble.reply().is_some_and(|reply| harmless.contains(&reply)) => {}
                 Err(trouble) => failure = failure.or(Some(trouble)),
                 Ok(_) => {}
             }
@@ -447,17 +442,26 @@ impl<'c> Ground<'c> {
     }
 
     fn send_keys(&mut self, lane: &mut Lane, replace: bool) -> Result<(), Failure> {
-        let target = self.place(lane.step.to)?.address_for_nodes.clone();
-        let words = migrate_words(&target, lane, replace, self.moving, self.settings);
+        let HostPort { host, port } = self.place(lane.step.to)?.address_for_nodes.clone();
+        let numbers = [port.into(), lane.source.db().into(), self.moving.timeout.as_millis()];
+        let [port, db, timeout_ms] = numbers.map(|number: u128| number.to_string());
+        let mut words = ["MIGRATE", &host, &port, "", &db, &timeout_ms].map(str::as_bytes).to_vec();
+        words.extend(replace.then_some(&b"REPLACE"[..]));
+        match (&self.settings.credentials.user, &self.settings.credentials.password) {
+            (Some(user), Some(password)) => words.extend([&b"AUTH2"[..], user, password]),
+            (None, Some(password)) => words.extend([&b"AUTH"[..], password]),
+            (_, None) => {}
+        }
+        words.push(b"KEYS");
+        words.extend(lane.sent.iter().map(Vec::as_slice));
         lane.source.renew()?;
-        Ok(lane.source.send_words(&slices(&words))?)
+        Ok(lane.source.send_words(&words)?)
     }
 
     /// Keys of this request are at the target already: where the values are the same, or it was said so, they are replaced.
     fn replace(&mut self, lane: &mut Lane, output: &mut Output) -> Result<(), Failure> {
-        let keys = lane.sent.clone();
         if !self.moving.replace {
-            self.must_be_the_same(lane, &keys)?;
+            self.must_be_the_same(lane, &lane.sent)?;
         }
         output.warning(&format!("slot {}: keys that are at the target already are replaced", lane.step.slot));
         self.send_keys(lane, true)?;
@@ -468,6 +472,7 @@ impl<'c> Ground<'c> {
     /// Both sides say of which value each key is, in the lane's database.
     fn must_be_the_same(&mut self, lane: &Lane, keys: &[Vec<u8>]) -> Result<(), Failure> {
         let step = &lane.step;
+        let [from, to] = [step.from, step.to].map(|id| self.name_of(id));
         let mut words: Vec<&[u8]> = vec![b"DEBUG", b"DIGEST-VALUE"];
         words.extend(keys.iter().map(Vec::as_slice));
         let mut digests = Vec::new();
@@ -480,7 +485,6 @@ impl<'c> Ground<'c> {
                 Ok(Reply::Array(items)) if items.len() == keys.len() => items,
                 Ok(reply) => return Err(Failure::line(format!("DEBUG DIGEST-VALUE has an unknown answer: {}", reply.text()))),
                 Err(trouble) => {
-                    let [from, to] = [step.from, step.to].map(|id| self.name_of(id));
                     let line = format!(
                         "{trouble}; so {from} and {to} may have other values of the same keys; --cluster-replace keeps those of {from}: give it only if the others are old"
                     );
@@ -497,7 +501,6 @@ impl<'c> Ground<'c> {
         if names.is_empty() {
             return Ok(());
         }
-        let [from, to] = [step.from, step.to].map(|id| self.name_of(id));
         Err(Failure::line(format!(
             "slot {}: {from} and {to} have other values of {}; --cluster-replace keeps those of {from}: give it only if the others are old",
             step.slot,
@@ -510,7 +513,7 @@ impl<'c> Ground<'c> {
         // A source that has become a replica may lack keys that its successor still has.
         self.set_migrating(steps)?;
         let owners = steps.iter().map(|step| (step.to, set_slot(step.slot, "NODE", step.to)));
-        self.order_all(&owners.collect::<Vec<_>>())?;
+        self.order_all(&owners.collect::<Vec<_>>(), &[])?;
         let ids: Vec<HexId> = self.primaries.iter().map(|place| place.id).collect();
         let mut others = Vec::new();
         for step in steps {
@@ -521,43 +524,7 @@ impl<'c> Ground<'c> {
         }
         // A replica by now has given its last slot away. Of a target it would mean that another has taken over, who gets the slots by
         // `fix`: those that look on must not give them to the old one.
-        self.order_and_pass_over(&others, |reply| reply == IS_REPLICA)
-    }
-
-    // ---- for `fix` ---------------------------------------------------------------------------------------------------
-
-    /// Sends an order about a slot to a primary.
-    ///
-    /// # Errors
-    /// It is gone or refuses.
-    pub fn order(&mut self, id: HexId, words: &[&str]) -> Result<Reply, Failure> {
-        Ok(self.client(id)?.ask(words)?)
-    }
-
-    /// As `order`, whatever it answers.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub fn suggest(&mut self, id: HexId, words: &[&str]) -> Result<(), Failure> {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        Ok(self.client(id)?.raw(&words).map(drop)?)
-    }
-
-    /// How many keys of a slot a primary has.
-    ///
-    /// # Errors
-    /// It is gone or refuses.
-    pub fn keys_of(&mut self, id: HexId, slot: Slot) -> Result<u64, Failure> {
-        Ok(databases::keys_of_slots(self.client(id)?, &[slot])?.into_iter().sum())
-    }
-
-    /// The slots of which a primary has keys.
-    ///
-    /// # Errors
-    /// It is gone or refuses.
-    pub fn slots_with_keys(&mut self, id: HexId) -> Result<SlotSet, Failure> {
-        let counts = databases::keys_of_slots(self.client(id)?, &Slot::all().collect::<Vec<_>>())?;
-        Ok(Slot::all().zip(counts).filter(|(_, keys)| *keys > 0).map(|(slot, _)| slot).collect())
+        self.order_all(&others, &[IS_REPLICA])
     }
 }
 
@@ -581,12 +548,10 @@ impl MoveEnd {
         let at = member.client.address();
         let address = HostPort { host: at.ip().to_canonical().to_string(), port: at.port() };
         let mut client = Client::connect(&address, &settings.credentials)?;
-        let serves_meanwhile = match client.raw(&[b"INFO", b"server"])? {
-            Reply::Bulk(text) => text.windows(20).any(|line| line == b"server_name:slotcore"),
-            _ => false,
-        };
+        let serves_meanwhile = client.raw(&[b"INFO", b"server"])?.text().contains("server_name:slotcore");
         let address_for_nodes = member.address_for_nodes(&mut client);
-        let moves_whole = MoveEnd::knows_whole_moves(&mut client)?;
+        let known = client.raw(&[b"COMMAND", b"INFO", b"CLUSTER|MIGRATESLOTS"])?;
+        let moves_whole = known.items().iter().any(|command| matches!(command, Reply::Array(_)));
         let takes_whole = moves_whole && (serves_meanwhile || !databases::may_have(&mut client, 1)?);
         Ok(MoveEnd {
             id: member.id(),
@@ -639,37 +604,4 @@ fn is_busy(trouble: &Trouble) -> bool {
 
 fn set_slot(slot: Slot, word: &str, id: HexId) -> Vec<String> {
     vec!["CLUSTER".to_owned(), "SETSLOT".to_owned(), slot.to_string(), word.to_owned(), id.to_string()]
-}
-
-fn key_names(reply: Reply) -> Vec<Vec<u8>> {
-    match reply {
-        Reply::Array(items) => items.into_iter().map(|item| item.bytes().to_vec()).collect(),
-        _ => Vec::new(),
-    }
-}
-
-fn keys(number: u64) -> String {
-    count(usize::try_from(number).unwrap_or(usize::MAX), "key")
-}
-
-fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
-    words.iter().map(Vec::as_slice).collect()
-}
-
-fn migrate_words(target: &HostPort, lane: &Lane, replace: bool, moving: &Moving, settings: &Settings) -> Vec<Vec<u8>> {
-    let timeout_ms = moving.timeout.as_millis().to_string();
-    let texts = ["MIGRATE", &target.host, &target.port.to_string(), "", &lane.source.db().to_string(), &timeout_ms];
-    let mut words: Vec<Vec<u8>> = texts.map(|word| word.as_bytes().to_vec()).to_vec();
-    if replace {
-        words.push(b"REPLACE".to_vec());
-    }
-    if let Some(password) = &settings.credentials.password {
-        match &settings.credentials.user {
-            Some(user) => words.extend([b"AUTH2".to_vec(), user.clone(), password.clone()]),
-            None => words.extend([b"AUTH".to_vec(), password.clone()]),
-        }
-    }
-    words.push(b"KEYS".to_vec());
-    words.extend(lane.sent.iter().cloned());
-    words
 }

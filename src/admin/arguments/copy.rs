@@ -18,7 +18,7 @@ pub enum Job {
 }
 
 /// How keys are written to the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadOptions {
     /// Overwrite keys, libraries and search indexes that the target has with other contents.
     pub replace: bool,
@@ -58,17 +58,6 @@ pub enum TlsSide {
 }
 
 impl Job {
-    /// Reads the arguments of the subcommand `backup`.
-    pub fn backup(given: &ArgMatches) -> Job {
-        Job::Backup { node: one(given, "node"), folder: one(given, "folder") }
-    }
-
-    /// Reads the arguments of the subcommand `restore`.
-    pub fn restore(given: &ArgMatches) -> Job {
-        let paths = given.get_many("paths").into_iter().flatten().cloned().collect();
-        Job::Restore { node: one(given, "node"), paths, load: load_options(given) }
-    }
-
     /// Reads the arguments of the subcommand `import`, whose target is `node`.
     ///
     /// # Errors
@@ -94,7 +83,7 @@ impl Job {
     }
 }
 
-fn load_options(given: &ArgMatches) -> LoadOptions {
+pub(super) fn load_options(given: &ArgMatches) -> LoadOptions {
     LoadOptions {
         replace: given.get_flag("replace"),
         only_db: given.get_one("db").copied(),

@@ -152,9 +152,6 @@ pub fn tools() -> Command {
 
 /// `slotcore dashboard`.
 pub fn dashboard() -> Command {
-    let value = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help)
-    };
     watcher("dashboard", "Serve a web page about a cluster, or about a node and its replicas")
         .arg(
             value("listen", "ip:port", "Where to serve the page. Beyond loopback, it asks for a password")
@@ -201,9 +198,6 @@ pub fn health() -> Command {
 
 /// `slotcore leave`.
 pub fn leave() -> Command {
-    let value = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help)
-    };
     program("leave", "Take the node of this machine out of its cluster, once others have its slots")
         .arg(value("timeout", "seconds", "Give up after so long").default_value("600").value_parser(value_parser!(u64)))
         .arg(value("statefulset", "name", "In a pod: leave only if this StatefulSet is scaled down below the pod"))
@@ -212,9 +206,6 @@ pub fn leave() -> Command {
 
 /// `slotcore announce`.
 pub fn announce() -> Command {
-    let value = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help)
-    };
     program("announce", "Tell the nodes in containers which ports of this machine lead to them")
         .arg(plain_flag("once", "Do it once; else once a second"))
         .arg(value("ip", "address", "To announce (default: SLOTCORE_ANNOUNCE_IP, or this machine's on their network)"))
@@ -228,12 +219,13 @@ pub fn check_aof() -> Command {
     program("check-aof", "Are append-only files whole, and to where? Exit code 1 if not")
         .arg(plain_flag("fix", "Cut off what is not whole at their end"))
         .arg(
-            Arg::new("truncate-to-timestamp")
-                .long("truncate-to-timestamp")
-                .value_name("unix-seconds")
-                .help("Cut off what was written after this second (needs aof-timestamp-enabled)")
-                .value_parser(value_parser!(i64).range(1..))
-                .conflicts_with("fix"),
+            value(
+                "truncate-to-timestamp",
+                "unix-seconds",
+                "Cut off what was written after this second (needs aof-timestamp-enabled)",
+            )
+            .value_parser(value_parser!(i64).range(1..))
+            .conflicts_with("fix"),
         )
         .arg(Arg::new("path").value_name("manifest|file").required(true).value_parser(value_parser!(OsString)))
 }
@@ -270,6 +262,10 @@ fn nodes(name: &'static str, count: impl Into<ValueRange>) -> Arg {
 
 fn plain_flag(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).help(help).action(ArgAction::SetTrue)
+}
+
+fn value(name: &'static str, shown: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name(shown).help(help)
 }
 
 /// An option `--cluster-NAME`, which is also called `--NAME`. Its value is found by `NAME`.
@@ -337,26 +333,20 @@ fn password() -> Arg {
 }
 
 fn user() -> Arg {
-    Arg::new("user")
-        .long("user")
-        .value_name("name")
-        .value_parser(value_parser!(OsString))
-        .help("For AUTH, with a password")
+    value("user", "name", "For AUTH, with a password").value_parser(value_parser!(OsString))
 }
 
 /// redis-cli's options for TLS. It ignores them without `--tls`, and then sends the password in the clear; here that is an error.
 fn tls() -> [Arg; 7] {
-    let value = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help).requires("tls")
-    };
+    let of_tls = |name, shown, help| value(name, shown, help).requires("tls");
     [
         plain_flag("tls", "Connect with TLS"),
-        value("cacert", "file", "The CAs that nodes must come from (default: those of the system)"),
-        value("cacertdir", "folder", "The same in a folder, prepared with openssl rehash"),
-        value("cert", "file", "The certificate to show").requires("key"),
-        value("key", "file", "Its private key").requires("cert"),
+        of_tls("cacert", "file", "The CAs that nodes must come from (default: those of the system)"),
+        of_tls("cacertdir", "folder", "The same in a folder, prepared with openssl rehash"),
+        of_tls("cert", "file", "The certificate to show").requires("key"),
+        of_tls("key", "file", "Its private key").requires("cert"),
         plain_flag("insecure", "Do not check the certificates of nodes").requires("tls"),
-        value("sni", "name", "The server name to send"),
+        of_tls("sni", "name", "The server name to send"),
     ]
 }
 

@@ -10,6 +10,7 @@ use super::pipeline::{Pipeline, Purpose};
 use super::values::Decoder;
 use crate::admin::Failure;
 use crate::admin::reply::Reply;
+use crate::admin::trees::CollectTree;
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 use crate::base::slot::key_slot;
@@ -66,7 +67,7 @@ pub fn are_equal(payloads: [&[u8]; 2], now_ms: i64, decoder: &Decoder) -> bool {
             let at_ms = hash.expiry(&field).map_or(i64::MAX, |expiry| resumed(expiry.get()));
             (field, (value.to_vec(), at_ms))
         });
-        Some(fields.filter(|(_, (_, at_ms))| *at_ms > now_ms).collect::<BTreeMap<_, _>>())
+        Some(fields.filter(|(_, (_, at_ms))| *at_ms > now_ms).collect_tree::<BTreeMap<_, _>>())
     });
     one.is_some() && one == other
 }

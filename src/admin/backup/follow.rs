@@ -6,7 +6,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use super::import::{Event, Import, Reader};
-use super::layout::{Layout, read_info};
+use super::layout::Layout;
 use super::loader::count_keys;
 use super::probe::{Probe, SLOTS_HAVE_MOVED, Sources, lag_bytes};
 use super::source::{Link, Position};
@@ -253,7 +253,7 @@ fn reconnect(reader: &Reader, position: &Position, limit: Duration) -> Result<Li
 /// Whether `node` knows the stream of `position`, and is not a mere replica of the shard. Any other node would answer
 /// PSYNC with a needless snapshot, or report a lag that is not the primary's.
 fn can_continue(node: &HostPort, reader: &Reader, position: &Position) -> Result<bool, Trouble> {
-    let info = read_info(&mut Client::connect(node, &reader.credentials)?)?;
+    let info = Client::connect(node, &reader.credentials)?.info(&[])?;
     let knows = ["master_replid", "master_replid2"].iter().any(|field| info.text(field) == position.replication_id);
     // The user may have named a standalone replica as the source.
     Ok(knows && (!info.is_replica() || reader.shard.replicas.is_empty()))

@@ -12,13 +12,11 @@ use super::pipeline::Pipeline;
 use crate::admin::Failure;
 use crate::admin::client::HostPort;
 use crate::admin::monitor::Info;
-use crate::admin::reply::Reply;
 use crate::base::slot::SlotSet;
 
 /// How often the primaries are read while the layout names one that has become a replica.
 const READ_ATTEMPTS: usize = 50;
 const READ_INTERVAL: Duration = Duration::from_millis(100);
-const INFO: [&[u8]; 1] = [b"INFO"];
 
 /// A primary of the target at one moment.
 struct Primary {
@@ -113,7 +111,7 @@ impl History {
         let layout = pipeline.layout().clone();
         let mut addresses = std::iter::once(&then.node).chain(layout.nodes().filter(|_| layout.is_group));
         let former = addresses.find_map(|address| {
-            let info = Info::parse(pipeline.ask(address, &INFO).ok()?.bytes());
+            let info = Info::parse(pipeline.ask(address, &[b"INFO"]).ok()?.bytes());
             then.is_process_of(&info).then_some(info)
         });
         let mut heirs = now.iter().filter(|now| now.slots.overlaps(&then.slots));
@@ -138,15 +136,11 @@ impl History {
 fn read_primaries(pipeline: &mut Pipeline) -> Result<Vec<Primary>, Failure> {
     let mut attempts = 1..READ_ATTEMPTS;
     loop {
-        pipeline.current_layout()?;
-        let replies = pipeline.ask_primaries(&INFO)?;
+        let infos = pipeline.read_infos()?;
         // The request may have waited for a failover, which changes the layout.
         let layout = pipeline.layout();
-        let primary = |((node, reply), shard): ((HostPort, Reply), &Shard)| match reply {
-            Reply::Error(_) => Err(Failure::line(format!("{node} refuses INFO: {}", reply.text()))),
-            _ => Ok(Primary { node, slots: shard.slots.clone(), info: Info::parse(reply.bytes()) }),
-        };
-        let primaries: Vec<Primary> = replies.into_iter().zip(&layout.shards).map(primary).collect::<Result<_, _>>()?;
+        let primary = |((node, info), shard): (_, &Shard)| Primary { node, slots: shard.slots.clone(), info };
+        let primaries: Vec<Primary> = infos.into_iter().zip(&layout.shards).map(primary).collect();
         let is_outdated = layout.is_elected() && primaries.iter().any(|primary| primary.info.is_replica());
         if !is_outdated || attempts.next().is_none() {
             return Ok(primaries);

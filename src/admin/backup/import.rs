@@ -11,7 +11,7 @@ use ratatui::termion::input::TermRead;
 
 use super::follow::{self, Interrupt};
 use super::indexes::Indexes;
-use super::layout::{Layout, Shard, read_info};
+use super::layout::{Layout, Shard};
 use super::loader::{Loader, count_keys};
 use super::pipeline::Pipeline;
 use super::series::Rules;
@@ -168,7 +168,7 @@ fn source_credentials(from: &SourceOptions, settings: &Settings, output: &mut Ou
 fn check_source(source: &Layout, credentials: &Credentials, loader: &mut Loader) -> Result<(), Failure> {
     let targets = loader.pipeline.ask_primaries(&[b"INFO", b"replication"])?;
     for shard in &source.shards {
-        let info = read_info(&mut Client::connect(&shard.primary, credentials)?)?;
+        let info = Client::connect(&shard.primary, credentials)?.info(&[])?;
         let id_line = format!("master_replid:{}\r\n", info.text("master_replid"));
         if let Some((node, _)) = targets.iter().find(|(_, reply)| reply.text().contains(&id_line)) {
             return Err(Failure::line(format!(

@@ -15,6 +15,7 @@ use crate::admin::reply::Reply;
 use crate::search::schema::Definition;
 
 /// What the target has of the source. Requests must go to database 0.
+#[derive(Default)]
 pub struct IndexCopies {
     /// Whether the target's own indexes and aliases may be replaced.
     replaces: bool,
@@ -29,13 +30,7 @@ pub struct IndexCopies {
 
 impl IndexCopies {
     pub fn new(replaces: bool) -> IndexCopies {
-        IndexCopies {
-            replaces,
-            indexes: BTreeMap::new(),
-            aliases: BTreeMap::new(),
-            synonyms: BTreeMap::new(),
-            dictionaries: WordSets::new(),
-        }
+        IndexCopies { replaces, ..IndexCopies::default() }
     }
 
     /// `2 search indexes and 1 alias`, unless there are none.

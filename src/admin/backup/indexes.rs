@@ -9,18 +9,19 @@
 
 use std::collections::BTreeSet;
 
-use super::layout::read_info;
 use crate::admin::Failure;
 use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::client::{Client, Credentials, HostPort};
 use crate::admin::indexes::peer::Listing;
 use crate::admin::indexes::{self, Definitions, arguments};
 use crate::admin::reply::Reply;
+use crate::admin::trees::CollectTree;
 use crate::search::catalog::{Catalog, MARKER, Update, WordList};
 use crate::search::schema::Definition;
 
 const ADVICE: &str = "--cluster-no-indexes copies the keys without any search index";
 
+#[derive(Default)]
 pub struct Indexes {
     options: LoadOptions,
     /// What slotcore nodes have sent.
@@ -43,17 +44,7 @@ pub struct Indexes {
 
 impl Indexes {
     pub fn new(options: LoadOptions, is_of_cluster: bool) -> Indexes {
-        Indexes {
-            options,
-            catalog: Catalog::default(),
-            is_of_cluster,
-            of_peers: Definitions::default(),
-            refusal: None,
-            candidates: BTreeSet::new(),
-            has_peer_data: false,
-            is_stale: false,
-            has_news: false,
-        }
+        Indexes { options, is_of_cluster, ..Indexes::default() }
     }
 
     /// Whether a command of a replication stream is for [`Indexes::apply`].
@@ -128,7 +119,7 @@ impl Indexes {
         let mut listing = Listing::default();
         for node in nodes {
             let mut client = Client::connect(node, credentials)?;
-            let info = read_info(&mut client)?;
+            let info = client.info(&[])?;
             match info.server().0 {
                 "slotcore" => continue,
                 // Without search, the user need not have the right to SELECT.
@@ -225,11 +216,11 @@ impl Indexes {
 
     fn definitions(&self) -> Definitions {
         let mut all = self.of_peers.clone();
-        let owned = |(name, words): (&[u8], WordList)| (name.to_vec(), words.iter().map(Vec::from).collect());
+        let owned = |(name, words): (&[u8], WordList)| (name.to_vec(), words.iter().map(Vec::from).collect_tree());
         all.dictionaries.extend(self.catalog.dictionaries().map(owned));
         for listed in self.catalog.indexes() {
             all.indexes.insert(listed.name.to_vec(), Definition::clone(listed.definition));
-            all.synonyms.insert(listed.name.to_vec(), self.catalog.synonyms_of(listed.name).map(owned).collect());
+            all.synonyms.insert(listed.name.to_vec(), self.catalog.synonyms_of(listed.name).map(owned).collect_tree());
             let aliases = self.catalog.aliases_of(listed.name);
             all.aliases.extend(aliases.map(|alias| (alias.to_vec(), listed.name.to_vec())));
         }

@@ -1,12 +1,13 @@
 //! The shards behind an address. A standalone server or a failover group counts as one shard with all slots.
 
 use crate::admin::Failure;
-use crate::admin::client::{Client, Credentials, HostPort, Trouble};
+use crate::admin::client::{Client, Credentials, HostPort};
 use crate::admin::members::Member;
 use crate::admin::monitor::Info;
 use crate::admin::monitor::model::{Group, GroupMember};
 use crate::admin::topology::{KnownNode, show_ranges};
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 /// The states in which `CLUSTER GETSLOTMIGRATIONS` lists a migration that is over.
 const FINAL_STATES: [&[u8]; 3] = [b"success", b"failed", b"cancelled"];
@@ -36,7 +37,7 @@ impl Layout {
     /// The node does not answer, no node serves a slot, or its group has no primary.
     pub fn read(entry: &HostPort, credentials: &Credentials) -> Result<Layout, Failure> {
         let mut client = Client::connect(entry, credentials)?;
-        let info = read_info(&mut client)?;
+        let info = client.info(&[])?;
         if !info.is_set("cluster_enabled") {
             let group = info.group(credentials.tls.is_some()).filter(|group| group.has_formed || !info.is_replica());
             let (primary, replicas) = match &group {
@@ -55,7 +56,7 @@ impl Layout {
         let is_up = |node: &KnownNode| node.is_connected && !node.has_failed && !node.has_no_address;
         let shard = |primary: &KnownNode| {
             let replicas = view.settled().filter(|node| node.primary == Some(primary.id) && is_up(node));
-            let (slots, epoch) = (slots_of(primary), primary.config_epoch);
+            let (slots, epoch) = (primary.served().collect(), primary.config_epoch);
             Shard { primary: address(primary), replicas: replicas.map(address).collect(), slots, epoch }
         };
         let primaries = view.settled().filter(|node| !node.is_replica && (!node.slots.is_empty() || is_up(node)));
@@ -63,7 +64,7 @@ impl Layout {
         if shards.iter().all(|shard| shard.slots.is_empty()) {
             return Err(Failure::line(format!("no node serves a slot in the cluster of {entry}; create it first")));
         }
-        shards.sort_by_key(|shard| shard.slots.first_from(0));
+        shards.compact_sort_by_key(|shard| shard.slots.first_from(0));
         Ok(Layout { is_cluster: true, is_group: false, shards })
     }
 
@@ -83,14 +84,12 @@ impl Layout {
             primaries.push(member.id());
             claimants.extend(member.view.settled().filter(|node| !node.slots.is_empty()).cloned());
             refuse_moving_slots(&mut member)?;
-            (shard.slots, shard.epoch) = (slots_of(member.myself()), member.myself().config_epoch);
-            for slot in shard.slots.iter().filter(|slot| !served.insert(*slot)) {
-                disputed.insert(slot);
-            }
+            (shard.slots, shard.epoch) = (member.myself().served().collect(), member.myself().config_epoch);
+            disputed.extend(shard.slots.iter().filter(|slot| !served.insert(*slot)));
         }
         // A primary that is cut off from the others does not know that its replica has taken over, and lacks later writes.
         for claimant in claimants.iter().filter(|node| !primaries.contains(&node.id)) {
-            let claimed = slots_of(claimant);
+            let claimed: SlotSet = claimant.served().collect();
             for shard in layout.shards.iter().filter(|shard| shard.epoch < claimant.config_epoch) {
                 shard.slots.common(&claimed).iter().for_each(|slot| _ = disputed.insert(slot));
             }
@@ -104,7 +103,7 @@ impl Layout {
             }
         }
         layout.shards.retain(|shard| !shard.slots.is_empty());
-        layout.shards.sort_by_key(|shard| shard.slots.first_from(0));
+        layout.shards.compact_sort_by_key(|shard| shard.slots.first_from(0));
         Ok(layout)
     }
 
@@ -168,26 +167,9 @@ pub fn redirect_target(node: &HostPort, slot: Slot, credentials: &Credentials) -
     Some(HostPort { host: target.ip.clone(), port: target.port })
 }
 
-/// Returns the default sections of INFO.
-///
-/// # Errors
-/// The node is gone or refuses.
-pub fn read_info(client: &mut Client) -> Result<Info, Trouble> {
-    Ok(Info::parse(client.ask(&["INFO"])?.bytes()))
-}
-
-/// The slots that `node` serves.
-pub fn slots_of(node: &KnownNode) -> SlotSet {
-    let mut slots = SlotSet::new();
-    for number in node.slots.iter().flat_map(|(first, last)| first.get()..=last.get()) {
-        slots.insert(Slot::new(number));
-    }
-    slots
-}
-
 fn refuse_moving_slots(member: &mut Member) -> Result<(), Failure> {
     let name = member.name().to_owned();
-    if let Some((slot, _)) = member.myself().migrating.iter().chain(&member.myself().importing).next() {
+    if let Some((slot, _)) = member.myself().open_slots().next() {
         return Err(Failure::line(format!(
             "slot {slot} is open on {name}, so keys could be missed; wait until it has moved, or run 'slotcore \
              cluster fix'"

@@ -10,6 +10,7 @@ use super::pipeline::Pipeline;
 use crate::admin::Failure;
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
+use crate::admin::trees::CollectTree;
 use crate::base::words::split_words;
 use crate::config::RdbVersionCheck;
 use crate::persistence::rdb::payload;
@@ -52,7 +53,7 @@ impl Libraries {
         let (deleted, loaded): (BTreeSet<Vec<u8>>, Vec<Vec<u8>>) =
             match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
                 (b"LOAD", [.., code]) => (BTreeSet::new(), vec![code.clone()]),
-                (b"DELETE", [name]) => (BTreeSet::from([name.clone()]), Vec::new()),
+                (b"DELETE", [name]) => (std::iter::once(name.clone()).collect_tree(), Vec::new()),
                 (b"FLUSH", _) => (self.copied.clone(), Vec::new()),
                 (b"RESTORE", [dump, policy @ ..]) => {
                     let sealed = payload::open_with(dump, true, RdbVersionCheck::Relaxed).map_err(|_| unreadable())?;
@@ -60,7 +61,7 @@ impl Libraries {
                     // The old versions go first, since a function may have moved to another library.
                     match policy.iter().any(|word| word.eq_ignore_ascii_case(b"FLUSH")) {
                         true => (self.copied.clone(), codes),
-                        false => (codes.iter().map(|code| name_of(code)).collect(), codes),
+                        false => (codes.iter().map(|code| name_of(code)).collect_tree(), codes),
                     }
                 }
                 _ => return Err(unreadable()),

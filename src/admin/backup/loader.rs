@@ -18,7 +18,6 @@ use super::values::Decoder;
 use super::{expiries, fields, keys, reserve};
 use crate::admin::Failure;
 use crate::admin::arguments::copy::LoadOptions;
-use crate::admin::monitor::Info;
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
@@ -431,13 +430,12 @@ impl Loader {
             return self.compare(&existing);
         }
         self.tally.replaced += existing.len() as u64;
-        existing.into_iter().try_for_each(|(key, expiry, payload)| {
-            self.pipeline.push(
-                key_slot(key),
-                Purpose::Repeatable,
-                &[b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"],
-            )
-        })
+        existing.into_iter().try_for_each(|(key, expiry, payload)| self.restore(key, expiry, payload, true))
+    }
+
+    fn restore(&mut self, key: &[u8], expiry: &[u8], payload: &[u8], replaces: bool) -> Result<(), Failure> {
+        let words: [&[u8]; 6] = [b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"];
+        self.pipeline.push(key_slot(key), Purpose::Repeatable, if replaces { &words } else { &words[..5] })
     }
 
     /// Checks that the target has these keys with this expiry and payload.
@@ -450,11 +448,7 @@ impl Loader {
                 (Reply::Bulk(_), Reply::Integer(at_ms @ -1..)) => at_ms.max(0),
                 // The key has expired or was deleted meanwhile.
                 _ => {
-                    self.pipeline.push(
-                        key_slot(key),
-                        Purpose::Repeatable,
-                        &[b"RESTORE", key, expiry, payload, b"ABSTTL"],
-                    )?;
+                    self.restore(key, expiry, payload, false)?;
                     continue;
                 }
             };
@@ -472,8 +466,7 @@ impl Loader {
             }
             if has_expiring_fields {
                 // Only one side may have its fields suspended.
-                let words: [&[u8]; 6] = [b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"];
-                self.pipeline.push(key_slot(key), Purpose::Repeatable, &words)?;
+                self.restore(key, expiry, payload, true)?;
             } else if found_ms != wanted_ms {
                 self.pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, expiry])?;
             }
@@ -488,13 +481,8 @@ impl Loader {
 /// # Errors
 /// A primary is gone or refuses.
 pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
-    pipeline.current_layout()?;
     let mut count = KeyCount::default();
-    for (node, reply) in pipeline.ask_primaries(&[b"INFO"])? {
-        if let Reply::Error(_) = reply {
-            return Err(Failure::line(format!("{node} refuses INFO: {}", reply.text())));
-        }
-        let info = Info::parse(reply.bytes());
+    for (_, info) in pipeline.read_infos()? {
         let hashes = info.hashes_with_expiries();
         count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry()).saturating_add(hashes);
         count.has_expiring_fields |= hashes > 0;

@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 
 use super::file_failure;
 use super::json::{self, field};
 use crate::admin::Failure;
 use crate::admin::monitor::text::printable;
-use crate::base::hex;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 pub const MANIFEST_FILE: &str = "manifest.json";
 pub const MARKER_FILE: &str = "INCOMPLETE";
@@ -104,20 +103,9 @@ impl ShardFile {
     }
 
     pub fn slot_set(&self) -> SlotSet {
-        let mut slots = SlotSet::new();
         let numbers = self.slots.iter().flat_map(|(first, last)| *first..=*last);
-        for slot in numbers.filter_map(|number| Slot::checked(number.into())) {
-            slots.insert(slot);
-        }
-        slots
+        numbers.filter_map(|number| Slot::checked(number.into())).collect()
     }
-}
-
-/// The digest in the form that the manifest has.
-pub fn digest_text(hash: Sha256) -> String {
-    let mut text = Vec::new();
-    hex::encode(&hash.finalize(), &mut text);
-    String::from_utf8_lossy(&text).into_owned()
 }
 
 /// Whether the file has a name that `backup` gives, such as `shard-1-of-3.rdb`.
@@ -160,6 +148,6 @@ pub fn rdb_files(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = entries.map_err(|error| file_failure(folder, &error))?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "rdb"));
-    paths.sort();
+    paths.compact_sort();
     Ok(paths)
 }

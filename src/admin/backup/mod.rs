@@ -60,7 +60,7 @@ use std::path::Path;
 use super::Failure;
 use super::arguments::Settings;
 use super::arguments::copy::Job;
-use super::output::Output;
+use super::output::{Output, keys};
 use crate::base::folder::reason;
 
 /// The most bytes that are read from a file or a link at a time.
@@ -89,11 +89,6 @@ fn reserve(buffer: &mut Vec<u8>, bytes: usize) -> Result<(), Failure> {
         let size = megabytes(buffer.len().saturating_add(bytes) as u64);
         Failure::line(format!("a value needs a buffer of {size}, and this process is out of memory; give it more"))
     })
-}
-
-/// `1 key`, `2 keys`.
-fn keys(count: u64) -> String {
-    super::output::count(usize::try_from(count).unwrap_or(usize::MAX), "key")
 }
 
 fn megabytes(bytes: u64) -> String {

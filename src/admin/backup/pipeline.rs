@@ -5,7 +5,6 @@
 //! or must wait is deferred. All other work then stops, and the deferred requests are sent one by one, in their order,
 //! until the target serves them again.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 pub use super::batch::Purpose;
@@ -13,6 +12,7 @@ use super::batch::{Batch, BatchSize, Label, Request};
 use super::layout::{Layout, redirect_target};
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
+use crate::admin::monitor::Info;
 use crate::admin::names::Names;
 use crate::admin::reply::{Reply, read_reply};
 use crate::base::slot::{SLOTS_COUNT, Slot, key_slot};
@@ -55,7 +55,7 @@ pub struct Pipeline {
     owners: Vec<usize>,
     db: u64,
     /// The databases that the target is known to have.
-    databases: BTreeSet<u64>,
+    databases: Vec<u64>,
     batch_size: BatchSize,
     changes: u64,
     deferred: Batch,
@@ -77,7 +77,7 @@ impl Pipeline {
             nodes: Vec::new(),
             owners: vec![0; SLOTS_COUNT],
             db: 0,
-            databases: BTreeSet::from([0]),
+            databases: vec![0],
             batch_size: BatchSize::LEAST,
             changes: 0,
             deferred: Batch::default(),
@@ -86,10 +86,6 @@ impl Pipeline {
         };
         pipeline.assign_owners();
         Ok(pipeline)
-    }
-
-    pub fn is_cluster(&self) -> bool {
-        self.layout.is_cluster
     }
 
     /// The layout that was read last. `ask_primaries` returns its replies in the order of these shards.
@@ -189,7 +185,7 @@ impl Pipeline {
                     error.text()
                 )));
             }
-            self.databases.insert(db);
+            self.databases.push(db);
         }
         let is_crowded = self.nodes.len() + self.layout.shards.len() > CONNECTIONS_MAX;
         if is_crowded && self.nodes.iter().all(|node| node.db != db) {
@@ -224,6 +220,19 @@ impl Pipeline {
                 Err(trouble) => self.pause(trouble, begun)?,
             }
         }
+    }
+
+    /// Reads the layout again, and returns the INFO of every primary.
+    ///
+    /// # Errors
+    /// Those of `push`, or a primary refuses.
+    pub fn read_infos(&mut self) -> Result<Vec<(HostPort, Info)>, Failure> {
+        self.current_layout()?;
+        let parse = |(node, reply): (HostPort, Reply)| match reply {
+            Reply::Error(_) => Err(Failure::line(format!("{node} refuses INFO: {}", reply.text()))),
+            _ => Ok((node, Info::parse(reply.bytes()))),
+        };
+        self.ask_primaries(&[b"INFO"])?.into_iter().map(parse).collect()
     }
 
     /// As `ask_primaries`, for a request that changes them.
@@ -480,16 +489,15 @@ impl Pipeline {
     /// Returns an open connection to a node, with its database selected. No reply may be outstanding.
     fn connect(&mut self, node: usize) -> Result<&mut Client, Trouble> {
         let node = &mut self.nodes[node];
-        let (mut client, is_new) = match node.client.take() {
-            Some(mut client) => client.renew().map(|is_new| (client, is_new))?,
-            None => (Client::connect(&node.address, &self.credentials)?, true),
-        };
-        if is_new {
-            client.wait_for_replies(self.wait);
-            if node.db != 0 {
-                client.ask(&["SELECT", &node.db.to_string()])?;
+        let mut client = match node.client.take() {
+            Some(mut client) => client.renew().map(|_| client)?,
+            None => {
+                let mut client = Client::connect(&node.address, &self.credentials)?;
+                client.wait_for_replies(self.wait);
+                client
             }
-        }
+        };
+        client.select(node.db)?;
         Ok(node.client.insert(client))
     }
 }

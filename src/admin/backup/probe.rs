@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::import::{Feed, Import};
-use super::layout::{Shard, read_info, slots_of};
+use super::layout::Shard;
 use crate::admin::Failure;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::Info;
@@ -61,7 +61,7 @@ impl Probe {
                 None => Client::connect_within(&feed.node, &import.credentials, ANSWER_LIMIT, ANSWER_LIMIT)?,
             };
             client.renew()?;
-            infos.push(read_info(&mut client)?);
+            infos.push(client.info(&[])?);
             if import.source.is_cluster {
                 views.push(client.view()?);
             }
@@ -75,7 +75,7 @@ impl Probe {
 fn have_slots_moved(shard: &Shard, view: &View) -> bool {
     let myself = view.myself();
     if !myself.is_replica {
-        return slots_of(myself) != shard.slots || !myself.migrating.is_empty() || !myself.importing.is_empty();
+        return shard.slots != myself.served().collect() || myself.open_slots().next().is_some();
     }
     // A primary that gives its last slot away becomes a replica in the shard that has taken it.
     let is_of_shard = |node: &KnownNode| {

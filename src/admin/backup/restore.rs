@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::indexes::Indexes;
 use super::loader::Loader;
-use super::manifest::{MARKER_FILE, Manifest, ShardFile, digest_text, is_shard_file, missing_primary, rdb_files};
+use super::manifest::{MARKER_FILE, Manifest, ShardFile, is_shard_file, missing_primary, rdb_files};
 use super::pipeline::Pipeline;
 use super::splitter::{Item, Splitter};
 use super::{CHUNK_BYTES, file_failure, keys, megabytes};
@@ -17,7 +17,7 @@ use crate::admin::Failure;
 use crate::admin::arguments::Settings;
 use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::client::HostPort;
-use crate::admin::output::{Output, count};
+use crate::admin::output::{Output, count, hex_text};
 use crate::base::slot::{SlotSet, key_slot};
 use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
 
@@ -201,7 +201,7 @@ impl Input {
         })?;
         splitter.finish()?;
         match &self.listed {
-            Some(listed) if listed.sha256 != digest_text(hash) => Err(differs("SHA-256")),
+            Some(listed) if listed.sha256 != hex_text(&hash.finalize()) => Err(differs("SHA-256")),
             Some(listed) if listed.keys.is_some_and(|keys| keys != own_keys) => Err(differs("number of keys")),
             _ => Ok(()),
         }

@@ -10,18 +10,19 @@ use std::time::Instant;
 use sha2::{Digest, Sha256};
 
 use super::layout::{Layout, Shard};
-use super::manifest::{FORMAT, MANIFEST_FILE, MARKER_FILE, Manifest, SHARD_PREFIX, ShardFile, digest_text, rdb_files};
+use super::manifest::{FORMAT, MANIFEST_FILE, MARKER_FILE, Manifest, SHARD_PREFIX, ShardFile, rdb_files};
 use super::source::{Link, request_snapshot};
 use super::splitter::{Item, Splitter};
 use super::{file_failure, keys, megabytes};
 use crate::admin::arguments::Settings;
 use crate::admin::client::{Credentials, HostPort};
-use crate::admin::output::{Output, count, duration, table};
+use crate::admin::output::{Output, count, duration, hex_text, table};
 use crate::admin::topology::show_ranges;
 use crate::admin::{Failure, threads};
 use crate::base::clock::Clock;
 use crate::base::folder;
 use crate::base::slot::key_slot;
+use crate::base::sorting::CompactSort;
 use crate::persistence::rdb::Checksum;
 use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
 
@@ -148,7 +149,7 @@ fn save_shards(
     if files.len() < layout.shards.len() {
         return Err(Failure::line("the thread of a shard has ended without a result"));
     }
-    files.sort_by_key(|(index, _)| *index);
+    files.compact_sort_by_key(|(index, _)| *index);
     Ok(files.into_iter().map(|(_, file)| file).collect())
 }
 
@@ -178,6 +179,7 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
     let (mut hash, mut crc, mut bytes) = (Sha256::new(), Checksum::new(), 0);
     let (mut own_keys, mut stray_keys, mut unreadable) = (0, 0, None);
     let mut has_peer_indexes = false;
+    let warn = |line| drop(events.send(Event::Warning(line)));
     link.read_snapshot(|chunk| {
         file.write_all(chunk).map_err(disk_failure)?;
         hash.update(chunk);
@@ -200,20 +202,16 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
         None => splitter.finish().and_then(|()| splitter.verify_count()).map(|()| Some(own_keys))?,
         // The CRC of bytes that end in their own CRC is 0. So the file is intact, and its own server can load it.
         Some(failure) if crc.value() == 0 && !splitter.has_import() => {
-            let line = format!("{}; the snapshot is saved, but this release cannot restore it", failure.text());
-            let _ = events.send(Event::Warning(line));
+            warn(format!("{}; the snapshot is saved, but this release cannot restore it", failure.text()));
             None
         }
         Some(failure) => return Err(failure),
     };
     if has_peer_indexes {
-        let line =
-            format!("the snapshot of {source} is saved, but a restore needs --cluster-no-indexes: {INDEXES_ADVICE}");
-        let _ = events.send(Event::Warning(line));
+        warn(format!("the snapshot of {source} is saved, but a restore needs --cluster-no-indexes: {INDEXES_ADVICE}"));
     }
     if stray_keys > 0 {
-        let line = format!("{source} has {} in slots of other shards, which a restore will skip", keys(stray_keys));
-        let _ = events.send(Event::Warning(line));
+        warn(format!("{source} has {} in slots of other shards, which a restore will skip", keys(stray_keys)));
     }
     file.sync_all().and_then(|()| fs::rename(&partial, path)).map_err(disk_failure)?;
     Ok(ShardFile {
@@ -222,6 +220,6 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
         slots: shard.slots.ranges().map(|(first, last)| (first.get(), last.get())).collect(),
         keys: keys_count,
         bytes,
-        sha256: digest_text(hash),
+        sha256: hex_text(&hash.finalize()),
     })
 }

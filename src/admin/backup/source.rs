@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 use super::CHUNK_BYTES;
-use super::layout::{Shard, read_info};
+use super::layout::Shard;
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
 use crate::admin::names::Names;
@@ -244,10 +244,10 @@ pub fn request_snapshot(shard: &Shard, credentials: &Credentials) -> Result<Link
 
 /// Whether `replica` has, or soon gets, every write that its primary has now.
 fn is_in_step(replica: &HostPort, shard: &Shard, credentials: &Credentials) -> Result<bool, Trouble> {
-    let primary = read_info(&mut Client::connect(&shard.primary, credentials)?)?;
+    let primary = Client::connect(&shard.primary, credentials)?.info(&[])?;
     let (mut client, begun) = (Client::connect(replica, credentials)?, Instant::now());
     while begun.elapsed() < CATCH_UP_LIMIT {
-        let info = read_info(&mut client)?;
+        let info = client.info(&[])?;
         if info.text("master_link_status") != "up" || info.text("master_replid") != primary.text("master_replid") {
             break;
         }

@@ -147,13 +147,13 @@ impl Applier {
             .keys_of(&request, pipeline)?
             .ok_or_else(|| cannot(words, "the target has no such command"))?;
         let Some(first) = keys.first() else {
-            return match pipeline.is_cluster() || origin.slots != SlotSet::full() {
+            return match pipeline.layout().is_cluster || origin.slots != SlotSet::full() {
                 true => Err(cannot(words, "it has no key")),
                 false => pipeline.push(Slot::new(0), Purpose::Write { key_hash: None }, &request),
             };
         };
         let slot = key_slot(first);
-        if pipeline.is_cluster() && keys.iter().skip(1).any(|key| key_slot(key) != slot) {
+        if pipeline.layout().is_cluster && keys.iter().skip(1).any(|key| key_slot(key) != slot) {
             return Err(cannot(words, "its keys are in different slots"));
         }
         if !origin.slots.contains(slot) {
@@ -167,9 +167,7 @@ impl Applier {
 /// The slot of `CLUSTER FLUSHSLOT slot`, as a set.
 fn flushed_slot(words: &[Vec<u8>]) -> Result<SlotSet, Failure> {
     let slot = words.get(2).and_then(|word| Slot::all().nth(usize::try_from(parse_u64(word)?).ok()?));
-    let mut slots = SlotSet::default();
-    slots.insert(slot.ok_or_else(|| cannot(words, "it names no slot"))?);
-    Ok(slots)
+    Ok(SlotSet::from_iter([slot.ok_or_else(|| cannot(words, "it names no slot"))?]))
 }
 
 /// Deletes the keys of these slots from all databases of the target.

@@ -83,12 +83,12 @@ pub fn info(entry: &HostPort, settings: &Settings, output: &mut Output) -> Resul
         let mut errors = Vec::new();
         for (member, node) in cluster.members.iter_mut().zip(&mut document.nodes) {
             match member.is_primary().then(|| member.keys_count()).transpose() {
-                Ok(keys) => node.keys = keys.map(|keys| keys as u64),
+                Ok(keys) => node.keys = keys,
                 Err(trouble) => errors.push(trouble.to_string()),
             }
         }
         document.keys = Some(document.nodes.iter().filter_map(|node| node.keys).fold(0, u64::saturating_add));
-        if errors.is_empty() { Ok(()) } else { Err(Failure::Failed(errors)) }
+        Failure::if_any(errors)
     };
     print(entry, settings, output, count_keys).map(drop)
 }

@@ -2,7 +2,6 @@
 //!
 //! The page keeps only a token. The password stays in this process, until the user logs out or has been idle for long.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -37,9 +36,9 @@ impl Account {
     }
 }
 
-/// The logins, by the digests of their tokens, each with the time of its last use.
+/// The logins in the order of their last use, each with the digest of its token and the time of that use.
 #[derive(Debug, Default)]
-pub struct Accounts(BTreeMap<[u8; 32], (Account, Instant)>);
+pub struct Accounts(Vec<([u8; 32], Account, Instant)>);
 
 impl Accounts {
     /// Keeps an account that a node has accepted, and returns its token.
@@ -47,24 +46,27 @@ impl Accounts {
     /// # Errors
     /// The system gives no random bytes.
     pub fn add(&mut self, account: Account, now: Instant) -> io::Result<String> {
-        let oldest = self.0.iter().min_by_key(|(_, (_, used))| *used).map(|(digest, _)| *digest);
-        oldest.filter(|_| self.0.len() >= LOGINS_MAX).and_then(|oldest| self.0.remove(&oldest));
+        if self.0.len() >= LOGINS_MAX {
+            self.0.remove(0);
+        }
         let token = secret()?;
-        self.0.insert(digest(token.as_bytes()), (account, now));
+        self.0.push((digest(token.as_bytes()), account, now));
         Ok(token)
     }
 
     /// Returns the account of a token, which counts as a use.
     pub fn find(&mut self, token: &str, now: Instant) -> Option<&Account> {
-        self.0.retain(|_, (_, used)| now.duration_since(*used) < IDLE_LIMIT);
-        let (account, used) = self.0.get_mut(&digest(token.as_bytes()))?;
-        *used = now;
-        Some(account)
+        self.0.retain(|(_, _, used)| now.duration_since(*used) < IDLE_LIMIT);
+        let account = self.remove(token)?;
+        self.0.push((digest(token.as_bytes()), account, now));
+        self.0.last().map(|(_, account, _)| account)
     }
 
-    /// Ends a login.
-    pub fn remove(&mut self, token: &str) {
-        self.0.remove(&digest(token.as_bytes()));
+    /// Ends a login, and returns its account.
+    pub fn remove(&mut self, token: &str) -> Option<Account> {
+        let wanted = digest(token.as_bytes());
+        let at = self.0.iter().position(|(own, ..)| *own == wanted)?;
+        Some(self.0.remove(at).1)
     }
 }
 

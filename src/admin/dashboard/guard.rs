@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
 
-use crate::base::{hex, random};
+use crate::admin::output::hex_text;
+use crate::base::random;
 use crate::http::header::{self, HeaderName};
 use crate::http::{Method, Request, StatusCode};
 
@@ -139,10 +140,8 @@ impl Guard {
 /// # Errors
 /// The system gives no random bytes.
 pub fn secret() -> io::Result<String> {
-    let (mut bytes, mut digits) = ([0; 16], Vec::new());
-    random::fill_secret(&mut bytes)?;
-    hex::encode(&bytes, &mut digits);
-    Ok(String::from_utf8_lossy(&digits).into_owned())
+    let mut bytes = [0; 16];
+    random::fill_secret(&mut bytes).map(|()| hex_text(&bytes))
 }
 
 /// What is compared or looked up in place of a secret.

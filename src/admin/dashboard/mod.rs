@@ -65,7 +65,7 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
         output.line(&format!("Log in with the password {random}, or choose one in {PASSWORD_VARIABLE}."));
         password = Some(random.into_bytes());
     }
-    let hosts = given.get_many::<String>("allow-host").into_iter().flatten().cloned().collect();
+    let hosts = arguments::many(given, "allow-host");
     let guard = Guard::new(hosts, password.as_deref()).map_err(|error| failed("cannot make a token", error))?;
     output.line(&format!("The dashboard of {} is at http://{address}/", monitor.snapshot().entry));
 

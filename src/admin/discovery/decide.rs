@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use super::super::place::Place;
 use super::super::plan::{PRIMARIES_MIN, plan};
 use super::super::topology::{KnownNode, SlotRange, View};
+use crate::admin::trees::CollectTree;
 use crate::base::hex::HexId;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::slot::{SLOTS_COUNT, SlotSet};
 
 /// The addresses must have been the same for so many looks before a cluster is formed of them: everybody who forms one then has
 /// had the time to see the same.
@@ -99,11 +100,7 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
 
 /// The slots that somebody is known to serve, whether it answers or not.
 fn assigned<'a>(views: impl Iterator<Item = &'a View>) -> SlotSet {
-    let mut slots = SlotSet::new();
-    for (first, last) in views.flat_map(View::settled).flat_map(|node| node.slots.iter()) {
-        slots.extend((first.get()..=last.get()).map(Slot::new));
-    }
-    slots
+    views.flat_map(View::settled).flat_map(KnownNode::served).collect()
 }
 
 /// Knows nobody and serves nothing.
@@ -124,7 +121,7 @@ fn form(situation: &Situation<'_>) -> Step {
     if told.len() < needed {
         return wait(format!("{} of at least {needed} nodes are there", told.len()));
     }
-    let ids: BTreeSet<HexId> = told.iter().map(Told::id).collect();
+    let ids: BTreeSet<HexId> = told.iter().map(Told::id).collect_tree();
     if ids.len() < told.len() {
         return wait("two addresses lead to the same node, or to copies of it".to_owned());
     }

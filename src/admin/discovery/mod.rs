@@ -29,7 +29,6 @@ mod resolve;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -43,11 +42,12 @@ pub use survey::{Access, LEAVING_DIRECTIVE, Peers, Profile};
 
 use super::Failure;
 use super::client::{Credentials, HostPort, Trouble};
-use super::members::Member;
+use super::members::{Meeting, Member};
 use super::reply::Reply;
 use super::topology::View;
 use super::turns;
 use super::{access, own_node};
+use crate::admin::trees::CollectTree;
 use crate::base::hex::HexId;
 use crate::base::user_data;
 use crate::config::{Config, Discovery};
@@ -94,7 +94,7 @@ pub struct Discoverer {
     /// The other nodes that were well at the last look.
     well: Vec<HexId>,
     /// Nodes that were well when somebody took them out of the cluster, and since when.
-    removed: BTreeMap<HexId, Instant>,
+    removed: Vec<(HexId, Instant)>,
     /// Since when nodes have been gone.
     gone: BTreeMap<HexId, Absence>,
     /// Nodes that refuse this one's login, and are in the log with that.
@@ -125,7 +125,7 @@ impl Discoverer {
             was_member: false,
             had_data: false,
             well: Vec::new(),
-            removed: BTreeMap::new(),
+            removed: Vec::new(),
             gone: BTreeMap::new(),
             refusing: BTreeSet::new(),
             said: String::new(),
@@ -183,7 +183,7 @@ impl Discoverer {
             all_known: self.addresses.now().iter().all(|address| self.is_known_and_well(&member, address)),
             replicas: self.arranger.replicas(),
             was_member: self.was_member,
-            removed: self.removed.keys().copied().collect(),
+            removed: self.removed.iter().map(|(id, _)| *id).collect(),
         };
         let (steps, is_settled) = (decide(&situation), is_settled(&situation));
         for step in steps {
@@ -212,12 +212,9 @@ impl Discoverer {
         }
         match connect(&Credentials { password: Some(self.own_secret.clone()), ..Credentials::default() }) {
             // AUTH may have been renamed: without it there is a way where nobody is asked for a password.
-            Err(trouble)
-                if trouble.is_unknown_command()
-                    || trouble.reply().is_some_and(|reply| reply.starts_with(NO_PASSWORD)) =>
-            {
-                let is_asked = |other: &Trouble| other.reply().is_some_and(|reply| reply.starts_with("NOAUTH"));
-                connect(&Credentials::default()).map_err(|other| if is_asked(&other) { trouble } else { other })
+            Err(trouble) if trouble.is_unknown_command() || trouble.is_refusal(NO_PASSWORD) => {
+                connect(&Credentials::default())
+                    .map_err(|other| if other.is_refusal("NOAUTH") { trouble } else { other })
             }
             other => other,
         }
@@ -257,11 +254,8 @@ impl Discoverer {
                 Err(trouble) => {
                     self.ids.remove(&address);
                     // Waiting does not mend these.
-                    let is_refused =
-                        |reply: &str| ["NOPERM", "NOAUTH", "WRONGPASS"].iter().any(|code| reply.starts_with(code));
-                    if (trouble.is_tls_refusal() || trouble.reply().is_some_and(is_refused))
-                        && self.refusing.insert(address)
-                    {
+                    let is_refused = ["NOPERM", "NOAUTH", "WRONGPASS"].iter().any(|code| trouble.is_refusal(code));
+                    if (trouble.is_tls_refusal() || is_refused) && self.refusing.insert(address) {
                         tracing::warn!("Discovery: {}", user_data::peer_reply(&trouble.to_string()));
                     }
                 }
@@ -282,7 +276,7 @@ impl Discoverer {
             Step::Wait(why) => self.say(&why),
             Step::Form(claims) => {
                 self.say(&format!("{} nodes become a cluster", claims.len()));
-                match reserve(&claims, others).and_then(|()| Ok(form(&claims, others)?)) {
+                match reserve(others).and_then(|()| Ok(form(&claims, others)?)) {
                     Ok(()) => self.say("the cluster was formed"),
                     Err(why) => self.say(&format!("the cluster was not formed: {}", why.text())),
                 }
@@ -290,7 +284,7 @@ impl Discoverer {
             Step::Meet(address) => {
                 if let Some(other) = others.iter().find(|other| other.told.address == address) {
                     self.say(&format!("meeting {address}"));
-                    member.client.ask(&words_of(&other.meeting))?;
+                    member.meet(&other.meeting)?;
                 }
             }
         }
@@ -315,14 +309,14 @@ impl Discoverer {
 
     /// A node that was well and is not known any more was taken out by an order (CLUSTER FORGET). It stays out as long as its ban.
     fn note_removed(&mut self, view: &View) {
-        self.removed.retain(|id, since| since.elapsed() < REMOVED_LIMIT && view.get(*id).is_none());
+        self.removed.retain(|(id, since)| since.elapsed() < REMOVED_LIMIT && view.get(*id).is_none());
         let removed = self.well.iter().filter(|id| view.get(**id).is_none());
         self.removed.extend(removed.map(|id| (*id, Instant::now())));
         self.well = view.settled().filter(|node| !node.is_myself && is_well(node)).map(|node| node.id).collect();
     }
 
     fn note_departed(&mut self, member: &Member) {
-        let there: BTreeSet<HexId> = self.ids.values().copied().collect();
+        let there: BTreeSet<HexId> = self.ids.values().copied().collect_tree();
         let departed = departed(&member.view, &there);
         self.gone.retain(|id, _| departed.contains(id));
         for id in departed {
@@ -350,11 +344,12 @@ impl Discoverer {
             self.gone.iter().filter(|(id, gone)| is_due(id, &gone.since)).map(|(id, _)| *id).collect();
         for id in due {
             let others = well.iter().filter(|address| self.ids.get(address) != Some(&member.id()));
-            let refused = others.filter(|address| forget_at(**address, id, &self.logins.others).is_err()).count();
+            let forget_at = |address| connect(&host_port(address), &self.logins.others)?.forget(id);
+            let refused = others.filter(|address| forget_at(**address).is_err()).count();
             // While one still knows it, this node does, too, and tries again.
             if refused == 0 {
                 self.say(&format!("{id} is gone and was forgotten"));
-                forget_by(member, id)?;
+                member.forget(id)?;
             }
         }
         Ok(())
@@ -366,7 +361,7 @@ struct Other {
     told: Told,
     member: Member,
     /// The words of a CLUSTER MEET that leads there.
-    meeting: String,
+    meeting: Meeting,
 }
 
 impl Other {
@@ -379,13 +374,9 @@ impl Other {
         // What it announces is where its ports are meant to be reached, too.
         let ip = if announced.is_empty() { address.ip().to_string() } else { announced.clone() };
         let port = if announced.is_empty() { address.port() } else { myself.port };
-        let mut meeting = format!("CLUSTER MEET {ip} {port}");
-        if !myself.has_usual_bus_port() || port != myself.port {
-            // Writing to a string does not fail.
-            let _ = write!(meeting, " {}", myself.bus_port);
-        }
+        let bus_port = (!myself.has_usual_bus_port() || port != myself.port).then_some(myself.bus_port);
         let told = Told { address, place, view: member.view.clone(), has_keys, epoch: member.info.my_epoch };
-        Ok(Other { told, member, meeting })
+        Ok(Other { told, member, meeting: Meeting { ip, port, bus_port } })
     }
 }
 
@@ -399,23 +390,17 @@ fn host_port(address: SocketAddr) -> HostPort {
     HostPort { host: address.ip().to_string(), port: address.port() }
 }
 
-fn words_of(meeting: &str) -> Vec<&str> {
-    meeting.split(' ').collect()
-}
-
 /// The node's cluster-announce-ip; `None` if CONFIG has another name there, so that it can be neither read nor set.
 fn announced(member: &mut Member) -> Result<Option<String>, Trouble> {
-    match member.client.ask(&["CONFIG", "GET", "cluster-announce-ip"]) {
-        Ok(Reply::Array(pair)) => Ok(Some(pair.get(1).map(Reply::text).unwrap_or_default())),
-        Ok(_) => Ok(Some(String::new())),
+    match member.client.setting("cluster-announce-ip") {
         Err(trouble) if trouble.is_unknown_command() => Ok(None),
-        Err(trouble) => Err(trouble),
+        ip => ip.map(Some),
     }
 }
 
 /// Keeps administrators from the nodes that are to be a cluster, and looks whether they are still as they were when that was decided.
-fn reserve(claims: &[Claim], others: &mut [Other]) -> Result<(), Failure> {
-    for other in others.iter_mut().filter(|other| claims.iter().any(|claim| claim.address == other.told.address)) {
+fn reserve(others: &mut [Other]) -> Result<(), Failure> {
+    for other in others {
         turns::take(&mut other.member.client)?;
         other.member.refresh()?;
         if other.member.view != other.told.view || other.member.keys_count()? > 0 {
@@ -427,39 +412,17 @@ fn reserve(claims: &[Claim], others: &mut [Other]) -> Result<(), Failure> {
 
 /// Epochs, slots, introductions. Every node gets its epoch before anyone gets slots.
 fn form(claims: &[Claim], others: &mut [Other]) -> Result<(), Trouble> {
-    let pairs = |others: &mut [Other], each: &mut dyn FnMut(&Claim, &mut Other) -> Result<(), Trouble>| {
-        for claim in claims {
-            if let Some(other) = others.iter_mut().find(|other| other.told.address == claim.address) {
-                each(claim, other)?;
-            }
-        }
-        Ok(())
-    };
-    pairs(others, &mut |claim, other| match claim.epoch {
-        Some(epoch) => other.member.client.ask(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()]).map(drop),
-        None => Ok(()),
-    })?;
-    pairs(others, &mut |claim, other| match claim.slots {
-        Some(slots) => super::create::add_slots(&mut other.member, slots),
-        None => Ok(()),
-    })?;
-    let meetings: Vec<(SocketAddr, String)> =
-        others.iter().map(|other| (other.told.address, other.meeting.clone())).collect();
-    let Some((lowest, meeting)) = meetings.iter().min_by_key(|(address, _)| *address) else { return Ok(()) };
-    pairs(others, &mut |claim, other| {
-        if claim.address == *lowest { Ok(()) } else { other.member.client.ask(&words_of(meeting)).map(drop) }
-    })
-}
-
-fn forget_at(address: SocketAddr, id: HexId, credentials: &Credentials) -> Result<(), Trouble> {
-    forget_by(&mut connect(&host_port(address), credentials)?, id)
-}
-
-fn forget_by(member: &mut Member, id: HexId) -> Result<(), Trouble> {
-    match member.client.ask(&["CLUSTER", "FORGET", id.as_str()]) {
-        Err(trouble) if trouble.reply().is_some_and(|reply| reply.starts_with("ERR Unknown node")) => Ok(()),
-        other => other.map(drop),
+    let addresses = others.iter().map(|other| other.told.address);
+    assert!(addresses.eq(claims.iter().map(|claim| claim.address)), "each node that has answered has a claim");
+    for (epoch, other) in claims.iter().zip(&mut *others).filter_map(|(claim, other)| Some((claim.epoch?, other))) {
+        other.member.client.ask(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()])?;
     }
+    for (slots, other) in claims.iter().zip(&mut *others).filter_map(|(claim, other)| Some((claim.slots?, other))) {
+        super::create::add_slots(&mut other.member, slots)?;
+    }
+    // They are in the order of their addresses.
+    let Some((lowest, rest)) = others.split_first_mut() else { return Ok(()) };
+    rest.iter_mut().try_for_each(|other| other.member.meet(&lowest.meeting))
 }
 
 /// Letters that nobody can guess.

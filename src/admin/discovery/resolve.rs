@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 
+use crate::admin::trees::CollectTree;
 use crate::config::Discovery;
 
 /// The addresses of the last look.
@@ -43,13 +44,10 @@ impl Addresses {
 }
 
 fn resolve(discovery: &Discovery, own_port: u16) -> BTreeSet<SocketAddr> {
-    let addresses = |host: &str, port: u16| {
-        let found: Vec<SocketAddr> = (host, port).to_socket_addrs().map(Iterator::collect).unwrap_or_default();
-        found
-    };
+    let addresses = |host: &str, port: u16| (host, port).to_socket_addrs().into_iter().flatten();
     let mut found: BTreeSet<SocketAddr> = match discovery {
-        Discovery::Dns { name, port } => addresses(name, port.unwrap_or(own_port)).into_iter().collect(),
-        Discovery::Hosts(hosts) => hosts.iter().flat_map(|(host, port)| addresses(host, *port)).collect(),
+        Discovery::Dns { name, port } => addresses(name, port.unwrap_or(own_port)).collect_tree(),
+        Discovery::Hosts(hosts) => hosts.iter().flat_map(|(host, port)| addresses(host, *port)).collect_tree(),
     };
     // A node that goes by addresses of both kinds would be two.
     if found.iter().any(SocketAddr::is_ipv4) {

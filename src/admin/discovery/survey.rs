@@ -7,7 +7,6 @@ use super::decide::{is_lost, is_well};
 use super::layout::Node;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::members::Member;
-use crate::admin::monitor::Info;
 use crate::admin::place::Place;
 use crate::admin::reply::Reply;
 use crate::admin::topology::{KnownNode, View};
@@ -113,17 +112,17 @@ impl Peers {
     ) -> Result<T, String> {
         let mut member = match self.members.remove(&known.id) {
             Some(member) => member,
-            None => super::connect(&address_of(known, access), access.credentials).map_err(|why| why.to_string())?,
+            None => super::connect(&address_of(known, access), access.credentials)?,
         };
         let is_same = |member: &Member| member.id() == known.id;
         let moved = |member: &Member| format!("the node {} is no longer at {}", known.id, member.name());
-        if member.client.renew().map_err(|why| why.to_string())? {
-            member.refresh().map_err(|why| why.to_string())?;
+        if member.client.renew()? {
+            member.refresh()?;
         }
         if !is_same(&member) {
             return Err(moved(&member));
         }
-        let result = work(&mut member).map_err(|why| why.to_string())?;
+        let result = work(&mut member)?;
         // `work` may have found that the node was reset.
         if !is_same(&member) {
             return Err(moved(&member));
@@ -164,9 +163,8 @@ fn describe(member: &mut Member) -> Result<(Node, Profile), Trouble> {
 /// Whether a replica's link is up, and it is in the in-sync set if there is one. Only resizing depends on the answer, so
 /// only then the user needs the right to ask.
 fn is_linked(client: &mut Client, must_answer: bool) -> Result<bool, Trouble> {
-    match client.ask(&["INFO", "replication"]) {
+    match client.info(&["replication"]) {
         Ok(info) => {
-            let info = Info::parse(info.bytes());
             let has_set = info.number("sync_set_version").is_some_and(|version| version > 0);
             Ok(info.text("master_link_status") == "up" && (!has_set || info.is_set("sync_member")))
         }

@@ -1,5 +1,6 @@
 //! Writes a definition as the arguments of FT.CREATE, in an order that Redis takes too.
 
+use crate::base::sorting::CompactSort;
 use crate::search::document::KeyType;
 use crate::search::schema::{Definition, Field, FieldKind, VectorField};
 
@@ -47,7 +48,7 @@ pub fn look_alike(one: &Definition, other: &Definition) -> bool {
         definition.hints.clear();
         if let Some(words) = &mut definition.listed_stop_words {
             words.iter_mut().for_each(|word| word.make_ascii_lowercase());
-            words.sort();
+            words.compact_sort();
             words.dedup();
         }
         for field in &mut definition.fields {

@@ -12,8 +12,9 @@ use super::text::is_host;
 use super::watched::{Addresses, Watched};
 use crate::admin::client::HostPort;
 use crate::admin::topology::{KnownNode, View};
+use crate::admin::trees::CollectTree;
 use crate::base::hex::HexId;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::SlotSet;
 use crate::base::sorting::CompactSort;
 
 /// One node of the cluster.
@@ -54,7 +55,7 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
         slots: slots.get(&head.line.id).map(ranges_of).unwrap_or_default(),
         ..Shard::default()
     };
-    let mut shards: BTreeMap<HexId, Shard> = heads.map(|head| (head.line.id, shard(head))).collect();
+    let mut shards: BTreeMap<HexId, Shard> = heads.map(|head| (head.line.id, shard(head))).collect_tree();
     for member in members.values() {
         if let Some(shard) = primary_of(member, &members).and_then(|primary| shards.get_mut(&primary.line.id)) {
             shard.replicas.push(node(member));
@@ -96,7 +97,7 @@ fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Me
         let own = watched.and_then(|watched| watched.current()?.view.as_ref()).map(View::myself);
         (listed.id, Member { line: own.unwrap_or(listed), listed, address, tried, watched })
     };
-    view.settled().map(member).collect()
+    view.settled().map(member).collect_tree()
 }
 
 /// Returns the first of a node's addresses that is not known to be of no use, and those before it. If all are of no
@@ -152,12 +153,7 @@ fn assign_slots(members: &BTreeMap<HexId, Member<'_>>) -> (BTreeMap<HexId, SlotS
     let listed_claims = primaries.iter().map(|member| member.listed);
     let (mut slots, mut free) = (BTreeMap::<HexId, SlotSet>::new(), SlotSet::full());
     for line in own_claims.chain(listed_claims) {
-        let owned = slots.entry(line.id).or_insert_with(SlotSet::new);
-        for slot in line.slots.iter().flat_map(|(first, last)| first.get()..=last.get()).map(Slot::new) {
-            if free.remove(slot) {
-                owned.insert(slot);
-            }
-        }
+        slots.entry(line.id).or_default().extend(line.served().filter(|slot| free.remove(*slot)));
     }
     (slots, free)
 }

@@ -8,6 +8,7 @@ use super::model::{
 };
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
+use crate::admin::trees::CollectTree;
 use crate::base::sorting::CompactSort;
 
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
@@ -44,7 +45,7 @@ impl Info {
     pub fn parse(reply: &[u8]) -> Info {
         let text = String::from_utf8_lossy(reply);
         let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Info { fields: fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect() }
+        Info { fields: fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree() }
     }
 
     /// Returns the value of a field as the node has sent it.

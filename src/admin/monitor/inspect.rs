@@ -11,7 +11,7 @@ use super::moves::count_keys;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::reply::Reply;
-use crate::admin::topology::View;
+use crate::admin::topology::{KnownNode, View};
 use crate::base::slot::{SLOTS_COUNT, Slot};
 use crate::base::sorting::CompactSort;
 
@@ -90,8 +90,7 @@ pub fn slot_heat(client: &mut Client) -> Result<SlotHeat, Trouble> {
 fn counted_heat(client: &mut Client) -> Result<SlotHeat, Trouble> {
     let view = View::parse(client.ask(&["CLUSTER", "NODES"])?.bytes()).ok();
     let owner = view.as_ref().and_then(|view| view.get(view.myself().primary.unwrap_or(view.myself().id)));
-    let ranges = owner.iter().flat_map(|owner| &owner.slots);
-    let slots = ranges.flat_map(|(first, last)| first.get()..=last.get()).map(Slot::new);
+    let slots = owner.into_iter().flat_map(KnownNode::served);
     // A refusal shows here, and not as a map without slots.
     client.ask(&["CLUSTER", "COUNTKEYSINSLOT", "0"])?;
     let mut keys = vec![None; SLOTS_COUNT];

@@ -96,14 +96,13 @@ pub struct Shard {
 
 /// What clients get from a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Service {
     #[default]
-    #[serde(rename = "full")]
     Full,
     #[serde(rename = "reads")]
     ReadsOnly,
     /// The primary does not answer the monitor, and no other node says that it is down.
-    #[serde(rename = "unknown")]
     Unknown,
     #[serde(rename = "none")]
     Nothing,
@@ -232,27 +231,21 @@ impl Serialize for Verdict {
 
 /// The health of a node. Where several apply, the last one counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Status {
     #[default]
-    #[serde(rename = "up")]
     Up,
     /// It reads its data, and refuses most commands.
-    #[serde(rename = "loading")]
     Loading,
     /// It runs a slow script, and refuses nearly everything.
-    #[serde(rename = "busy")]
     Busy,
     /// The monitor has just learned of it, and waits for the first reply.
-    #[serde(rename = "connecting")]
     Connecting,
     /// It does not answer the monitor, or refuses it. The cluster may still reach it.
-    #[serde(rename = "unreachable")]
     Unreachable,
     /// PFAIL: another node does not reach it.
-    #[serde(rename = "suspected")]
     Suspected,
     /// FAIL: the majority of the primaries does not reach it.
-    #[serde(rename = "failed")]
     Failed,
 }
 
@@ -450,13 +443,11 @@ pub struct Finding {
 
 /// Ordered from the most to the least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Requests fail, or will soon.
-    #[serde(rename = "critical")]
     Critical,
-    #[serde(rename = "warning")]
     Warning,
-    #[serde(rename = "note")]
     Note,
 }
 

@@ -10,6 +10,7 @@ use crate::admin::databases;
 use crate::admin::reply::Reply;
 use crate::admin::topology::KnownNode;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 /// The keys of more open slots are not counted. Only a broken tool leaves that many.
 const COUNTED_SLOTS_MAX: usize = 64;
@@ -157,19 +158,18 @@ pub fn ranges_of(slots: &SlotSet) -> Vec<Range> {
 /// Returns all moves, with ids in `from` and `to`. The open slots between two nodes make one move, even if only one of
 /// the two has them open.
 pub fn join<'a>(nodes: impl Iterator<Item = &'a NodeMoves> + Clone) -> Vec<Move> {
-    let mut pairs: BTreeMap<(&str, &str), Vec<&OpenSlot>> = BTreeMap::new();
-    for open in nodes.clone().flat_map(|node| &node.open) {
-        pairs.entry((&open.from, &open.to)).or_default().push(open);
-    }
-    let of_pair = |((from, to), sides): ((&str, &str), Vec<&OpenSlot>)| {
+    let mut open: Vec<&OpenSlot> = nodes.clone().flat_map(|node| &node.open).collect();
+    open.compact_sort_by_key(|&open| (&open.from, &open.to));
+    let pairs = open.chunk_by(|one, other| one.from == other.from && one.to == other.to);
+    let of_pair = |sides: &[&OpenSlot]| {
         let sum = |only_target: bool| {
             let mut counted = sides.iter().filter(|open| open.is_importing || !only_target);
             counted.try_fold(0_u64, |sum, open| sum.checked_add(open.keys?))
         };
         let has_both_sides = sides.iter().any(|open| open.is_importing) && sides.iter().any(|open| !open.is_importing);
         Move {
-            from: from.to_owned(),
-            to: to.to_owned(),
+            from: sides[0].from.clone(),
+            to: sides[0].to.clone(),
             slots: ranges_of(&sides.iter().map(|open| open.slot).collect()),
             is_open: true,
             keys_moved: sum(true).filter(|_| has_both_sides),
@@ -177,5 +177,5 @@ pub fn join<'a>(nodes: impl Iterator<Item = &'a NodeMoves> + Clone) -> Vec<Move>
             ..Move::default()
         }
     };
-    pairs.into_iter().map(of_pair).chain(nodes.flat_map(|node| node.exports.iter().cloned())).collect()
+    pairs.map(of_pair).chain(nodes.flat_map(|node| node.exports.iter().cloned())).collect()
 }

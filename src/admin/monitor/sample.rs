@@ -3,15 +3,15 @@
 //! These functions block, and make the node work for up to a few seconds. They run only when a user asks.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::info::Info;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::reply::Reply;
+use crate::admin::trees::CollectTree;
 use crate::base::sorting::CompactSort;
 use crate::base::words::split_words;
 
@@ -73,7 +73,7 @@ pub struct HotKey {
 /// # Errors
 /// The node does not answer, or refuses SCAN, RANDOMKEY or MEMORY USAGE.
 pub fn largest_keys(client: &mut Client) -> Result<LargestKeys, Trouble> {
-    let info = Info::parse(client.ask(&["INFO"])?.bytes());
+    let info = client.info(&[])?;
     if info.is_set("cluster_enabled") && info.is_replica() {
         client.ask(&["READONLY"])?;
     }
@@ -164,13 +164,13 @@ pub fn hottest_keys(client: &mut Client) -> Result<HottestKeys, Trouble> {
 /// Scripts have none, but MONITOR shows the commands that they call.
 fn first_key_positions(commands: &Reply) -> BTreeMap<Vec<u8>, usize> {
     // Their first "key" is a channel.
-    let channels = BTreeSet::from([b"spublish".as_slice(), b"ssubscribe", b"sunsubscribe"]);
+    let channels = [b"spublish".as_slice(), b"ssubscribe", b"sunsubscribe"];
     let position = |command: &Reply| {
         let [name, _arity, _flags, first_key, ..] = command.items() else { return None };
         let position = usize::try_from(first_key.count()?).ok().filter(|position| *position > 0)?;
-        (!channels.contains(name.bytes())).then(|| (name.bytes().to_ascii_lowercase(), position))
+        (!channels.contains(&name.bytes())).then(|| (name.bytes().to_ascii_lowercase(), position))
     };
-    commands.items().iter().filter_map(position).collect()
+    commands.items().iter().filter_map(position).collect_tree()
 }
 
 /// Returns the database and the first key in the start of a line such as `+1.5 [0 127.0.0.1:5] "get" "key"`.

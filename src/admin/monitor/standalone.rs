@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::model::{Group, GroupMember, Shard, Snapshot};
 use super::watched::{Addresses, Watched};
 use crate::admin::client::HostPort;
+use crate::admin::trees::CollectTree;
 
 /// Returns the shards, and the addresses that must be polled to see them.
 pub fn picture(entry: &HostPort, addresses: &Addresses, uses_tls: bool) -> (Snapshot, Vec<HostPort>) {
@@ -77,5 +78,5 @@ fn names<'a>(preferred: &[HostPort], addresses: &'a Addresses) -> BTreeMap<&'a H
         let process = watched.last.as_ref().map(|last| last.info.text("run_id")).filter(|id| !id.is_empty());
         (address, process.map_or(address, |process| *by_process.entry(process).or_insert(address)))
     };
-    first.into_iter().chain(others).map(name).collect()
+    first.into_iter().chain(others).map(name).collect_tree()
 }

@@ -13,7 +13,7 @@ use crate::base::sorting::CompactSort;
 const ADDRESSES_MAX: usize = 2048;
 
 /// The state of a monitor.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tracker {
     entry: HostPort,
     tls_options: String,
@@ -29,15 +29,9 @@ pub struct Tracker {
 impl Tracker {
     /// `tls_options` are added to the commands in findings.
     pub fn new(entry: HostPort, tls_options: String) -> Tracker {
-        Tracker {
-            addresses: Addresses::from([(entry.clone(), Watched::default())]),
-            entry,
-            tls_options,
-            snapshot: Snapshot::default(),
-            second: 0,
-            total_history: VecDeque::new(),
-            node_histories: BTreeMap::new(),
-        }
+        let mut addresses = Addresses::new();
+        addresses.insert(entry.clone(), Watched::default());
+        Tracker { entry, tls_options, addresses, ..Tracker::default() }
     }
 
     /// Records the outcome of a poll. It shows after the next [`Tracker::refresh`].

@@ -14,8 +14,8 @@ use crate::base::verdict::{Question, Reason, Verdict};
 /// # Errors
 /// The node does not answer, is a Sentinel, or refuses INFO for another reason than a slow script.
 pub fn ask(client: &mut Client) -> Result<Verdict, Trouble> {
-    let info = match client.ask(&["INFO"]) {
-        Ok(info) => Info::parse(info.bytes()),
+    let info = match client.info(&[]) {
+        Ok(info) => info,
         Err(trouble) => return trouble.reply().and_then(of_refusal).map(|busy| busy.verdict).ok_or(trouble),
     };
     // Each further command needs a right that the user of a health check may lack.

@@ -98,44 +98,31 @@ impl Cursor {
 
 /// The order of the nodes. Figures are sorted with the highest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Order {
-    #[default]
-    Shard,
-    Requests,
-    Cpu,
-    Memory,
-    Keys,
-}
+pub struct Order(usize);
+
+/// The name of each order, and the figure that it sorts by.
+const ORDERS: [(&str, Figure); 5] = [
+    ("shard", |_| None),
+    ("requests", |stats| stats.load.requests_per_s),
+    ("CPU", |stats| stats.cpu_percent),
+    ("memory", |stats| stats.load.memory_bytes),
+    ("keys", |stats| Some(stats.keys as f64)),
+];
+type Figure = fn(&Stats) -> Option<f64>;
 
 impl Order {
+    pub const SHARD: Order = Order(0);
+
     pub fn name(self) -> &'static str {
-        match self {
-            Order::Shard => "shard",
-            Order::Requests => "requests",
-            Order::Cpu => "CPU",
-            Order::Memory => "memory",
-            Order::Keys => "keys",
-        }
+        ORDERS[self.0].0
     }
 
     fn next(self) -> Order {
-        match self {
-            Order::Shard => Order::Requests,
-            Order::Requests => Order::Cpu,
-            Order::Cpu => Order::Memory,
-            Order::Memory => Order::Keys,
-            Order::Keys => Order::Shard,
-        }
+        Order((self.0 + 1) % ORDERS.len())
     }
 
     fn figure(self, stats: &Stats) -> Option<f64> {
-        match self {
-            Order::Shard => None,
-            Order::Requests => stats.load.requests_per_s,
-            Order::Cpu => stats.cpu_percent,
-            Order::Memory => stats.load.memory_bytes,
-            Order::Keys => Some(stats.keys as f64),
-        }
+        ORDERS[self.0].1(stats)
     }
 }
 

@@ -1,12 +1,10 @@
 //! Asks one node for its details on other threads, and keeps the answers.
 
-use std::io;
-use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::Access;
-use crate::admin::threads;
+use crate::admin::threads::Job;
 
 /// The shortest time between two questions that the user has not asked for.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
@@ -15,26 +13,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(3);
 const PAUSE_FACTOR: u32 = 100;
 /// A slow answer can also come from a stall of the node, after which the user wants fresh figures.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-
-/// Work on another thread. If the job is dropped, the work still runs to its end.
-pub struct Job<T>(Receiver<T>);
-
-impl<T: Send + 'static> Job<T> {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// The system allows no more threads.
-    pub fn start(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Job<T>> {
-        let (sender, receiver) = mpsc::channel();
-        threads::spawn("question", move || drop(sender.send(work())))?;
-        Ok(Job(receiver))
-    }
-
-    /// Waits for the result for at most `limit`.
-    pub fn result_within(&self, limit: Duration) -> Option<T> {
-        self.0.recv_timeout(limit).ok()
-    }
-}
 
 /// A value, or a sentence that says why there is none.
 type Answer<T> = Result<T, String>;
@@ -74,7 +52,7 @@ impl<T: Send + 'static> Detail<T> {
     /// Takes in an answer that has arrived, or asks if that is due. Returns whether it did. Never blocks.
     pub fn update(&mut self, access: &Access) -> bool {
         if let Some(job) = &self.job {
-            let Some((answer, took)) = job.result_within(Duration::ZERO) else { return false };
+            let Ok((answer, took)) = job.result_within(Duration::ZERO) else { return false };
             self.finish(answer, took);
             return true;
         }
@@ -90,7 +68,7 @@ impl<T: Send + 'static> Detail<T> {
             });
             (answer, took)
         };
-        match Job::start(ask) {
+        match Job::start("question", ask) {
             Ok(job) => self.job = Some(job),
             Err(error) => self.finish(Err(format!("No thread to ask the node: {error}")), Duration::ZERO),
         }

@@ -27,9 +27,9 @@ use super::Failure;
 use super::monitor::model::Point;
 use super::monitor::{Monitor, UPDATE_INTERVAL};
 use super::target::Target;
+use super::threads::Job;
 use crate::config::process_variable;
 use app::{App, Page};
-use details::Job;
 use screen::{Event, Screen, Signals};
 use view::Scene;
 
@@ -55,9 +55,9 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
 
 /// Starts the monitor on another thread, so that Ctrl-C works while a node is silent. `None` after such a signal.
 fn start(target: Target, signals: &Signals) -> io::Result<Option<Result<Monitor, Failure>>> {
-    let job = Job::start(move || Monitor::start(target))?;
+    let job = Job::start("question", move || Monitor::start(target))?;
     loop {
-        if let Some(monitor) = job.result_within(START_INTERVAL) {
+        if let Ok(monitor) = job.result_within(START_INTERVAL) {
             return Ok(Some(monitor));
         }
         if signals.pending()?.contains(&Event::Quit) {

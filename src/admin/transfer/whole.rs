@@ -8,10 +8,10 @@
 //! A job either succeeds or leaves everything as it was. Each source has one under way; the slots that go to one target are split
 //! into jobs of [`JOB_SLOTS`], so that what a failure throws away, and the moment at which writes wait, have an upper limit.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Ground, MoveEnd, Progress};
+use super::{Ground, Progress};
 use crate::admin::Failure;
 use crate::admin::output::Output;
 use crate::admin::reply::Reply;
@@ -55,7 +55,7 @@ impl Ground<'_> {
     pub(super) fn move_whole(
         &mut self,
         moves: &[Move],
-        counts: &HashMap<Slot, u64>,
+        counts: &[u64],
         progress: &mut Progress,
         output: &mut Output,
     ) -> Result<(), Failure> {
@@ -77,7 +77,7 @@ impl Ground<'_> {
                     Ok(report) if report.state == b"success" => {
                         progress.moved.slots += batch.slots.len();
                         // Valkey does not say.
-                        let counted = || batch.slots.iter().filter_map(|slot| counts.get(slot)).sum();
+                        let counted = || batch.slots.iter().map(|slot| counts[slot.index()]).sum();
                         progress.moved.keys += report.sent_keys.unwrap_or_else(counted);
                         progress.bytes += report.sent_bytes;
                         queue.under_way = None;
@@ -141,17 +141,6 @@ impl Ground<'_> {
     }
 }
 
-impl MoveEnd {
-    /// Whether it has CLUSTER MIGRATESLOTS.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub(super) fn knows_whole_moves(client: &mut super::Client) -> Result<bool, Failure> {
-        let reply = client.raw(&[b"COMMAND", b"INFO", b"CLUSTER|MIGRATESLOTS"])?;
-        Ok(matches!(reply, Reply::Array(items) if items.iter().any(|item| matches!(item, Reply::Array(_)))))
-    }
-}
-
 impl Report {
     /// Why it is over: its message, or if there is none, its state.
     fn reason(&self) -> String {
@@ -165,23 +154,17 @@ impl Report {
 
 /// The latest job for these slots, of this kind: the list begins with it.
 fn find_report(reply: &Reply, operation: &str, batch: &Batch) -> Option<Report> {
-    let Reply::Array(jobs) = reply else { return None };
     let wanted = ranges_text(&batch.slots, " ");
-    jobs.iter().find_map(|job| {
-        let Reply::Array(fields) = job else { return None };
-        let field = |name: &str| {
-            let (pairs, _) = fields.as_chunks::<2>();
-            pairs.iter().find(|[key, _]| key.bytes() == name.as_bytes()).map(|[_, value]| value)
-        };
-        let text = |name: &str| field(name).map(Reply::text).unwrap_or_default();
+    reply.items().iter().find_map(|job| {
+        let text = |name: &str| job.field(name).map(Reply::text).unwrap_or_default();
         let is_it = text("operation") == operation
             && text("slot_ranges") == wanted
             && text("target_node") == batch.to.to_string();
         is_it.then(|| Report {
             state: text("state").into_bytes(),
             message: text("message"),
-            sent_keys: field("sent_keys").and_then(Reply::count),
-            sent_bytes: field("sent_bytes").and_then(Reply::count).unwrap_or(0),
+            sent_keys: job.field("sent_keys").and_then(Reply::count),
+            sent_bytes: job.field("sent_bytes").and_then(Reply::count).unwrap_or(0),
         })
     })
 }

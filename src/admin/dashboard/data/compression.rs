@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::families::{Group, Measured, groups_of};
-use super::keys::{ask_holder, check_types, memory_usage};
+use super::keys::{ask_holder, measure_keys, of_present_key};
 use super::{Error, Nodes, accepted};
 use crate::admin::client::Client;
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
+use crate::base::sorting::CompactSort;
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::LoadedValue;
 use crate::keyspace::packing::{self, VALUE_BYTES_MAX};
@@ -107,7 +108,7 @@ pub fn estimate(nodes: &mut Nodes) -> Savings {
     }
     savings.groups = groups_of(&measured);
     savings.groups.retain(|group| group.keys >= GROUP_KEYS_MIN);
-    savings.groups.sort_by_key(|group| Reverse(group.saved_bytes));
+    savings.groups.compact_sort_by_key(|group| Reverse(group.saved_bytes));
     savings.groups.truncate(GROUPS_MAX);
     savings
 }
@@ -115,7 +116,7 @@ pub fn estimate(nodes: &mut Nodes) -> Savings {
 /// The fewest keys that give half of the saving. 0 if nothing is saved.
 fn keys_with_most_of_the_saving(measured: &[Measured]) -> usize {
     let mut saved: Vec<u64> = measured.iter().map(|key| key.saved_bytes).collect();
-    saved.sort_unstable();
+    saved.compact_sort();
     let mut missing_bytes = saved.iter().sum::<u64>().div_ceil(2);
     while missing_bytes > 0
         && let Some(largest_bytes) = saved.pop()
@@ -181,9 +182,17 @@ fn draw(client: &mut Client, keys_count: u64, share: f64, deadline: Instant) -> 
     let mut fetched_bytes = 0;
     let mut sampled = 0;
     for batch in names.chunks(batch_keys) {
-        let mut described = describe(client, batch)?;
-        fetched_bytes += fetch(client, &mut described)?;
-        keys.append(&mut described);
+        let first = keys.len();
+        measure_keys(
+            client,
+            &Vec::from_iter(batch.iter().map(Vec::as_slice)),
+            &mut 0,
+            &mut |name, kind, memory_bytes| {
+                let (name, kind) = (name.to_vec(), kind.to_vec());
+                keys.push(Drawn { name, kind, memory_bytes, content: Content::Plain, weight: 1.0 });
+            },
+        )?;
+        fetched_bytes += fetch(client, &mut keys[first..])?;
         sampled += batch.len();
         if fetched_bytes >= bytes_max || Instant::now() >= deadline {
             break;
@@ -238,22 +247,6 @@ fn random_names(client: &mut Client, keys_count: u64, wanted: usize, deadline: I
         }
     }
     Ok(names.into_iter().take(wanted).collect())
-}
-
-/// Asks for the types and sizes of keys. Those that have gone, or that the user may not read, are left out.
-fn describe(client: &mut Client, names: &[Vec<u8>]) -> Result<Vec<Drawn>, Error> {
-    let kinds = ask_holder(client, &names.iter().map(|name| vec![b"TYPE".as_slice(), name]).collect::<Vec<_>>())?;
-    check_types(&kinds)?;
-    let readable: Vec<_> = names.iter().zip(&kinds).filter(|(_, kind)| !kind.status().is_empty()).collect();
-    let sizes = ask_holder(client, &readable.iter().map(|(name, _)| memory_usage(name)).collect::<Vec<_>>())?;
-    let mut keys = Vec::new();
-    for ((name, kind), size) in readable.into_iter().zip(sizes) {
-        if let Some(memory_bytes) = of_present_key(size)?.count() {
-            let kind = kind.status().to_vec();
-            keys.push(Drawn { name: name.clone(), kind, memory_bytes, content: Content::Plain, weight: 1.0 });
-        }
-    }
-    Ok(keys)
 }
 
 /// Fetches and decodes the values that a node could compress. Returns the bytes that count towards the sample's limit.
@@ -324,14 +317,6 @@ fn limits_for(payload: &[u8]) -> LoadLimits {
     limits.sorted_set.entries = limit;
     limits.sorted_set.value_bytes = limit;
     limits
-}
-
-/// As `accepted`, but a key that has moved to another node counts as missing.
-fn of_present_key(reply: Reply) -> Result<Reply, Error> {
-    match &reply {
-        Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK ") => Ok(Reply::Nil),
-        _ => accepted(reply),
-    }
 }
 
 /// Returns the bytes that each key of the sample would save, and counts the values in `savings`.

@@ -11,6 +11,7 @@ use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::text::{escaped, plain, printable};
 use crate::admin::reply::Reply;
 use crate::base::slot::key_slot;
+use crate::base::sorting::CompactSort;
 use crate::base::words::split_words;
 use crate::resp::{BOUNDED_REPLY_BYTES, REPLY_TOO_LONG};
 
@@ -212,7 +213,7 @@ pub struct Help {
 pub fn help(nodes: &mut Nodes) -> Result<Vec<Help>, Error> {
     let (member, mut all) = (nodes.first_answering()?, Vec::new());
     add_help(&accepted(nodes.client(member)?.raw(&[b"COMMAND", b"DOCS"])?)?, &mut all);
-    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all.compact_sort_by(|one, other| one.name.cmp(&other.name));
     Ok(all)
 }
 
@@ -257,7 +258,7 @@ impl Nodes {
     /// Lets the nodes stop long replies: this member, and those to which its keys have led. Returns whether all do.
     fn bound_replies(&mut self, member: usize) -> Result<bool, Trouble> {
         self.client(member)?;
-        self.clients.values_mut().try_fold(true, |do_all, client| {
+        self.clients.iter_mut().flatten().try_fold(true, |do_all, client| {
             Ok(client.raw(&[b"CLIENT", b"REPLY", b"BOUNDED"])?.status() == b"OK" && do_all)
         })
     }

@@ -17,19 +17,16 @@ const JSON: &str = ModuleKind::Json.info().name;
 const CHANGED: &str = "The key has changed since it was shown. Nothing was done.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 enum Action {
     /// Makes a key that does not exist: a string or a document from `value`, or a collection with one element.
-    #[serde(rename = "create")]
     Create,
     #[serde(rename = "delete")]
     DeleteKey,
     /// `value` has the seconds, or is empty for no expiry.
-    #[serde(rename = "expire")]
     Expire,
     /// Sets a string or a document, or with `old` an element. Otherwise adds an element; a list gets it at its end.
-    #[serde(rename = "put")]
     Put,
-    #[serde(rename = "remove")]
     Remove,
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::admin::monitor::text::escaped;
+use crate::base::sorting::CompactSort;
 
 /// These end a part of a name, and an id.
 const STRONG_SEPARATORS: &[u8] = b":/|";
@@ -68,7 +69,7 @@ pub fn groups_of(keys: &[Measured]) -> Vec<Group> {
     let members: Vec<Member<'_>> = keys.iter().map(|key| (key, key.name.as_slice())).collect();
     let named_bytes_min = NAMED_SHARE_MIN * memory_bytes(&members) as f64;
     add_groups(members, named_bytes_min, &mut Vec::new(), &mut groups);
-    groups.sort_by_key(|group| Reverse(group.memory_bytes));
+    groups.compact_sort_by_key(|group| Reverse(group.memory_bytes));
     groups
 }
 
@@ -86,16 +87,20 @@ fn memory_bytes(members: &[Member<'_>]) -> u64 {
 }
 
 /// Adds the groups of `members`, whose names begin with `prefix`.
-fn add_groups<'a>(members: Vec<Member<'a>>, named_bytes_min: f64, prefix: &mut Vec<Part<'a>>, groups: &mut Vec<Group>) {
+fn add_groups<'a>(
+    mut members: Vec<Member<'a>>,
+    named_bytes_min: f64,
+    prefix: &mut Vec<Part<'a>>,
+    groups: &mut Vec<Group>,
+) {
     if prefix.last().is_some_and(|(_, separator)| separator.is_none()) {
-        let mut by_kind: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
-        members.into_iter().for_each(|member| by_kind.entry(&member.0.kind).or_default().push(member));
-        groups.extend(by_kind.into_iter().map(|(kind, members)| Group {
+        members.compact_sort_by_key(|&(key, _)| &key.kind);
+        groups.extend(members.chunk_by(|one, other| one.0.kind == other.0.kind).map(|members| Group {
             path: prefix.iter().map(|(part, _)| part.map(|part| escaped(part, usize::MAX))).collect(),
             separators: prefix.iter().filter_map(|(_, separator)| separator.map(char::from)).collect(),
-            kind: kind.to_owned(),
+            kind: members[0].0.kind.clone(),
             keys: members.len(),
-            memory_bytes: memory_bytes(&members),
+            memory_bytes: memory_bytes(members),
             saved_bytes: members.iter().map(|(key, _)| key.saved_bytes).sum(),
         }));
         return;

@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::details::field;
 use super::{Error, Nodes, accepted};
 use crate::admin::indexes::described::word;
 use crate::admin::monitor::text::{escaped, plain, printable, unescaped};
 use crate::admin::reply::Reply;
+use crate::base::sorting::CompactSort;
 
 /// Each FT.INFO makes all shards work, so further indexes are only named.
 const DESCRIBED_MAX: usize = 100;
@@ -64,7 +66,7 @@ pub fn list(nodes: &mut Nodes) -> Result<Vec<Index>, Error> {
     }
     let listed = accepted(listed)?;
     let mut names: Vec<&[u8]> = listed.items().iter().map(Reply::bytes).collect();
-    names.sort_unstable();
+    names.compact_sort();
     let mut indexes: Vec<Index> = Vec::new();
     for name in names {
         let info = (indexes.len() < DESCRIBED_MAX).then(|| client.raw(&[b"FT.INFO", name])).transpose()?;
@@ -80,33 +82,29 @@ pub fn list(nodes: &mut Nodes) -> Result<Vec<Index>, Error> {
 
 fn facts_of(info: &Reply) -> Facts {
     let number = |name| String::from_utf8(word(info.field(name)?)).ok()?.parse::<f64>().ok();
-    let general = info.field("index_definition").unwrap_or(&Reply::Nil);
-    let errors = info.field("Index Errors").unwrap_or(&Reply::Nil);
+    let general = field(info, "index_definition");
+    let errors = field(info, "Index Errors");
     let failures = number("hash_indexing_failures");
     let last_failure = ["last indexing error key", "last indexing error"].map(|name| text_of(errors, name));
-    let field = |attribute| Field {
+    let described = |attribute| Field {
         name: text_of(attribute, "attribute"),
         path: text_of(attribute, "identifier"),
         kind: text_of(attribute, "type"),
     };
     Facts {
         key_type: text_of(general, "key_type"),
-        prefixes: items_of(general, "prefixes").iter().map(|prefix| printable(prefix.bytes())).collect(),
+        prefixes: field(general, "prefixes").items().iter().map(|prefix| printable(prefix.bytes())).collect(),
         documents: number("num_docs"),
         memory_bytes: number("total_index_memory_sz_mb").map(|size| (size * MEBIBYTE).round()),
         indexed_share: number("percent_indexed").or_else(|| number("backfill_complete_percent")),
         failures,
         last_failure: Some(last_failure).filter(|[_, reason]| failures > Some(0.0) && !reason.is_empty()),
-        fields: items_of(info, "attributes").iter().map(field).collect(),
+        fields: field(info, "attributes").items().iter().map(described).collect(),
     }
 }
 
 fn text_of(map: &Reply, name: &str) -> String {
-    map.field(name).map(|value| printable(value.bytes())).unwrap_or_default()
-}
-
-fn items_of<'r>(map: &'r Reply, name: &str) -> &'r [Reply] {
-    map.field(name).map_or(&[], Reply::items)
+    printable(field(map, name).bytes())
 }
 
 /// What the page asks for.
@@ -155,8 +153,8 @@ pub fn query(nodes: &mut Nodes, Question { index, query, offset }: Question) -> 
     let info = accepted(client.raw(&[b"FT.INFO", &index])?)?;
     let mut columns: Vec<&[u8]> = Vec::new();
     let mut left_out = Vec::new();
-    for attribute in items_of(&info, "attributes") {
-        let name = attribute.field("attribute").map_or(&[][..], Reply::bytes);
+    for attribute in field(&info, "attributes").items() {
+        let name = field(attribute, "attribute").bytes();
         if text_of(attribute, "type") == "VECTOR" || columns.len() == COLUMNS_MAX {
             left_out.push(printable(name));
         } else {

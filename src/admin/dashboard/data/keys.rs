@@ -9,6 +9,7 @@ use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::text::{escaped, unescaped, unescaped_glob};
 use crate::admin::reply::Reply;
 use crate::base::slot::{key_slot, slot_of_pattern};
+use crate::base::sorting::CompactSort;
 
 /// The keys that one SCAN looks at. Other clients wait for that.
 const SCAN_COUNT: &str = "500";
@@ -52,7 +53,7 @@ pub struct Found {
 }
 
 /// What is known of a key without its value.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct KeyFacts {
     /// As `text::escaped` returns it.
     pub name: String,
@@ -141,7 +142,7 @@ pub fn search(nodes: &mut Nodes, search: Search) -> Result<Found, Error> {
         _ => nodes.primaries(),
     };
     // The order of their slots can change between two requests.
-    primaries.sort_by_key(|member| nodes.members[*member].id.clone());
+    primaries.compact_sort_by_key(|member| &nodes.members[*member].id);
     let mut at = "0".to_owned();
     if let Some(cursor) = search.cursor {
         let place = primaries.iter().position(|member| nodes.members[*member].id == cursor.node);
@@ -214,12 +215,40 @@ pub(super) fn ask_holder(client: &mut Client, requests: &[Vec<&[u8]>]) -> Result
 ///
 /// # Errors
 /// The first error that is not about a single key, such as CLUSTERDOWN.
-pub(super) fn check_types(kinds: &[Reply]) -> Result<usize, Error> {
+fn check_types(kinds: &[Reply]) -> Result<usize, Error> {
     let is_of_key =
         |kind: &&Reply| [&b"NOPERM "[..], b"MOVED ", b"ASK "].iter().any(|code| kind.bytes().starts_with(code));
     let errors = kinds.iter().filter(|kind| matches!(kind, Reply::Error(_)));
     errors.clone().filter(|kind| !is_of_key(kind)).try_for_each(|kind| accepted(kind.clone()).map(drop))?;
     Ok(errors.filter(|kind| kind.bytes().starts_with(b"NOPERM ")).count())
+}
+
+/// Asks for the types and sizes of keys, and hands each name to `each` with them. Keys that have moved or expired are
+/// left out. So are those that the user may not read, which are added to `hidden`.
+pub(super) fn measure_keys(
+    client: &mut Client,
+    names: &[&[u8]],
+    hidden: &mut usize,
+    each: &mut dyn FnMut(&[u8], &[u8], u64),
+) -> Result<(), Error> {
+    let kinds = ask_holder(client, &names.iter().map(|name| vec![b"TYPE".as_slice(), name]).collect::<Vec<_>>())?;
+    *hidden += check_types(&kinds)?;
+    let readable: Vec<_> = names.iter().zip(&kinds).filter(|(_, kind)| !kind.status().is_empty()).collect();
+    let sizes = ask_holder(client, &readable.iter().map(|(name, _)| memory_usage(name)).collect::<Vec<_>>())?;
+    for ((name, kind), size) in readable.into_iter().zip(sizes) {
+        if let Some(memory_bytes) = of_present_key(size)?.count() {
+            each(name, kind.status(), memory_bytes);
+        }
+    }
+    Ok(())
+}
+
+/// As `accepted`, but a key that has moved to another node counts as missing.
+pub(super) fn of_present_key(reply: Reply) -> Result<Reply, Error> {
+    match &reply {
+        Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK ") => Ok(Reply::Nil),
+        _ => accepted(reply),
+    }
 }
 
 /// Sends one SCAN, adds its keys to `found`, and returns the next cursor.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::families::{Group, Measured, groups_of};
-use super::keys::{Cursor, ask_holder, check_types, memory_usage};
+use super::keys::{Cursor, measure_keys};
 use super::{Error, Nodes, accepted};
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
@@ -92,16 +92,9 @@ fn step(
     }
     let reply = accepted(client.raw(&[b"SCAN", at.as_bytes(), b"COUNT", SCAN_COUNT])?)?;
     let [next, Reply::Array(keys)] = reply.items() else { return Err("The reply to SCAN is not understood.".into()) };
-    let kinds = ask_holder(client, &keys.iter().map(|key| vec![b"TYPE".as_slice(), key.bytes()]).collect::<Vec<_>>())?;
-    usage.hidden += check_types(&kinds)?;
-    let readable: Vec<_> = keys.iter().zip(&kinds).filter(|(_, kind)| !kind.status().is_empty()).collect();
-    let requests = readable.iter().map(|(key, _)| memory_usage(key.bytes()));
-    for ((key, kind), size) in readable.iter().zip(ask_holder(client, &requests.collect::<Vec<_>>())?) {
-        // A key that has moved or expired meanwhile is left out.
-        let is_elsewhere = size.bytes().starts_with(b"MOVED ") || size.bytes().starts_with(b"ASK ");
-        if !is_elsewhere && let Some(memory_bytes) = accepted(size)?.count() {
-            measured.push(Measured::new(key.bytes(), printable(kind.status()), memory_bytes));
-        }
-    }
+    let names: Vec<&[u8]> = keys.iter().map(Reply::bytes).collect();
+    measure_keys(client, &names, &mut usage.hidden, &mut |name, kind, memory_bytes| {
+        measured.push(Measured::new(name, printable(kind), memory_bytes));
+    })?;
     Ok(next.text())
 }

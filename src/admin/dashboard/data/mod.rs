@@ -29,8 +29,6 @@ mod series;
 mod streams;
 pub mod values;
 
-use std::collections::BTreeMap;
-
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::monitor::model::{Node, Range, Snapshot, Status};
 use crate::admin::monitor::text::printable;
@@ -65,7 +63,7 @@ pub struct Nodes {
     credentials: Credentials,
     database: u64,
     /// By the index in `members`.
-    clients: BTreeMap<usize, Client>,
+    clients: Vec<Option<Client>>,
 }
 
 /// Why a request has no result: a sentence.
@@ -118,7 +116,7 @@ impl Nodes {
             has_moves: !snapshot.moves.is_empty(),
             credentials,
             database,
-            clients: BTreeMap::new(),
+            clients: snapshot.nodes().map(|_| None).collect(),
         }
     }
 
@@ -144,14 +142,14 @@ impl Nodes {
 
     /// The connection to a member, with the database selected.
     fn client(&mut self, member: usize) -> Result<&mut Client, Trouble> {
-        let mut client = match self.clients.remove(&member) {
+        let mut client = match self.clients[member].take() {
             Some(client) => client,
             None => Client::connect(&self.members[member].address, &self.credentials)?,
         };
         client.renew()?;
         client.limit_replies(REPLY_BYTES_MAX);
         client.select(self.database)?;
-        Ok(self.clients.entry(member).or_insert(client))
+        Ok(self.clients[member].insert(client))
     }
 
     /// Sends a request to `member`, and follows redirections to other members. Returns the one that has answered, and its

@@ -83,7 +83,7 @@ pub struct Wanted {
 }
 
 /// A key with a page of its value.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Value {
     pub(super) key: KeyFacts,
     /// The bytes of a string, or the number of elements. `None` for a type that cannot be shown.
@@ -150,16 +150,7 @@ pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
     let key = &unescaped(&wanted.key);
     let facts = KeyFacts::of(nodes, key)?;
     let (is_text, module_kind) = (facts.kind == "string", ModuleKind::named(facts.kind.as_bytes()));
-    let mut value = Value {
-        key: facts,
-        length: None,
-        is_text,
-        rows: Vec::new(),
-        next: None,
-        plot: Vec::new(),
-        details: Vec::new(),
-        problem: None,
-    };
+    let mut value = Value { key: facts, is_text, ..Value::default() };
     if let Some(kind) = module_kind {
         value.problem = modules::read(nodes, kind, key, &wanted.path, &wanted.cursor, &mut value)
             .err()

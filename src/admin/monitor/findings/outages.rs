@@ -4,6 +4,7 @@
 use super::Findings;
 use crate::admin::monitor::model::{Group, Node, Severity, Shard, Status};
 use crate::admin::successor;
+use crate::base::sorting::CompactSort;
 
 /// Advice, with its command.
 enum Remedy {
@@ -110,7 +111,7 @@ impl<'a> Findings<'a> {
         }
         // Of equal copies, the last one is chosen.
         let is_excluded = |replica: &Node| replica.reason(Question::Promotion) == Some(Reason::NoFailover);
-        copies.sort_by_key(|replica| !is_excluded(replica));
+        copies.compact_sort_by_key(|replica| !is_excluded(replica));
         let successor = match successor::best(
             copies.into_iter().filter_map(|replica| Some((replica, replica.replication?.data?))),
         ) {

@@ -28,48 +28,12 @@ struct Chart {
 
 /// The most important first: a narrow terminal leaves out the last ones.
 const CHARTS: [Chart; 6] = [
-    Chart {
-        title: "Requests",
-        color: Color::Cyan,
-        value: |load| load.requests_per_s,
-        text: format::rate,
-        top: identity,
-    },
-    Chart {
-        title: "Latency",
-        color: Color::Magenta,
-        value: |load| load.command_us,
-        text: format::microseconds,
-        top: identity,
-    },
-    Chart {
-        title: "Memory",
-        color: Color::Blue,
-        value: |load| load.memory_bytes,
-        text: format::bytes,
-        top: |peak| peak * 1.5,
-    },
-    Chart {
-        title: "Hit ratio",
-        color: Color::Green,
-        value: |load| load.hit_ratio,
-        text: format::percent,
-        top: |_| 1.0,
-    },
-    Chart {
-        title: "Evictions",
-        color: Color::Yellow,
-        value: |load| load.evictions_per_s,
-        text: format::rate,
-        top: identity,
-    },
-    Chart {
-        title: "Round trip",
-        color: Color::Magenta,
-        value: |load| load.ping_us,
-        text: format::microseconds,
-        top: identity,
-    },
+    Chart::new("Requests", Color::Cyan, |load| load.requests_per_s, format::rate),
+    Chart::new("Latency", Color::Magenta, |load| load.command_us, format::microseconds),
+    Chart { top: |peak| peak * 1.5, ..Chart::new("Memory", Color::Blue, |load| load.memory_bytes, format::bytes) },
+    Chart { top: |_| 1.0, ..Chart::new("Hit ratio", Color::Green, |load| load.hit_ratio, format::percent) },
+    Chart::new("Evictions", Color::Yellow, |load| load.evictions_per_s, format::rate),
+    Chart::new("Round trip", Color::Magenta, |load| load.ping_us, format::microseconds),
 ];
 
 /// Returns the lines that the charts get on a page of `page_height` lines.
@@ -95,6 +59,11 @@ pub fn draw_node(node: &Node, history: &[Point], area: Rect, buffer: &mut Buffer
 }
 
 impl Chart {
+    /// A chart whose upper edge is the highest value that is shown.
+    const fn new(title: &'static str, color: Color, value: fn(&Load) -> Option<f64>, text: fn(f64) -> String) -> Chart {
+        Chart { title, color, value, text, top: identity }
+    }
+
     fn draw(&self, now: &Load, history: &[Point], area: Rect, buffer: &mut Buffer) {
         let block = panel(self.title);
         let inner = block.inner(area);

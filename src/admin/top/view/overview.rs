@@ -39,7 +39,7 @@ pub fn draw(list: &mut NodeList, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
     findings::draw_brief(&snapshot.findings, findings_area, buffer);
 
     let mut block = panel("Nodes");
-    if list.order != Order::Shard {
+    if list.order != Order::SHARD {
         block = block.title(format!(" by {} ", list.order.name()).cyan().not_dim());
     }
     if !list.filter.is_empty() {
@@ -49,7 +49,7 @@ pub fn draw(list: &mut NodeList, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
         return draw_notice("No node matches. Esc clears the filter.".dim(), block, table_area, buffer);
     }
     let block = with_remark(block, &format!("{} of {}", list.cursor.row + 1, rows.len()));
-    let columns = columns(snapshot, list.order == Order::Shard && list.filter.is_empty());
+    let columns = columns(snapshot, list.order == Order::SHARD && list.filter.is_empty());
     table::draw(&columns, &rows, Place { block, area: table_area, cursor: &mut list.cursor, has_focus: true }, buffer);
 }
 

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
@@ -36,6 +37,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub type Request = hyper::Request<Bytes>;
 /// A response with its whole body.
 pub type Response = hyper::Response<Full<Bytes>>;
+
+/// A handler behind a pointer, so that hyper's server is compiled once for all callers.
+type Handler = Rc<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Response>>>>;
 
 /// Returns a response that is neither cached nor read as another type than `content_type`.
 pub fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
@@ -80,14 +84,15 @@ pub fn serve_beside(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let tasks = LocalSet::new();
     tasks.spawn_local(background);
-    tasks.block_on(&runtime, accept_all(listeners, body_bytes_max, Rc::new(handler)))
+    let handler = Rc::new(handler);
+    let handler: Handler = Rc::new(move |request| {
+        let handler = Rc::clone(&handler);
+        Box::pin(async move { handler(request).await })
+    });
+    tasks.block_on(&runtime, accept_all(listeners, body_bytes_max, handler))
 }
 
-async fn accept_all(
-    listeners: Vec<TcpListener>,
-    body_bytes_max: usize,
-    handler: Rc<impl AsyncFn(Request) -> Response + 'static>,
-) -> io::Result<Infallible> {
+async fn accept_all(listeners: Vec<TcpListener>, body_bytes_max: usize, handler: Handler) -> io::Result<Infallible> {
     let register = |listener: TcpListener| {
         listener.set_nonblocking(true)?;
         tokio::net::TcpListener::from_std(listener)
@@ -112,12 +117,7 @@ async fn accept_all(
     }
 }
 
-async fn serve_connection(
-    stream: TcpStream,
-    peer: SocketAddr,
-    body_bytes_max: usize,
-    handler: Rc<impl AsyncFn(Request) -> Response>,
-) {
+async fn serve_connection(stream: TcpStream, peer: SocketAddr, body_bytes_max: usize, handler: Handler) {
     let service = service_fn(|request| async {
         Ok::<_, Infallible>(match read_body(request, peer, body_bytes_max).await {
             Ok(request) => handler(request).await,

@@ -2,7 +2,7 @@
 //! removing nodes. One runs at a time, on a thread of its own, and goes on if the page is closed.
 
 use std::io;
-use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,10 @@ use crate::admin::client::Client;
 use crate::admin::members::Member;
 use crate::admin::monitor::Access;
 use crate::admin::monitor::text::is_host;
-use crate::admin::output::{Message, Output};
+use crate::admin::output::{Message, Output, hex_text};
 use crate::admin::reshard::{Balance, Rebalancing};
-use crate::admin::{Failure, membership, threads};
-use crate::base::hex;
+use crate::admin::threads::Job;
+use crate::admin::{Failure, membership};
 use crate::base::slot::{Slot, SlotSet};
 
 /// Nodes give up a manual failover after five seconds.
@@ -57,7 +57,7 @@ pub struct Changes {
 #[derive(Debug)]
 struct Running {
     messages: Receiver<Message>,
-    result: Receiver<Result<(), Failure>>,
+    result: Job<Result<(), Failure>>,
 }
 
 impl Changes {
@@ -66,7 +66,7 @@ impl Changes {
         let progress = self.last.as_mut()?;
         if let Some(Running { messages, result }) = &self.running {
             // The result is read first, so that no message before it is missed.
-            let result = result.try_recv();
+            let result = result.result_within(Duration::ZERO);
             for message in messages.try_iter() {
                 match message {
                     Message::Line(line) => progress.lines.push(line),
@@ -74,7 +74,7 @@ impl Changes {
                 }
             }
             progress.lines.drain(..progress.lines.len().saturating_sub(LINES_MAX));
-            if result != Err(TryRecvError::Empty) {
+            if result != Err(RecvTimeoutError::Timeout) {
                 let result = result.unwrap_or_else(|_| Err(Failure::line("the change has ended without a result")));
                 (progress.is_running, progress.error) = (false, result.err().map(Failure::text));
                 self.running = None;
@@ -96,8 +96,8 @@ impl Changes {
         if is_running {
             return Ok(false);
         }
-        let ((reader, messages), (ended, result)) = (mpsc::channel(), mpsc::channel());
-        threads::spawn("change", move || drop(ended.send(change(&mut Output::to(reader)))))?;
+        let (reader, messages) = mpsc::channel();
+        let result = Job::start("change", move || change(&mut Output::to(reader)))?;
         self.running = Some(Running { messages, result });
         self.last = Some(Progress { number: number + 1, title, is_running: true, ..Progress::default() });
         Ok(true)
@@ -176,14 +176,6 @@ pub fn add_node(node: &Access, new: Newcomer, output: &mut Output) -> Result<(),
     membership::add(&address, &node.address, &role, &settings(node), output)
 }
 
-/// Does what `slotcore cluster del-node` does, which refuses a node with slots or with keys that no other has.
-///
-/// # Errors
-/// Those of that command.
-pub fn remove_node(node: &Access, id: &str, output: &mut Output) -> Result<(), Failure> {
-    membership::delete(&node.address, id, &settings(node), output)
-}
-
 /// Which slots are to move.
 #[derive(Debug, Deserialize)]
 pub struct Wish {
@@ -217,9 +209,8 @@ pub struct Preview {
 
 impl Preview {
     fn of(plan: &Rebalancing) -> Preview {
-        let (table, mut id) = (plan.table(), Vec::new());
-        hex::encode(&Sha256::digest(&table), &mut id);
-        Preview { table, id: String::from_utf8_lossy(&id).into_owned() }
+        let table = plan.table();
+        Preview { id: hex_text(&Sha256::digest(&table)), table }
     }
 }
 
@@ -264,6 +255,7 @@ impl Wish {
     }
 }
 
-fn settings(node: &Access) -> Settings {
+/// What the commands of `slotcore cluster` run with.
+pub fn settings(node: &Access) -> Settings {
     Settings { credentials: node.credentials.clone(), yes: false, wait: AGREEMENT_LIMIT }
 }

@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinHandle;
 
 use super::accounts::Account;
 use super::assets;
@@ -17,12 +18,12 @@ use super::data::{self, Nodes, compression, console, edits, indexes, keys, memor
 use super::gate::{ACCOUNT_HEADER, Gate, needs_login};
 use super::guard::{Refusal, text_of};
 use super::routes::{self, Action, Parameters, Right};
-use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, Trouble};
 use crate::admin::monitor::model::{Node, Point, Snapshot, Status};
 use crate::admin::monitor::text::printable;
 use crate::admin::monitor::{Access, Monitor, UPDATE_INTERVAL, inspect, sample};
 use crate::admin::output::Output;
+use crate::admin::{Failure, membership};
 use crate::config::password_in;
 use crate::http::{self, Request, Response, StatusCode};
 
@@ -49,7 +50,11 @@ struct Call<'a> {
 }
 
 /// Asks one node, on another thread.
-type Question<T> = fn(&mut Client) -> Result<T, Trouble>;
+type Question = fn(&mut Client) -> Result<Json, Trouble>;
+/// Waits for nodes, on another thread. It is boxed and returns text, so that tokio's task is compiled only once.
+type Work = Box<dyn FnOnce() -> Result<Json, String> + Send>;
+/// The body of a response.
+type Json = String;
 
 #[derive(Serialize)]
 struct State<'a> {
@@ -60,14 +65,6 @@ struct State<'a> {
     allows_data: bool,
     allows_changes: bool,
     change: Option<&'a Progress>,
-}
-
-/// What one node has answered to a question to all.
-#[derive(Serialize)]
-struct Part<T> {
-    node: String,
-    answer: Option<T>,
-    problem: Option<String>,
 }
 
 impl Dashboard {
@@ -102,25 +99,29 @@ impl Dashboard {
         if right == Right::ChangeCluster && self.gate.borrow().allows_data {
             self.check_login(&call).await?;
         }
-        self.perform(action, &call).await
+        Ok(http::response(StatusCode::OK, "application/json", self.perform(action, &call).await?))
     }
 
-    async fn perform(&self, action: Action, call: &Call<'_>) -> Result<Response, Refusal> {
+    async fn perform(&self, action: Action, call: &Call<'_>) -> Result<Json, Refusal> {
         let request = call.request;
         let nodes = || Nodes::new(self.monitor.borrow().snapshot(), call.credentials.clone(), call.parameters.database);
         let is_primary = |node: &Node| !node.is_replica;
         match action {
             Action::LogIn => self.log_in(request),
             Action::State => Ok(self.state(call.parameters.second, call.parameters.node)),
-            Action::Slots => self.ask(call, |_| true, inspect::slot_heat).await,
-            Action::Clients => self.ask(call, |_| true, inspect::clients).await,
-            Action::SlowLog => self.ask(call, |_| true, inspect::slow_log_without_values).await,
-            Action::SlowLogWithArguments => self.ask(call, |_| true, inspect::slow_log).await,
-            Action::LargestKeys => self.ask(call, is_primary, sample::largest_keys).await,
-            Action::HottestKeys => self.ask(call, is_primary, sample::hottest_keys).await,
+            Action::Slots => self.ask(call, |_| true, |client| inspect::slot_heat(client).map(json)).await,
+            Action::Clients => self.ask(call, |_| true, |client| inspect::clients(client).map(json)).await,
+            Action::SlowLog => {
+                self.ask(call, |_| true, |client| inspect::slow_log_without_values(client).map(json)).await
+            }
+            Action::SlowLogWithArguments => {
+                self.ask(call, |_| true, |client| inspect::slow_log(client).map(json)).await
+            }
+            Action::LargestKeys => self.ask(call, is_primary, |client| sample::largest_keys(client).map(json)).await,
+            Action::HottestKeys => self.ask(call, is_primary, |client| sample::hottest_keys(client).map(json)).await,
             Action::Plan => {
                 let (node, wish) = (self.working_node(call)?, call.wish()?);
-                on_other_thread(move || changes::preview(&node, &wish)).await.map(|plan| reply(&plan))
+                on_other_thread(Box::new(move || changes::preview(&node, &wish).map(json))).await
             }
             Action::MoveSlots => {
                 let (node, wish) = (self.working_node(call)?, call.wish()?);
@@ -131,7 +132,11 @@ impl Dashboard {
                 let id = call.parameters.node.unwrap_or_default().to_owned();
                 let name = self.monitor.borrow().snapshot().node(&id).map(Node::address).ok_or_else(not_found)?;
                 let node = self.working_node(call)?;
-                self.start(format!("Removing {name}"), move |output| changes::remove_node(&node, &id, output))
+                // This refuses a node with slots, or with keys that no other has.
+                let remove = move |output: &mut Output| {
+                    membership::delete(&node.address, &id, &changes::settings(&node), output)
+                };
+                self.start(format!("Removing {name}"), remove)
             }
             Action::AddNode => {
                 let new: Newcomer = body(request)?;
@@ -143,11 +148,11 @@ impl Dashboard {
                 let account = body(request)?;
                 self.check_account(&account, call).await?;
                 let token = self.gate.borrow_mut().accounts.add(account, Instant::now());
-                token.map(|token| reply(&token)).map_err(internal_error)
+                token.map(json).map_err(internal_error)
             }
             Action::LogOutOfNodes => {
                 self.gate.borrow_mut().accounts.remove(text_of(request, ACCOUNT_HEADER));
-                Ok(reply(&()))
+                Ok(json(()))
             }
             Action::Keys => with_nodes(nodes(), body(request)?, keys::search).await,
             Action::Value => with_nodes(nodes(), body(request)?, values::read).await,
@@ -165,7 +170,7 @@ impl Dashboard {
         }
     }
 
-    fn fail_over(&self, call: &Call<'_>) -> Result<Response, Refusal> {
+    fn fail_over(&self, call: &Call<'_>) -> Result<Json, Refusal> {
         let id = call.parameters.node.unwrap_or_default().to_owned();
         let node = self.access(&id, call)?;
         let is_group = self.monitor.borrow().snapshot().group.is_some();
@@ -175,21 +180,22 @@ impl Dashboard {
         })
     }
 
-    fn log_in(&self, request: &Request) -> Result<Response, Refusal> {
+    fn log_in(&self, request: &Request) -> Result<Json, Refusal> {
         let guard = &mut self.gate.borrow_mut().guard;
         // While the file is being replaced, the last password holds.
         if let Some(Ok(Some(password))) = self.login_file.as_deref().map(password_in) {
             guard.follow_password(&password).map_err(internal_error)?;
         }
-        guard.log_in(request.body(), peer_of(request), Instant::now()).map(|token| reply(&token))
+        guard.log_in(request.body(), peer_of(request), Instant::now()).map(json)
     }
 
     /// Lets a node judge an account that a user has typed. Returns the way to that node with it.
     async fn check_account(&self, account: &Account, call: &Call<'_>) -> Result<Access, Refusal> {
         let node = Access { credentials: account.credentials(&call.credentials), ..self.working_node(call)? };
         self.gate.borrow_mut().guard.begin_attempt(peer_of(call.request), Instant::now())?;
-        let connect = move || Client::connect(&node.address, &node.credentials).map(|_| node);
-        let node = on_other_thread(move || connect().map_err(|trouble| data::Error::from(trouble).0)).await?;
+        let Access { address, credentials } = node.clone();
+        let connect = move || Client::connect(&address, &credentials).map(|_| json(()));
+        on_other_thread(Box::new(move || connect().map_err(|trouble| data::Error::from(trouble).0))).await?;
         self.gate.borrow_mut().guard.accept_attempt(peer_of(call.request));
         Ok(node)
     }
@@ -197,17 +203,17 @@ impl Dashboard {
     /// Asks for a login before a change begins, if the nodes do not accept the account of `call`.
     async fn check_login(&self, call: &Call<'_>) -> Result<(), Refusal> {
         let node = self.working_node(call)?;
-        let is_wrong = |trouble: Trouble| trouble.reply().is_some_and(|reply| reply.starts_with("WRONGPASS"));
-        let is_refused = move || Ok(Client::connect(&node.address, &node.credentials).is_err_and(is_wrong));
-        if on_other_thread(is_refused).await? { Err(needs_login()) } else { Ok(()) }
+        let is_wrong = |trouble: Trouble| trouble.is_refusal("WRONGPASS");
+        let is_refused = move || Ok(json(Client::connect(&node.address, &node.credentials).is_err_and(is_wrong)));
+        if on_other_thread(Box::new(is_refused)).await? == json(true) { Err(needs_login()) } else { Ok(()) }
     }
 
-    fn state(&self, since_second: u64, node_id: Option<&str>) -> Response {
+    fn state(&self, since_second: u64, node_id: Option<&str>) -> Json {
         let mut monitor = self.monitor.borrow_mut();
         monitor.update();
         let gate = self.gate.borrow();
         let mut changes = self.changes.borrow_mut();
-        reply(&State {
+        json(State {
             snapshot: monitor.snapshot(),
             history: monitor.history(node_id).filter(|point| point.second >= since_second).collect(),
             second: monitor.history(None).next_back().map_or(0, |point| point.second),
@@ -231,24 +237,19 @@ impl Dashboard {
     }
 
     /// Asks the node that the path names, or else all chosen nodes.
-    async fn ask<T: Serialize + Send + 'static>(
-        &self,
-        call: &Call<'_>,
-        is_chosen: fn(&Node) -> bool,
-        question: Question<T>,
-    ) -> Result<Response, Refusal> {
+    async fn ask(&self, call: &Call<'_>, is_chosen: fn(&Node) -> bool, question: Question) -> Result<Json, Refusal> {
         let Some(id) = call.parameters.node else { return self.ask_all(call, is_chosen, question).await };
         let node = self.access(id, call)?;
-        on_other_thread(move || node.ask(question)).await.map(|answer| reply(&answer))
+        on_other_thread(Box::new(move || node.ask(question))).await
     }
 
     /// Asks the chosen nodes at the same time. One that the monitor does not reach is not waited for.
-    async fn ask_all<T: Serialize + Send + 'static>(
+    async fn ask_all(
         &self,
         call: &Call<'_>,
         is_chosen: fn(&Node) -> bool,
-        question: Question<T>,
-    ) -> Result<Response, Refusal> {
+        question: Question,
+    ) -> Result<Json, Refusal> {
         let nodes: Vec<(String, Result<Access, String>)> = {
             let monitor = self.monitor.borrow();
             let access = |node: &Node| {
@@ -266,30 +267,31 @@ impl Dashboard {
         let _place = QUESTIONS.try_acquire().map_err(|_| too_busy())?;
         let mut running = Vec::new();
         for (id, access) in nodes {
-            let place = QUESTIONS_TO_ALL.acquire().await;
-            running
-                .push((id, tokio::task::spawn_blocking(move || (access.and_then(|node| node.ask(question)), place).0)));
+            let place = QUESTIONS_TO_ALL.acquire().await.map_err(internal_error)?;
+            running.push((id, spawn(Box::new(move || access?.ask(question)), place)));
         }
         let mut parts = Vec::new();
         for (node, task) in running {
             let result = task.await.map_err(internal_error)?;
-            parts.push(Part { node, problem: result.as_ref().err().cloned(), answer: result.ok() });
+            let answer = result.as_deref().unwrap_or("null");
+            let problem = json(result.as_ref().err());
+            parts.push(format!(r#"{{"node":{},"answer":{answer},"problem":{problem}}}"#, json(node)));
         }
-        Ok(reply(&parts))
+        Ok(format!("[{}]", parts.join(",")))
     }
 
     fn start(
         &self,
         title: String,
         change: impl FnOnce(&mut Output) -> Result<(), Failure> + Send + 'static,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Json, Refusal> {
         let line = format!("{title} has begun.");
         match self.changes.borrow_mut().start(title, change) {
             Ok(true) => Output::new().line(&line),
             Ok(false) => return Err((StatusCode::CONFLICT, "Another change is running.".to_owned())),
             Err(error) => return Err((StatusCode::SERVICE_UNAVAILABLE, format!("No thread for the change: {error}"))),
         }
-        Ok(reply(&()))
+        Ok(json(()))
     }
 }
 
@@ -304,12 +306,14 @@ impl Call<'_> {
 }
 
 /// Runs work that waits for nodes.
-async fn on_other_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, Refusal> {
+async fn on_other_thread(work: Work) -> Result<Json, Refusal> {
     let place = QUESTIONS.try_acquire().map_err(|_| too_busy())?;
-    let result = tokio::task::spawn_blocking(move || (work(), place).0).await.map_err(internal_error)?;
-    result.map_err(|reason| (StatusCode::BAD_GATEWAY, reason))
+    spawn(work, place).await.map_err(internal_error)?.map_err(|reason| (StatusCode::BAD_GATEWAY, reason))
+}
+
+/// Starts `work`, which keeps its `place` until it ends.
+fn spawn(work: Work, place: SemaphorePermit<'static>) -> JoinHandle<Result<Json, String>> {
+    tokio::task::spawn_blocking(move || (work(), place).0)
 }
 
 /// Runs a function of `data`, and responds with its result.
@@ -317,8 +321,8 @@ async fn with_nodes<A: Send + 'static, T: Serialize + Send + 'static>(
     mut nodes: Nodes,
     argument: A,
     work: impl FnOnce(&mut Nodes, A) -> Result<T, data::Error> + Send + 'static,
-) -> Result<Response, Refusal> {
-    on_other_thread(move || work(&mut nodes, argument).map_err(|error| error.0)).await.map(|result| reply(&result))
+) -> Result<Json, Refusal> {
+    on_other_thread(Box::new(move || work(&mut nodes, argument).map(json).map_err(|error| error.0))).await
 }
 
 /// The JSON in the body. An empty body counts as `null`.
@@ -343,10 +347,6 @@ fn internal_error(error: impl ToString) -> Refusal {
     (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }
 
-fn reply(value: &impl Serialize) -> Response {
-    http::response(
-        StatusCode::OK,
-        "application/json",
-        serde_json::to_string(value).expect("numbers and texts are JSON"),
-    )
+fn json(value: impl Serialize) -> Json {
+    serde_json::to_string(&value).expect("numbers and texts are JSON")
 }

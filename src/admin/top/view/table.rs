@@ -73,6 +73,19 @@ pub struct Place<'a> {
 
 /// Draws a row for each of `items`, as far as they fit, and scrolls to the cursor.
 pub fn draw<T>(columns: &[Column<'_, T>], items: &[T], place: Place<'_>, buffer: &mut Buffer) {
+    let by_index = columns.iter().map(|Column { title, rank, width_min, alignment, takes_rest, cell }| Column {
+        title,
+        rank: *rank,
+        width_min: *width_min,
+        alignment: *alignment,
+        takes_rest: *takes_rest,
+        cell: Box::new(move |index: &usize| cell(&items[*index])),
+    });
+    draw_by_index(&Vec::from_iter(by_index), &Vec::from_iter(0..items.len()), place, buffer);
+}
+
+/// The body of [`draw`]. Its items are indexes, so that it is compiled only once.
+fn draw_by_index(columns: &[Column<'_, usize>], items: &[usize], place: Place<'_>, buffer: &mut Buffer) {
     let Place { block, area, cursor, has_focus } = place;
     let block = block.padding(Padding::horizontal(1));
     let inner = block.inner(area);
@@ -80,7 +93,7 @@ pub fn draw<T>(columns: &[Column<'_, T>], items: &[T], place: Place<'_>, buffer:
     cursor.fit(items.len(), page_rows);
     let spacing = if inner.width >= ROOMY_WIDTH { 2 } else { 1 };
     let shown = choose(columns, items, usize::from(inner.width), usize::from(spacing));
-    let row = |item: &T| {
+    let row = |item: &usize| {
         Row::new(shown.iter().map(|(column, width)| {
             let cell = (column.cell)(item);
             if column.takes_rest { shortened(cell, *width) } else { cell.alignment(column.alignment) }

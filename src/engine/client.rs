@@ -31,6 +31,13 @@ pub enum Endpoint {
     Unix(String),
 }
 
+impl Default for Endpoint {
+    /// The address that is not known.
+    fn default() -> Endpoint {
+        Endpoint::Tcp(([0; 4], 0).into())
+    }
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -63,9 +70,10 @@ impl Endpoint {
 }
 
 /// Which kind of port a client has come to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientPort {
     /// `port`, `tls-port` or `unixsocket`.
+    #[default]
     Node,
     /// The port of the core that serves the client.
     Core,
@@ -110,7 +118,7 @@ impl RoutingOptions {
 }
 
 /// What a request carries of its client to the core that runs it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     pub client: ClientRef,
     pub user: UserId,
@@ -161,26 +169,11 @@ impl Caller {
             client,
             user: UserId::NODE,
             db,
-            resp: RespVersion::V2,
-            no_touch: false,
             no_evict: true,
-            bounds_replies: false,
-            asking: false,
-            routing: RoutingOptions::default(),
-            is_slot_open: false,
-            local: false,
-            tracks: false,
             must_not_wait: true,
-            lacks_memory: false,
-            wants_reply: false,
-            is_import: false,
-            is_import_source: false,
-            port: ClientPort::Node,
-            kind: ClientKind::default(),
-            is_muted: false,
-            needs_all_keys: false,
             descriptor: NO_DESCRIPTOR,
             stamp: Stamp::UNKNOWN,
+            ..Caller::default()
         }
     }
 }
@@ -195,14 +188,6 @@ pub enum MigrationEnd {
     Import { job: HexId, slots: Box<SlotSet> },
     /// The target.
     Export { job: HexId },
-}
-
-impl MigrationEnd {
-    pub fn job(&self) -> HexId {
-        match self {
-            MigrationEnd::Import { job, .. } | MigrationEnd::Export { job } => *job,
-        }
-    }
 }
 
 /// CLIENT REPLY.
@@ -232,8 +217,9 @@ impl ReplyMode {
 }
 
 /// What other clients can see of a client's wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WaitState {
+    #[default]
     None,
     /// A pause holds its next request.
     Paused,
@@ -254,7 +240,6 @@ pub enum CloseReason {
     Timeout,
     OutputLimit,
     QueryBufferLimit,
-    Shutdown,
     /// `maxmemory-clients`: all clients together took too much, this one most.
     Evicted,
 }
@@ -263,7 +248,7 @@ pub enum CloseReason {
 const CLIENT_BYTES: usize = size_of::<Client>() + 512;
 
 /// A connected client of this core.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Client {
     pub id: u64,
     pub index: u32,
@@ -406,53 +391,9 @@ impl Client {
             peer,
             local,
             descriptor,
-            name: Vec::new(),
-            library_name: Vec::new(),
-            library_version: Vec::new(),
-            db: 0,
-            resp: RespVersion::V2,
-            user: UserId::DEFAULT,
-            authenticated: false,
-            was_authenticated: false,
-            routing: RoutingOptions::default(),
-            port: ClientPort::Node,
-            is_tls: false,
-            asking: false,
-            no_evict: false,
-            bounds_replies: false,
-            no_touch: false,
-            is_import_source: false,
-            monitor: false,
-            reply_mode: ReplyMode::On,
-            transaction: None,
-            tracking: None,
-            fieldsets: Fieldsets::default(),
-            watch_cores: CoreSet::default(),
-            watched_keys: WatchedKeys::default(),
-            subscriptions: [0; 3],
-            subscribed_bytes: 0,
-            wait: WaitState::None,
-            paused_request: None,
-            is_in_series: false,
-            writes: Writes::default(),
-            replica_facts: None,
-            is_upstream: false,
-            migration: None,
-            is_replica: false,
-            has_footprint: false,
-            is_receiver: false,
-            was_listening: false,
-            closing: None,
             created: now,
             last_interaction: now,
-            was_idle: false,
-            last_command: None,
-            output_soft_since: None,
-            charge: Charge::default(),
-            may_upload: false,
-            sent_at_ticks: [0; 2],
-            traffic: Traffic::default(),
-            affinity: Affinity::default(),
+            ..Client::default()
         }
     }
 
@@ -501,20 +442,15 @@ impl Client {
             bounds_replies: self.bounds_replies,
             asking: self.asking,
             routing: self.routing,
-            is_slot_open: false,
             local: self.is_local(),
             tracks: self.tracks(),
-            must_not_wait: false,
-            lacks_memory: false,
             wants_reply: true,
-            is_import: false,
             is_import_source: self.is_import_source,
             port: self.port,
             kind: self.kind(),
-            is_muted: false,
-            needs_all_keys: false,
             descriptor: self.descriptor,
             stamp: Stamp::UNKNOWN,
+            ..Caller::default()
         }
     }
 
@@ -587,8 +523,7 @@ impl Client {
 
     /// The flags column of CLIENT LIST.
     pub fn flags_text(&self) -> String {
-        let mut text = String::new();
-        for (set, letter) in [
+        let flags = [
             (self.is_replica && !self.monitor, 'S'),
             (self.is_upstream, 'M'),
             (self.monitor, 'O'),
@@ -607,15 +542,9 @@ impl Client {
             (self.is_import_source, 'I'),
             (matches!(self.migration.as_deref(), Some(MigrationEnd::Import { .. })), 'i'),
             (matches!(self.migration.as_deref(), Some(MigrationEnd::Export { .. })), 'E'),
-        ] {
-            if set {
-                text.push(letter);
-            }
-        }
-        if text.is_empty() {
-            text.push('N');
-        }
-        text
+        ];
+        let text: String = flags.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+        if text.is_empty() { "N".to_owned() } else { text }
     }
 
     /// The capa column of CLIENT LIST.

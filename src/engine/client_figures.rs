@@ -66,24 +66,22 @@ impl ClientFigures {
             self.replicas_memory_bytes += client.memory_bytes() as u64;
             return;
         }
-        let (import_bytes, export_bytes) = match client.migration.as_deref() {
-            None => (0, 0),
-            Some(MigrationEnd::Import { .. }) => (client.memory_bytes() as u64, 0),
-            Some(MigrationEnd::Export { .. }) => (0, client.memory_bytes() as u64),
-        };
+        let memory_bytes = client.memory_bytes() as u64;
+        match client.migration.as_deref() {
+            None => {}
+            Some(MigrationEnd::Import { .. }) => self.import_bytes += memory_bytes,
+            Some(MigrationEnd::Export { .. }) => self.export_bytes += memory_bytes,
+        }
         self.add(ClientFigures {
             count: 1,
             subscribers_count: u64::from(client.is_listening()),
             watching_count: u64::from(client.watched_keys.count() > 0),
-            watched_keys_count: 0,
-            import_bytes,
-            export_bytes,
-            replicas_memory_bytes: 0,
             blocked_count: u64::from(client.shows_as_blocked()),
             tracking_count: u64::from(client.tracking.is_some()),
-            memory_bytes: client.memory_bytes() as u64,
+            memory_bytes,
             largest_input_bytes: client.traffic.largest_query_buffer_bytes as u64,
             largest_output_bytes: client.traffic.largest_output_bytes as u64,
+            ..ClientFigures::default()
         });
     }
 

@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The options of HOTKEYS START.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Options {
     pub tracks_cpu: bool,
     pub tracks_net: bool,
@@ -110,7 +110,7 @@ impl TopKeys {
 }
 
 /// One session on one core, or on all once they are merged.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Session {
     pub options: Options,
     pub begun: UnixMillis,
@@ -130,17 +130,7 @@ pub struct Session {
 
 impl Session {
     fn new(options: Options, begun: UnixMillis, process_cpu: CpuTime) -> Session {
-        Session {
-            options,
-            begun,
-            ended: None,
-            all: Cost::default(),
-            selected: Cost::default(),
-            sampled: Cost::default(),
-            by_cpu: TopKeys::default(),
-            by_net: TopKeys::default(),
-            process_cpu: [process_cpu; 2],
-        }
+        Session { options, begun, process_cpu: [process_cpu; 2], ..Session::default() }
     }
 
     /// The same session for another core, which has counted nothing.

@@ -39,6 +39,13 @@ impl UserId {
     pub const DEFAULT: UserId = UserId(1);
 }
 
+impl Default for UserId {
+    #[inline]
+    fn default() -> UserId {
+        UserId::DEFAULT
+    }
+}
+
 /// A user with its compiled rights.
 pub struct Account {
     pub name: Vec<u8>,

@@ -62,7 +62,7 @@ impl CoreServer {
     ) -> io::Result<ClientRef> {
         let local = Endpoint::Tcp(link.socket().local_addr()?);
         // A socket that was reset has no peer. What has come before still counts, and the next receive ends the link.
-        let peer = Endpoint::Tcp(link.socket().peer_addr().unwrap_or_else(|_| ([0; 4], 0).into()));
+        let peer = link.socket().peer_addr().map(Endpoint::Tcp).unwrap_or_default();
         let (connection, opened) = link.into_connection();
         rest.extend(opened);
         let (id, now) = (self.census.enter(self.core.id), self.core.clock.monotonic());

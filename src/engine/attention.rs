@@ -12,9 +12,11 @@ use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
 
 /// Takes the notes of the command, or the piece of background work, that has just run. Events are published in the order
 /// of what has happened.
-#[cold]
+#[inline]
 pub fn settle(core: &mut Core) {
-    take_up(core, |_| {});
+    if core.keyspace.has_notes() {
+        take_up(core, |_| {});
+    }
 }
 
 /// As [`settle`], for work that is no command on some keys: each key that expired is a unit of the journal of its own.
@@ -23,6 +25,7 @@ pub fn settle_apart(core: &mut Core) {
     take_up(core, |core| core.journal.close_unit());
 }
 
+#[cold]
 fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     for Note { db, key, what } in core.keyspace.take_notes() {
         match what {

@@ -332,9 +332,7 @@ impl Core {
     /// Publishes a keyspace event if its class is switched on.
     #[inline]
     pub fn notify(&mut self, class: u32, event: &str, db: u16, key: &[u8]) {
-        if self.keyspace.has_notes() {
-            super::attention::settle(self);
-        }
+        super::attention::settle(self);
         super::events::publish(self, class, event, usize::from(db), key);
     }
 

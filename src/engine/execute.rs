@@ -19,7 +19,7 @@ use super::own_expiries;
 use super::routing;
 use super::scripting::attempt;
 use super::slot_usage::SlotCost;
-use super::spec::{CommandResult, Flags, Group, Part, Run};
+use super::spec::{CommandResult, Flags, Group, Handler, Part, Run};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::account::Account;
@@ -43,7 +43,7 @@ impl Call<'_> {
         const ANY: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
         let spec = self.command.spec();
         spec.flags.has_any(ANY)
-            && (!spec.flags.has(Flags::SLICED.and(Flags::WRITE)) || key_moves::is_sliced(self))
+            && (!spec.flags.has(Flags::SLICED.and(Flags::WRITE)) || key_moves::may_be_sliced(&self.caller, &self.args))
             && (spec.group != Group::Stream || self.args.iter().any(|word| is_word(word, "BLOCK")))
     }
 
@@ -100,7 +100,7 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     {
         return run_beside_expired_keys(core, call, output);
     }
-    timed_with(core, call, 0, output, IS_CALL, |cx| handle(cx, call));
+    timed(core, call, 0, output, IS_CALL, |cx| handle(cx, call));
 }
 
 /// Calls the handler of a command that runs on one core, with the context that its row names. What a data command
@@ -128,11 +128,7 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
 
 /// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
 #[cold]
-fn handle_as_owner(
-    cx: &mut Context<'_>,
-    call: &Call<'_>,
-    handler: fn(&mut Context<'_>, &Args<'_>) -> CommandResult,
-) -> CommandResult {
+fn handle_as_owner(cx: &mut Context<'_>, call: &Call<'_>, handler: Handler) -> CommandResult {
     let owner = call.slot.map_or(cx.core.id, |slot| cx.core.owners.owner(slot));
     loans::as_owner(cx.core, owner, |core| {
         let mut own = Context::new(core, call.caller, call.slot, cx.reply.reborrow());
@@ -159,7 +155,7 @@ fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyB
         core.keyspace.set_clock(now, false);
         core.keyspace.expire_as_of(expiry_time);
     }
-    with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call)));
+    with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, true, |cx| handle(cx, call)));
     core.set_time_of_keys(now);
     core.keyspace.expire_as_of(expiry_time);
 }
@@ -195,7 +191,7 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     let mark = output.mark();
     let failed_before = core.stats.commands[call.command.index()].failed;
     core.keyspace.expires_nothing = true;
-    timed(core, call, 0, output, |cx| handle(cx, call));
+    timed(core, call, 0, output, true, |cx| handle(cx, call));
     core.keyspace.expires_nothing = core.hides_data();
     if core.stats.commands[call.command.index()].failed != failed_before {
         end_import(core, call);
@@ -223,7 +219,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
         part(&mut Context::new(core, call.caller, call.slot, reply), &call.args)
     });
     // A scan meets expired keys by chance. They are unrelated, so `core.settle` below records each one separately.
-    if core.keyspace.has_notes() && !call.command.spec().flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
+    if !call.command.spec().flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
         attention::settle(core);
     }
     // A flush of several cores is in no journal.
@@ -244,7 +240,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
 pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut ReplyBuffer) {
     let slowest_ns = shares.iter().map(|share| share.duration_ns).max().unwrap_or(0);
     let parts: Result<Vec<Part>, CommandError> = shares.into_iter().map(|share| share.part).collect();
-    timed(core, call, slowest_ns, output, |cx| match call.command.spec().run {
+    timed(core, call, slowest_ns, output, true, |cx| match call.command.spec().run {
         Run::OnEveryCore { merge, .. } => merge(cx, &call.args, parts?),
         Run::OnFirstCoreAfterAll { merge, call_off, .. } => cx.on_first(|cx| {
             let parts = parts.inspect_err(|_| call_off(&mut cx.core, &call.args))?;
@@ -282,9 +278,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
         _ => handle(&mut cx, call),
     };
     scratch.truncate_to(mark);
-    if core.keyspace.has_notes() {
-        attention::settle(core);
-    }
+    attention::settle(core);
     outcome
 }
 
@@ -313,20 +307,10 @@ fn write_error(core: &mut Core, error: &CommandError, is_counted: bool, output: 
     Reply::new(output, crate::resp::RespVersion::V2).error(&line);
 }
 
-/// Calls the handler and updates the statistics. `spent_ns` is the time that the call has taken before.
+/// Calls the handler and updates the statistics. `spent_ns` is the time that the call has taken before. Without `is_call`,
+/// the statistics get the time but count no call.
 #[inline(always)]
 fn timed(
-    core: &mut Core,
-    call: &Call<'_>,
-    spent_ns: u64,
-    output: &mut ReplyBuffer,
-    handler: impl FnOnce(&mut Context<'_>) -> Result<(), CommandError>,
-) {
-    timed_with(core, call, spent_ns, output, true, handler);
-}
-
-#[inline(always)]
-fn timed_with(
     core: &mut Core,
     call: &Call<'_>,
     spent_ns: u64,
@@ -362,9 +346,7 @@ fn timed_with(
         }
         write_error(core, &error, is_error_counted, output);
     }
-    if core.keyspace.has_notes() {
-        attention::settle(core);
-    }
+    attention::settle(core);
     if core.journal.is_on() {
         if !is_recorded && core.keyspace.stats.dirty != dirty_before {
             match call.args.shared_buffers() {

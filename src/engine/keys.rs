@@ -20,6 +20,11 @@ pub fn for_each_key(
     indexes(spec, args)?.try_for_each(|index| visit(&args[index]))
 }
 
+/// The keys of the command, in order. A request whose arguments the row's key finder refuses has none.
+pub fn named<'a>(spec: &CommandSpec, args: &'a Args<'_>) -> impl Iterator<Item = &'a [u8]> {
+    indexes(spec, args).into_iter().flatten().map(|index| &args[index])
+}
+
 /// Reads the number of keys from the argument at `count_at`. Digits count up to the first other character, as in C's
 /// `atoi`. Returns `None` if there is no number, or if it is larger than the number of arguments behind it. The handler
 /// returns the error for these cases.

@@ -105,13 +105,13 @@ impl Loan {
         core.memory.transfers.note_loan();
         let mut users = KeyUsers::default();
         users.swap_with(core);
-        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, units: Vec::new() }
+        Loan { keyspace: core.keyspace.lend(), taps: take(&mut core.journal.taps), users, units: Vec::new() }
     }
 
     /// Gives the keys back to the core that they were taken from.
     pub fn put_back(mut self, core: &mut Core) {
         let now = core.keyspace.now().max(self.keyspace.now());
-        (core.keyspace, *core.journal.taps_mut()) = (self.keyspace, self.taps);
+        (core.keyspace, core.journal.taps) = (self.keyspace, self.taps);
         self.users.swap_with(core);
         if !self.units.is_empty() && core.journal.is_for(JournalReader::File) {
             core.journal.append_for_file(&self.units);
@@ -200,10 +200,9 @@ pub fn are_links_within(core: &Core, spec: &CommandSpec, args: &Args<'_>, slot: 
 
 /// Whether a request that [uses links](uses_links) may create series in other slots, by `ts-compaction-policy`.
 pub fn may_create_destinations(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let has_no_tag = |index: usize| hash_tag(&args[index]).len() == args[index].len();
     !core.config.ts_compaction_policy.rules.is_empty()
         && spec.flags.has(Flags::DENYOOM)
-        && keys::indexes(spec, args).into_iter().flatten().any(has_no_tag)
+        && keys::named(spec, args).any(|key| hash_tag(key).len() == key.len())
 }
 
 /// Whether a request with a loan may begin a compaction rule between two slots.
@@ -232,7 +231,7 @@ fn linked_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<
     }
     // A transaction or a script may select any database.
     let databases = 0..core.keyspace.databases();
-    for key in keys::indexes(spec, args).into_iter().flatten().map(|index| Key::new(&args[index])) {
+    for key in keys::named(spec, args).map(Key::new) {
         let used = databases.clone().filter(|db| core.keyspace.has_module_values(*db, key.slot));
         // A value of another type may be compressed. An expired key has no type here, but can still have links.
         let series = ValueKind::Module(ModuleKind::TimeSeries);
@@ -251,7 +250,7 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
         core.blocked.ready.append(&mut users.blocked.ready);
         keyspaces.push(keyspace);
         parts.push((users, taps.len()));
-        core.journal.borrowed_taps_mut().append(&mut taps);
+        core.journal.borrowed_taps.append(&mut taps);
     }
     let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
     assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
@@ -278,7 +277,7 @@ pub fn end(core: &mut Core) -> Vec<Loan> {
     let KeysAtHand::Borrowed(borrowed) = take(&mut core.keys_at_hand) else { panic!("no loan is under way") };
     let all = core.keyspace.return_all().into_iter().zip(borrowed.parts).zip(borrowed.lenders);
     let mut files = core.journal.ordering.lent_files.take();
-    let taps = core.journal.borrowed_taps_mut();
+    let taps = &mut core.journal.borrowed_taps;
     let loan = |((keyspace, (users, count)), owner)| {
         let units = files.as_mut().map_or_else(Vec::new, |files| files.take(owner));
         Loan { keyspace, taps: taps.drain(..count).collect(), users, units }

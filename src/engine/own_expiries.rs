@@ -58,14 +58,13 @@ pub fn written(core: &mut Core, call: &Call<'_>) {
     let db = usize::from(call.caller.db);
 
     // What could not be found is in no key either.
-    let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
+    for key in keys::named(call.command.spec(), &call.args) {
         if core.keyspace.inspect(db, Key::new(key), Lookup::Quiet).is_some_and(|info| info.expiry.is_some()) {
             loans::as_owner(core, loans::holder(core, key), |core| {
                 *core.own_expiries.keys.get_or_default(db, Key::new(key))
             });
         }
-        Ok(())
-    });
+    }
 }
 
 /// Removes those whose time is over, for one slice. True when there is more to do before the next tick.

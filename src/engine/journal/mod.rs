@@ -78,9 +78,9 @@ pub struct Journal {
     aside: Option<(Vec<u8>, OpenUnit)>,
     /// A transaction runs: what its commands record is one unit.
     held: bool,
-    taps: Vec<Tap>,
+    pub(super) taps: Vec<Tap>,
     /// Those of the cores whose keys this one has borrowed.
-    borrowed_taps: Vec<Tap>,
+    pub(super) borrowed_taps: Vec<Tap>,
     /// The bytes that this core itself has ever recorded, wherever they have gone.
     recorded_bytes: u64,
     pub ordering: Ordering,

@@ -86,14 +86,6 @@ impl Journal {
         }
     }
 
-    pub(in crate::engine) fn taps_mut(&mut self) -> &mut Vec<Tap> {
-        &mut self.taps
-    }
-
-    pub(in crate::engine) fn borrowed_taps_mut(&mut self) -> &mut Vec<Tap> {
-        &mut self.borrowed_taps
-    }
-
     #[inline]
     pub(in crate::engine) fn has_taps(&self) -> bool {
         self.taps.len() | self.borrowed_taps.len() != 0
@@ -130,11 +122,7 @@ pub(super) fn slot_of(words: &[&[u8]]) -> Option<Slot> {
         Keys::None | Keys::SlotNumber(_) => return None,
         Keys::At(at, _) | Keys::Pair(at, ..) | Keys::Into(at, _) => at,
         Keys::Range { first, .. } => first,
-        _ => {
-            let mut args = ArgsBuf::default();
-            words.iter().for_each(|word| args.push(word));
-            *keys::key_indexes(command.spec(), &args.as_args()).ok()?.first()?
-        }
+        _ => keys::indexes(command.spec(), &words.iter().copied().collect::<ArgsBuf>().as_args()).ok()?.next()?,
     };
     words.get(at).map(|key| key_slot(key))
 }

@@ -16,11 +16,13 @@ use crate::keyspace::Key;
 use crate::persistence::rdb::active_times::ActiveTimes;
 use crate::persistence::rdb::payload::{self, Partial};
 use crate::persistence::rdb::{Dialect, Encoder};
+use crate::resp::write_word;
 
 /// Pieces of small requests are gathered to this size.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Where the keys of a job stand that are being dumped.
+#[derive(Default)]
 pub struct Dumper {
     encoder: Encoder,
     command: &'static [u8],
@@ -46,14 +48,7 @@ impl Dumper {
                 .with_dialect(Dialect::of(&core.config))
                 .with_active_times(ActiveTimes::InValue),
             command: if core.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
-            next: 0,
-            open: None,
-            scratch: Vec::new(),
-            pieces: Vec::new(),
-            tail: Vec::new(),
-            complete: Vec::new(),
-            has_used_dialect: false,
-            repeated: None,
+            ..Dumper::default()
         }
     }
 
@@ -118,18 +113,12 @@ impl Dumper {
         };
         let ttl_ms = info.expiry.map_or(0, |expiry| ttl_ms(expiry, now));
         self.has_used_dialect |= self.encoder.needs_later_version(info.value);
-        let mut open = match self.open.take().filter(|open| open.fits(info.value)) {
-            Some(open) => open,
-            None => match Partial::begin(info.value, &mut self.encoder) {
-                Some(open) => open,
-                None => {
-                    self.scratch.clear();
-                    payload::write(info.value, &mut self.encoder, &mut self.scratch);
-                    let made = self.scratch.len();
-                    self.small(key, ttl_ms, replaces);
-                    return made;
-                }
-            },
+        let open = self.open.take().filter(|open| open.fits(info.value));
+        let Some(mut open) = open.or_else(|| Partial::begin(info.value, &mut self.encoder)) else {
+            self.scratch.clear();
+            payload::write(info.value, &mut self.encoder, &mut self.scratch);
+            self.small(key, ttl_ms, replaces);
+            return self.scratch.len();
         };
         let (made, more) = open.go_on(info.value, &mut self.encoder, budget);
         if more {
@@ -164,16 +153,18 @@ impl Dumper {
     fn head(&mut self, key: &[u8], ttl_ms: i64, replaces: bool, length: usize) {
         let out = &mut self.tail;
         out.extend_from_slice(if replaces { b"*5\r\n" } else { b"*4\r\n" });
-        word(self.command, out);
-        word(key, out);
-        word(itoa::Buffer::new().format(ttl_ms).as_bytes(), out);
-        word_length(length, out);
+        for word in [self.command, key, itoa::Buffer::new().format(ttl_ms).as_bytes()] {
+            write_word(out, [word].into_iter());
+        }
+        for text in ["$", itoa::Buffer::new().format(length), "\r\n"] {
+            out.extend_from_slice(text.as_bytes());
+        }
     }
 
     fn end(&mut self, replaces: bool) {
         self.tail.extend_from_slice(b"\r\n");
         if replaces {
-            word(b"REPLACE", &mut self.tail);
+            write_word(&mut self.tail, [&b"REPLACE"[..]].into_iter());
         }
         self.complete.push(self.next);
         self.next += 1;
@@ -189,16 +180,4 @@ impl Dumper {
 /// What is left to live, 1 at least.
 fn ttl_ms(expiry: UnixMillis, now: UnixMillis) -> i64 {
     expiry.get().saturating_sub(now.get()).max(1)
-}
-
-fn word_length(length: usize, out: &mut Vec<u8>) {
-    out.push(b'$');
-    out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
-    out.extend_from_slice(b"\r\n");
-}
-
-fn word(bytes: &[u8], out: &mut Vec<u8>) {
-    word_length(bytes.len(), out);
-    out.extend_from_slice(bytes);
-    out.extend_from_slice(b"\r\n");
 }

@@ -79,7 +79,7 @@ pub struct KeyMoves {
     /// Large values in the making.
     pub(super) restores: Slab<Restore>,
     /// The value of the RESTORE that runs again.
-    made: Option<Result<LoadedValue<'static>, PayloadError>>,
+    pub(super) made: Option<Result<LoadedValue<'static>, PayloadError>>,
     /// How often each key is on its way, in whatever database.
     keys: HashMap<Box<[u8]>, usize>,
     /// Connections to targets, those that are kept for later among them.
@@ -99,11 +99,6 @@ impl KeyMoves {
     /// The value that a RESTORE is run again with.
     pub fn take_made(&mut self) -> Option<Result<LoadedValue<'static>, PayloadError>> {
         self.made.take()
-    }
-
-    /// Lets the next RESTORE have this value; none when there is no more use for it.
-    pub(super) fn set_made(&mut self, made: Option<Result<LoadedValue<'static>, PayloadError>>) {
-        self.made = made;
     }
 
     /// Whether the handler that has just run has left a job.
@@ -212,17 +207,13 @@ impl KeyMoves {
 
     /// Whether a request would write a key that is on its way, or may.
     pub fn is_written(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
-        let mut is_written = false;
-        if (spec.flags.has(Flags::WRITE) || spec.runs_script()) && !self.keys.is_empty() {
-            // A rule of a time series may write any key.
-            is_written = spec.footprint().links == Links::Followed;
-            // Who has no right keys fails by itself.
-            let _ = keys::for_each_key(spec, args, &mut |key| {
-                is_written |= self.keys.contains_key(key);
-                Ok(())
-            });
-        }
-        is_written
+        let may_write = spec.flags.has(Flags::WRITE) || spec.runs_script();
+        // A rule of a time series may write any key.
+        let writes_any = || spec.footprint().links == Links::Followed;
+        // Who has no right keys fails by itself.
+        may_write
+            && self.is_active()
+            && (writes_any() || keys::named(spec, args).any(|key| self.keys.contains_key(key)))
     }
 
     fn remove(&mut self, number: usize) -> Job {
@@ -276,9 +267,7 @@ fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) -> usize {
             core.notify(NotifyFlags::GENERIC, "del", db_number, key);
         }
     }
-    if core.keyspace.has_notes() {
-        attention::settle(core);
-    }
+    attention::settle(core);
     let count = words.len() - 1;
     if count > 0 && core.journal.is_on() {
         core.journal.record(db_number, words.into_iter());

@@ -48,4 +48,4 @@ pub use dialogue::{Dialogue, Outcome, Selection};
 pub use dump::Dumper;
 pub use job::{Job, KeyMoves, Login, Order, end};
 pub use mover::{LinkEvent, Mover, Network, Target};
-pub use restore::{Restore, is_sliced, may_be_sliced, may_lock};
+pub use restore::{Restore, may_be_sliced, may_lock};

@@ -21,10 +21,7 @@ const STEP_ELEMENTS: usize = 128;
 
 /// One value in the making.
 pub struct Restore {
-    command: CommandId,
-    caller: Caller,
-    slot: Option<Slot>,
-    args: ArgsBuf,
+    call: Again,
     /// The place of the request among its client's.
     pub sequence: u32,
     /// None once the value is made.
@@ -63,26 +60,15 @@ pub fn may_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
         && (spec.flags.has(Flags::LATE) || spec.flags.has(Flags::WRITE) && has_large_payload(args))
 }
 
-/// The same for a call of RESTORE.
-pub fn is_sliced(call: &Call<'_>) -> bool {
-    may_be_sliced(&call.caller, &call.args)
-}
-
 impl Restore {
     pub(super) fn new(call: &Call<'_>, sequence: u32, sliced: Sliced) -> Restore {
-        Restore {
-            command: call.command,
-            caller: call.caller,
-            slot: call.slot,
-            args: ArgsBuf::from(&call.args),
-            sequence,
-            sliced: Some(sliced),
-            made: None,
-        }
+        let call =
+            Again { command: call.command, caller: call.caller, slot: call.slot, args: ArgsBuf::from(&call.args) };
+        Restore { call, sequence, sliced: Some(sliced), made: None }
     }
 
     pub(super) fn key(&self) -> &[u8] {
-        self.args.as_args().get(1).unwrap_or_default()
+        self.call.args.as_args().get(1).unwrap_or_default()
     }
 
     /// Goes on with the first of those in the making; the value itself when it is complete now. `None` when there is none.
@@ -97,20 +83,19 @@ impl Restore {
         };
         restore.made = Some(made);
         let restore = key_moves.restores.remove(number);
-        let key = restore.key().to_vec();
-        key_moves.unlock(&key);
+        key_moves.unlock(restore.key());
         Some(Some(restore))
     }
 
     /// Lets the handler have the value that is made; the request that is to be run now. [`Restore::done`] follows.
     pub fn prepare(self, core: &mut Core) -> Again {
-        core.key_moves.set_made(self.made);
+        core.key_moves.made = self.made;
         core.blocked.resume_put_off();
-        Again { command: self.command, caller: self.caller, slot: self.slot, args: self.args }
+        self.call
     }
 
     /// The request has been run, or refused.
     pub fn done(core: &mut Core) {
-        core.key_moves.set_made(None);
+        core.key_moves.made = None;
     }
 }

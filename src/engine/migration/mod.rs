@@ -14,7 +14,7 @@ use super::keys;
 use super::spec::{CommandSpec, Flags, Group};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::cluster::migration::Act;
 use crate::resp::{Args, ArgsBuf};
 
@@ -234,13 +234,8 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>
     match spec.name {
         "exec" => client.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
             let (spec, args) = (queued.command.spec(), queued.args.as_args());
-            is_one(spec, &args, queued.slot.or_else(|| first_slot(spec, &args)))
+            is_one(spec, &args, queued.slot.or_else(|| keys::named(spec, &args).next().map(key_slot)))
         }),
         _ => client.transaction.is_none() && is_one(spec, args, slot),
     }
-}
-
-fn first_slot(spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
-    let key = keys::key_indexes(spec, args).ok()?.first().copied()?;
-    args.get(key).map(crate::base::slot::key_slot)
 }

@@ -89,10 +89,7 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
         return;
     }
     let (db, client) = (usize::from(call.caller.db), call.caller.client);
-    let _ = keys::for_each_key(spec, &call.args, &mut |key| {
-        attention::note_read(core, db, key, client);
-        Ok(())
-    });
+    keys::named(spec, &call.args).for_each(|key| attention::note_read(core, db, key, client));
 }
 
 /// Remembers that a client has read a key of this core.

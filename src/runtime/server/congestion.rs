@@ -33,8 +33,7 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
             memory_limit::is_large_call(core, &call.as_call(), free_bytes)
         }
         Work::Exec { exec, .. } if !exec.caller.is_import => {
-            let commands = exec.queue.iter().map(|queued| (queued.command.spec(), queued.args.as_args()));
-            memory_limit::may_exceed(core, exec.caller.db, commands, free_bytes)
+            memory_limit::may_exceed(core, exec.caller.db, work.commands(), free_bytes)
         }
         Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,
     };

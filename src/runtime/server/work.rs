@@ -22,8 +22,7 @@ use crate::engine::transactions::Exec;
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
 use crate::persistence::aof::changed_slots::KeyScope;
-use crate::resp::ArgsBuf;
-use crate::resp::ReplyBuffer;
+use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
@@ -72,6 +71,16 @@ impl Work {
 
     pub fn client(&self) -> ClientRef {
         self.caller().client
+    }
+
+    /// The row and the arguments of each command of the work.
+    pub fn commands(&self) -> impl Iterator<Item = (&CommandSpec, Args<'_>)> {
+        let (call, queue) = match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => (Some((call.command, &call.args)), &[][..]),
+            Work::Exec { exec, .. } => (None, &exec.queue[..]),
+        };
+        let all = call.into_iter().chain(queue.iter().map(|queued| (queued.command, &queued.args)));
+        all.map(|(command, args)| (command.spec(), args.as_args()))
     }
 
     /// Lets the work wait for a loan of all the keys that it may use.
@@ -186,12 +195,8 @@ impl Work {
 
     /// The size of the requests that the work writes with. 0 if it must run at once.
     fn deferrable_write_bytes(&self) -> usize {
-        match self {
-            _ if self.caller().must_not_wait || !self.is_for_keys() || !self.may_write() => 0,
-            Work::Call { call, .. } => call.args.as_args().wire_bytes(),
-            Work::Exec { exec, .. } => exec.queue.iter().map(|queued| queued.args.as_args().wire_bytes()).sum(),
-            Work::Share { .. } => 0,
-        }
+        let may_defer = !self.caller().must_not_wait && self.is_for_keys() && self.may_write();
+        if may_defer { self.commands().map(|(_, args)| args.wire_bytes()).sum() } else { 0 }
     }
 
     /// The keys that the work changes and whose large values a snapshot has not saved yet, and their database.
@@ -227,20 +232,12 @@ impl Work {
     /// Whether a pause holds work that has waited. A pause begins when all work between the cores has run, but does not
     /// wait for such work.
     fn is_paused(&self, core: &Core) -> bool {
-        let writes = |spec: &CommandSpec, args: &ArgsBuf| {
-            spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args.as_args()))
-        };
-        let writes = match self {
-            Work::Call { call, .. } | Work::Share { call, .. } => writes(call.command.spec(), &call.args),
-            Work::Exec { exec, .. } => exec.queue.iter().any(|queued| writes(queued.command.spec(), &queued.args)),
-        };
+        let writes = self
+            .commands()
+            .any(|(spec, args)| spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args)));
         let reads = |spec: &CommandSpec| spec.flags.has(Flags::READONLY) || spec.runs_script();
         // With an in-sync set, a read must not show old values of slots that their target already serves.
-        let may_be_stale = core.commits.is_on
-            && match self {
-                Work::Call { call, .. } | Work::Share { call, .. } => reads(call.command.spec()),
-                Work::Exec { exec, .. } => exec.queue.iter().any(|queued| reads(queued.command.spec())),
-            };
+        let may_be_stale = core.commits.is_on && self.commands().any(|(spec, _)| reads(spec));
         core.stalls.pauses_late(writes, core.clock.unix()) || (writes || may_be_stale) && core.migration.held.is_some()
     }
 
@@ -281,14 +278,8 @@ impl Work {
             Work::Share { .. } => return None,
         };
         slots.iter().for_each(|slot| owners.insert(core.owners.owner(*slot)));
-        match self {
-            _ if !self.caller().needs_all_keys => {}
-            Work::Call { call, .. } => {
-                owners.extend(loans::linked_owners(core, call.command.spec(), &call.args.as_args()))
-            }
-            Work::Exec { exec, .. } => (exec.queue.iter())
-                .for_each(|one| owners.extend(loans::linked_owners(core, one.command.spec(), &one.args.as_args()))),
-            Work::Share { .. } => {}
+        if self.caller().needs_all_keys {
+            self.commands().for_each(|(spec, args)| owners.extend(loans::linked_owners(core, spec, &args)));
         }
         if self.may_write() && loans::has_ties(core) {
             owners.extend(blocking::partners(core, &slots));
@@ -298,16 +289,11 @@ impl Work {
 
     /// Whether the work may begin a compaction rule between two slots (`cores::linked_slots`).
     fn may_link(&self, core: &Core) -> bool {
-        let may_link = |spec: &CommandSpec, args: &ArgsBuf| match self.caller().needs_all_keys || core.is_borrowing() {
-            true => loans::may_link(core, spec, &args.as_args()),
-            false => loans::restores_series(core, spec, &args.as_args()),
+        let may_link = |(spec, args)| match self.caller().needs_all_keys || core.is_borrowing() {
+            true => loans::may_link(core, spec, &args),
+            false => loans::restores_series(core, spec, &args),
         };
-        core.are_slots_spread()
-            && match self {
-                Work::Call { call, .. } => may_link(call.command.spec(), &call.args),
-                Work::Exec { exec, .. } => exec.queue.iter().any(|one| may_link(one.command.spec(), &one.args)),
-                Work::Share { .. } => false,
-            }
+        core.are_slots_spread() && !matches!(self, Work::Share { .. }) && self.commands().any(may_link)
     }
 
     /// Whether this is a command on a time series that has got a rule to another slot while the command has waited.
@@ -334,9 +320,7 @@ impl Work {
             && call.command.spec().flags.has(Flags::LATE)
         {
             // A request with wrong keys fails by itself.
-            let (args, spec) = (call.args.as_args(), call.command.spec());
-            let slots: Vec<Slot> =
-                keys::indexes(spec, &args).into_iter().flatten().map(|index| key_slot(&args[index])).collect();
+            let slots: Vec<Slot> = keys::named(call.command.spec(), &call.args.as_args()).map(key_slot).collect();
             return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
         }
         (!are_here(self.owners(core).unwrap_or(core.slot_cores()))).then_some(Lack::Loan)

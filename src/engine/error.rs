@@ -23,10 +23,6 @@ pub enum CommandError {
     InvalidExpire(&'static str),
     SameObject,
     WrongArity(Cow<'static, str>),
-    UnknownSubcommand {
-        given: String,
-        container: &'static str,
-    },
     NoAuth,
     WrongPass,
     CrossSlot,
@@ -116,9 +112,6 @@ impl CommandError {
             InvalidExpire(command) => format!("ERR invalid expire time in '{command}' command").into(),
             SameObject => "ERR source and destination objects are the same".into(),
             WrongArity(name) => format!("ERR wrong number of arguments for '{name}' command").into(),
-            UnknownSubcommand { given, container } => {
-                format!("ERR unknown subcommand '{given}'. Try {container} HELP.").into()
-            }
             NoAuth => "NOAUTH Authentication required.".into(),
             WrongPass => "WRONGPASS invalid username-password pair or user is disabled.".into(),
             CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),

@@ -44,11 +44,6 @@ impl LatencyEvents {
         self.series.remove(event).is_some()
     }
 
-    /// Forgets everything; says how many events there were.
-    pub fn clear(&mut self) -> usize {
-        std::mem::take(&mut self.series).len()
-    }
-
     /// Takes all samples out, for another core.
     pub fn take_all(&mut self) -> LatencyEvents {
         std::mem::take(self)

@@ -112,24 +112,21 @@ impl Routes {
 
     #[inline]
     fn owner(&self, command: CommandId, spec: &CommandSpec, args: &Args<'_>) -> Result<Destination, String> {
+        let in_slot = |slot| Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) };
         if !self.in_cluster {
             return Ok(match self.is_spread_standalone().then(|| span::of_arguments(spec, args)) {
-                Some(Span::Slot(slot)) if !spec.runs_script() => {
-                    Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) }
-                }
+                Some(Span::Slot(slot)) if !spec.runs_script() => in_slot(slot),
                 _ => Destination::Core { command, core: CoreId::FIRST, slot: None },
             });
         }
-        if let Keys::At(at, _) = spec.keys {
-            let slot = key_slot(args.get(at).unwrap_or_default());
-            return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
+        match spec.keys {
+            Keys::At(at, _) => Ok(in_slot(key_slot(args.get(at).unwrap_or_default()))),
+            Keys::SlotNumber(at) => {
+                let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
+                slot.map(in_slot).ok_or_else(|| format!("'{}' without the number of a slot", spec.name))
+            }
+            _ => self.owner_of_keys(command, spec, args),
         }
-        if let Keys::SlotNumber(at) = spec.keys {
-            let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
-            let slot = slot.ok_or_else(|| format!("'{}' without the number of a slot", spec.name))?;
-            return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
-        }
-        self.owner_of_keys(command, spec, args)
     }
 
     fn owner_of_keys(&self, command: CommandId, spec: &CommandSpec, args: &Args<'_>) -> Result<Destination, String> {

@@ -447,7 +447,6 @@ pub enum Group {
     PubSub,
     Scripting,
     Search,
-    Sentinel,
     Server,
     Set,
     SortedSet,
@@ -472,7 +471,6 @@ impl Group {
             Group::PubSub => "pubsub",
             Group::Scripting => "scripting",
             Group::Search => "search",
-            Group::Sentinel => "sentinel",
             Group::Server => "server",
             Group::Set => "set",
             Group::SortedSet => "sorted-set",
@@ -502,7 +500,7 @@ impl Group {
             Group::Transactions => Some("@transaction"),
             // `Flags::PUBSUB` decides, because some commands of the group are not in @pubsub (PUBSUB HELP).
             Group::PubSub => None,
-            Group::Cluster | Group::Module | Group::Sentinel | Group::Server => None,
+            Group::Cluster | Group::Module | Group::Server => None,
         }
     }
 }
@@ -548,37 +546,26 @@ pub fn category(name: &[u8]) -> Option<&'static str> {
 impl CommandSpec {
     /// The command's ACL categories, in Redis's order. As in Redis, they follow from the flags and the group.
     pub fn categories(&self) -> Vec<&'static str> {
-        let mut categories = Vec::new();
-        if self.flags.has(Flags::WRITE) {
-            categories.push("@write");
-        }
-        if self.flags.has(Flags::READONLY) && self.group != Group::Scripting {
-            categories.push("@read");
-        }
-        if self.flags.has(Flags::SORTS) {
+        let has = |flag| self.flags.has(flag);
+        let is_admin = has(Flags::ADMIN) || has(Flags::ADMIN_CATEGORY);
+        let by_flags = [
+            (has(Flags::WRITE), "@write"),
+            (has(Flags::READONLY) && self.group != Group::Scripting, "@read"),
+            (has(Flags::KEYSPACE), "@keyspace"),
+            (is_admin, "@admin"),
+            (is_admin || has(Flags::DANGEROUS), "@dangerous"),
+            (has(Flags::PUBSUB), "@pubsub"),
+            (has(Flags::CONNECTION), "@connection"),
+            (has(Flags::FAST), "@fast"),
+            (!has(Flags::FAST), "@slow"),
+            (has(Flags::BLOCKING), "@blocking"),
+        ];
+        let mut categories: Vec<_> =
+            by_flags.into_iter().filter_map(|(applies, name)| applies.then_some(name)).collect();
+        if has(Flags::SORTS) {
             categories.extend(["@set", "@sortedset", "@list"]);
         } else if !matches!(self.run, Run::Container) && !self.is_about_connection() {
             categories.extend(self.group.category());
-        }
-        if self.flags.has(Flags::KEYSPACE) {
-            categories.push("@keyspace");
-        }
-        let is_admin = self.flags.has(Flags::ADMIN) || self.flags.has(Flags::ADMIN_CATEGORY);
-        if is_admin {
-            categories.push("@admin");
-        }
-        if is_admin || self.flags.has(Flags::DANGEROUS) {
-            categories.push("@dangerous");
-        }
-        if self.flags.has(Flags::PUBSUB) {
-            categories.push("@pubsub");
-        }
-        if self.flags.has(Flags::CONNECTION) {
-            categories.push("@connection");
-        }
-        categories.push(if self.flags.has(Flags::FAST) { "@fast" } else { "@slow" });
-        if self.flags.has(Flags::BLOCKING) {
-            categories.push("@blocking");
         }
         categories.compact_sort_by_key(|category| CATEGORIES.iter().position(|known| known == category));
         categories.extend(self.module_kind().filter(|_| !self.run.is_container()).map(|kind| kind.info().category));

@@ -32,10 +32,7 @@ impl CommandStats {
         self.rejected += other.rejected;
         self.failed += other.failed;
         if let Some(theirs) = &other.latency {
-            match &mut self.latency {
-                Some(ours) => ours.add(theirs),
-                None => self.latency = Some(theirs.clone()),
-            }
+            self.latency.get_or_insert_with(Durations::new).add(theirs);
         }
     }
 }

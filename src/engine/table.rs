@@ -292,16 +292,17 @@ impl CommandTable {
 
     /// `container|sub` or a plain name, as COMMAND INFO and LATENCY HISTOGRAM take them.
     pub fn find_full(&self, name: &[u8]) -> Option<CommandId> {
-        match name.iter().position(|b| *b == b'|') {
-            None => self.find(name),
-            Some(at) => self.find_sub(self.find(&name[..at])?, &name[at + 1..]),
-        }
+        self.find_among(&self.names, name)
     }
 
     /// Like [`CommandTable::find_full`], by the names that the rows have, whatever `rename-command` says.
     pub fn find_by_own_name(&self, name: &[u8]) -> Option<CommandId> {
-        let mut parts = name.splitn(2, |byte| *byte == b'|');
-        let command = self.own_names.as_ref().unwrap_or(&self.names).find(parts.next()?)?;
+        self.find_among(self.own_names.as_ref().unwrap_or(&self.names), name)
+    }
+
+    fn find_among(&self, names: &Names, full_name: &[u8]) -> Option<CommandId> {
+        let mut parts = full_name.splitn(2, |byte| *byte == b'|');
+        let command = names.find(parts.next()?)?;
         parts.next().map_or(Some(command), |sub| self.find_sub(command, sub))
     }
 

@@ -285,8 +285,7 @@ fn slot_of(queue: &[Queued]) -> Option<Slot> {
 
 /// EXEC of a transaction that needs memory while there is none left.
 pub fn out_of_memory() -> CommandError {
-    let reason = CommandError::OutOfMemory.text();
-    CommandError::formatted(format!("EXECABORT Transaction discarded because of: {reason}"))
+    discarded(&CommandError::OutOfMemory)
 }
 
 /// A transaction on its way to the core that runs it.
@@ -414,8 +413,7 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     if exec.caller.is_slot_open
         && let Err(error) = routing::judge_transaction(core, &exec.caller, &exec.queue)
     {
-        exec.end_watches(core);
-        execute::refuse(core, Some(exec.command), &error, output);
+        refuse_late(core, exec, &error, output);
         return Ran::ToItsEnd;
     }
     if !exec.end_watches(core) {
@@ -470,8 +468,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     }
     if is_aborted {
         output.clear();
-        let reason = core.memory.work.refusal();
-        let error = CommandError::formatted(format!("EXECABORT Transaction discarded because of: {}", reason.text()));
+        let error = discarded(&core.memory.work.refusal());
         execute::refuse(core, None, &error, output);
     }
     let Some(place) = stands_at.filter(|_| !is_aborted) else {

@@ -154,13 +154,10 @@ impl Watches {
         let Some(watching) = self.by_client.remove(&client_id) else { return };
         for Watched { db, key, .. } in watching.by_slot.into_values().flatten() {
             keyspace.unmark(db, &key);
-            let key = Key::new(&key);
-            if let Some(clients) = self.by_key.get_mut(db, key) {
+            self.by_key.remove_if(db, Key::new(&key), |clients| {
                 clients.retain(|other| *other != client_id);
-                if clients.is_empty() {
-                    self.by_key.remove(db, key);
-                }
-            }
+                clients.is_empty()
+            });
         }
         self.by_client.shrink_if_sparse();
     }

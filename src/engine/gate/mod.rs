@@ -370,7 +370,7 @@ fn clip(bytes: &[u8], length: usize) -> &[u8] {
 /// The checks that do not depend on the keys.
 #[inline]
 fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    if spec.flags.has(Flags::PROTECTED) && !debug_allowed(core, client) {
+    if spec.flags.has(Flags::PROTECTED) && !core.config.enable_debug_command.allows(client.is_local()) {
         return Some(CommandError::text_static(
             "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it \
              from a local connection, otherwise you need to set this option in the configuration file, and then \
@@ -420,10 +420,6 @@ fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError
         spec.name.as_bytes(),
         "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
     ))
-}
-
-fn debug_allowed(core: &Core, client: &Client) -> bool {
-    core.config.enable_debug_command.allows(client.is_local())
 }
 
 /// Where a command runs if its keys do not decide it.

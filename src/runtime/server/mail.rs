@@ -11,7 +11,7 @@ use super::work::Work;
 use super::writers;
 use super::{CoreServer, PREFETCH_MIN, exec, reruns, resting};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::Core;
 use crate::engine::core::{Effect, StateUpdate};
@@ -153,6 +153,7 @@ impl CoreServer {
     }
 
     pub(super) fn handle_message(&mut self, from: CoreId, message: Message) {
+        let here = self.core.id;
         match message {
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
@@ -191,13 +192,9 @@ impl CoreServer {
             Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
             Message::Evict(client) => evict_client(self, client),
-            Message::Unwatch { client_id } => {
-                let here = CoreSet::of(self.core.id);
-                self.departures().unwatch(client_id, here);
-            }
+            Message::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, here, client_id),
             Message::EndWait { client_id, sequence } => {
-                let owner = self.core.id;
-                blocking::remove_copy(&mut self.core, owner, client_id, sequence);
+                blocking::remove_copy(&mut self.core, here, client_id, sequence)
             }
             Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
             Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),

@@ -12,9 +12,9 @@
 
 use std::f64::consts::LN_2;
 
-use super::pages::{Paged, Pages, allocate, allocate_declared};
+use super::pages::{Paged, Pages, allocate};
 use super::stored::{Fields, Header, write_header};
-use super::{ChunkError, Damage, Dumped, Field, FilterError, HasRoom, TypeInfo};
+use super::{Damage, Field, FilterError, HasRoom, TypeInfo};
 use crate::base::murmur::{murmur2, murmur64a};
 
 /// Options: the bits are not rounded up to a power of two, the hashes have 64 bits, the filter does not grow. Filters
@@ -174,27 +174,6 @@ impl BloomFilter {
     fn is_sound(&self) -> bool {
         !self.layers.is_empty() && self.layers.iter().all(Layer::is_sound) && self.expansion() != Some(0)
     }
-
-    fn read_header(mut header: Header<'_>) -> Option<BloomFilter> {
-        let items_count = header.number(8)?;
-        let layers_count = header.number(4)?;
-        let (options, expansion) = (header.number(4)? as u32, header.number(4)? as u32);
-        let mut layer = || {
-            Some(Layer {
-                bitmap: Pages::declared(header.number(8)?.try_into().ok()?),
-                bits_count: header.number(8)?,
-                items_count: header.number(8)?,
-                error_rate: f64::from_bits(header.number(8)?),
-                bits_per_item: f64::from_bits(header.number(8)?),
-                hashes_count: header.number(4)? as u32,
-                capacity: header.number(8)?,
-                exponent: header.number(1)? as u8,
-            })
-        };
-        let layers = (0..layers_count).map(|_| layer()).collect::<Option<_>>()?;
-        Some(BloomFilter { layers, items_count, options, expansion })
-            .filter(|filter| header.0.is_empty() && filter.is_sound())
-    }
 }
 
 impl Paged for BloomFilter {
@@ -260,6 +239,27 @@ impl Paged for BloomFilter {
         Some(out)
     }
 
+    fn read_header(mut header: Header<'_>) -> Option<BloomFilter> {
+        let items_count = header.number(8)?;
+        let layers_count = header.number(4)?;
+        let (options, expansion) = (header.number(4)? as u32, header.number(4)? as u32);
+        let mut layer = || {
+            Some(Layer {
+                bitmap: Pages::declared(header.number(8)?.try_into().ok()?),
+                bits_count: header.number(8)?,
+                items_count: header.number(8)?,
+                error_rate: f64::from_bits(header.number(8)?),
+                bits_per_item: f64::from_bits(header.number(8)?),
+                hashes_count: header.number(4)? as u32,
+                capacity: header.number(8)?,
+                exponent: header.number(1)? as u8,
+            })
+        };
+        let layers = (0..layers_count).map(|_| layer()).collect::<Option<_>>()?;
+        Some(BloomFilter { layers, items_count, options, expansion })
+            .filter(|filter| header.0.is_empty() && filter.is_sound())
+    }
+
     fn from_fields(fields: &mut Fields<'_>) -> Result<BloomFilter, Damage> {
         let items_count = fields.unsigned()?;
         let layers_count: u32 = fields.unsigned()?;
@@ -279,19 +279,5 @@ impl Paged for BloomFilter {
         let layers = (0..layers_count).map(|_| layer()).collect::<Result<_, Damage>>()?;
         let filter = BloomFilter { layers, items_count, options, expansion };
         if filter.is_sound() { Ok(filter) } else { Err("the sizes of a Bloom filter do not fit together") }
-    }
-}
-
-impl Dumped for BloomFilter {
-    fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<BloomFilter, FilterError> {
-        allocate_declared(BloomFilter::read_header(Header(header)).ok_or(FilterError::Invalid)?, has_room)
-    }
-
-    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
-        self.read_chunk(iterator)
-    }
-
-    fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {
-        self.write_chunk(offset, chunk)
     }
 }

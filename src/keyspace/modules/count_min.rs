@@ -114,10 +114,6 @@ impl Paged for CountMinSketch {
         head.into_iter().map(Field::Unsigned).chain([Field::Blob(self.counters.len())]).collect()
     }
 
-    fn header(&self) -> Option<Vec<u8>> {
-        None
-    }
-
     fn from_fields(fields: &mut Fields<'_>) -> Result<CountMinSketch, Damage> {
         let (width, depth) = (fields.unsigned()?, fields.unsigned()?);
         let sketch =

@@ -13,9 +13,9 @@
 use std::mem::swap;
 use std::ops::Range;
 
-use super::pages::{Paged, Pages, allocate, allocate_declared};
+use super::pages::{Paged, Pages, allocate};
 use super::stored::{Fields, Header, write_header};
-use super::{ChunkError, Damage, Dumped, Field, FilterError, HasRoom, TypeInfo};
+use super::{Damage, Field, FilterError, HasRoom, TypeInfo};
 use crate::base::murmur::murmur64a;
 use crate::keyspace::trail::Trail;
 
@@ -262,27 +262,6 @@ impl CuckooFilter {
             && self.tables.iter().all(is_whole)
             && self.tables.array_windows().all(follows)
     }
-
-    fn read_header(mut header: Header<'_>) -> Option<CuckooFilter> {
-        let items_count = header.number(8)?;
-        let first_buckets_count = header.number(8)?;
-        let deletions_count = header.number(8)?;
-        let tables_count = u16::try_from(header.number(8)?).ok()?;
-        let bucket_size = u8::try_from(header.number(2)?).ok()?;
-        let (iterations_max, expansion) = (header.number(2)? as u16, header.number(2)? as u16);
-        let table = |number: u16| {
-            let buckets_count = first_buckets_count.checked_mul(u64::from(expansion).checked_pow(number.into())?)?;
-            Some(Table {
-                buckets_count,
-                bucket_size,
-                places: Pages::declared(Table::bytes(buckets_count, bucket_size)?),
-            })
-        };
-        let tables = (0..tables_count).map(table).collect::<Option<_>>()?;
-        let filter =
-            CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion, trail: Trail::default() };
-        (header.0.is_empty() && filter.is_sound()).then_some(filter)
-    }
 }
 
 impl Paged for CuckooFilter {
@@ -343,6 +322,27 @@ impl Paged for CuckooFilter {
         Some(out)
     }
 
+    fn read_header(mut header: Header<'_>) -> Option<CuckooFilter> {
+        let items_count = header.number(8)?;
+        let first_buckets_count = header.number(8)?;
+        let deletions_count = header.number(8)?;
+        let tables_count = u16::try_from(header.number(8)?).ok()?;
+        let bucket_size = u8::try_from(header.number(2)?).ok()?;
+        let (iterations_max, expansion) = (header.number(2)? as u16, header.number(2)? as u16);
+        let table = |number: u16| {
+            let buckets_count = first_buckets_count.checked_mul(u64::from(expansion).checked_pow(number.into())?)?;
+            Some(Table {
+                buckets_count,
+                bucket_size,
+                places: Pages::declared(Table::bytes(buckets_count, bucket_size)?),
+            })
+        };
+        let tables = (0..tables_count).map(table).collect::<Option<_>>()?;
+        let filter =
+            CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion, trail: Trail::default() };
+        (header.0.is_empty() && filter.is_sound()).then_some(filter)
+    }
+
     fn from_fields(fields: &mut Fields<'_>) -> Result<CuckooFilter, Damage> {
         let tables_count: u16 = fields.unsigned()?;
         let buckets_count: u64 = fields.unsigned()?;
@@ -356,19 +356,5 @@ impl Paged for CuckooFilter {
             CuckooFilter { tables, items_count, deletions_count, iterations_max, expansion, trail: Trail::default() };
         let is_sound = filter.is_sound() && filter.buckets_count() == buckets_count;
         if is_sound { Ok(filter) } else { Err("the sizes of a cuckoo filter do not fit together") }
-    }
-}
-
-impl Dumped for CuckooFilter {
-    fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<CuckooFilter, FilterError> {
-        allocate_declared(CuckooFilter::read_header(Header(header)).ok_or(FilterError::Invalid)?, has_room)
-    }
-
-    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
-        self.read_chunk(iterator)
-    }
-
-    fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {
-        self.write_chunk(offset, chunk)
     }
 }

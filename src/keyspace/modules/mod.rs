@@ -96,7 +96,9 @@ trait ModuleType: Clone + Send {
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool;
 
     /// See [`ModuleValue::next_chunk`].
-    fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)>;
+    fn next_chunk(&self, _iterator: usize) -> Option<(usize, Vec<u8>)> {
+        None
+    }
 
     /// Checks the fields of a stored value, and returns the loader that takes its blobs. A type has either this or
     /// a [`ModuleType::record_loader`].

@@ -4,7 +4,7 @@
 
 use std::mem::take;
 
-use super::stored::Fields;
+use super::stored::{Fields, Header};
 use super::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
@@ -187,7 +187,14 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
     fn fields(&self) -> Vec<Field>;
 
     /// The header of SCANDUMP, if the type has that command.
-    fn header(&self) -> Option<Vec<u8>>;
+    fn header(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Reads and checks a header of SCANDUMP. The arrays are only declared.
+    fn read_header(_header: Header<'_>) -> Option<Self> {
+        None
+    }
 
     /// Reads and checks the stored fields. The arrays are only declared.
     fn from_fields(fields: &mut Fields<'_>) -> Result<Self, Damage>;
@@ -218,13 +225,6 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
         copy
     }
 
-    /// Fills the declared arrays with zeros.
-    fn allocate(&mut self) {
-        for number in 0..self.arrays_count() {
-            *self.array_mut(number) = Pages::zeroed(self.array(number).len);
-        }
-    }
-
     /// The array that has this offset among the bytes of all arrays, and the offset in it.
     fn locate(&self, mut offset: usize) -> Option<(usize, usize)> {
         for (number, array) in self.arrays().enumerate() {
@@ -234,25 +234,6 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
             }
         }
         None
-    }
-
-    /// The next iterator and the bytes for SCANDUMP, which are of one array. The iterator 0 gives the header. Any other is
-    /// one more than the offset of the next chunk.
-    fn read_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
-        let Some(offset) = iterator.checked_sub(1) else { return Some((1, self.header()?)) };
-        let (number, offset) = self.locate(offset)?;
-        let mut chunk = Vec::new();
-        self.array(number).read(offset, CHUNK_BYTES_MAX, &mut chunk);
-        Some((iterator + chunk.len(), chunk))
-    }
-
-    fn write_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {
-        let (number, offset) = self.locate(offset).ok_or(ChunkError::Offset)?;
-        if chunk.len() > self.array(number).len - offset {
-            return Err(ChunkError::Length);
-        }
-        self.array_mut(number).write(offset, chunk);
-        Ok(())
     }
 }
 
@@ -317,7 +298,7 @@ impl<T: Paged> ModuleType for Box<T> {
     }
 
     fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
-        self.read_chunk(iterator)
+        self.chunk(iterator)
     }
 
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
@@ -368,6 +349,38 @@ pub trait Dumped: Collection {
     fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError>;
 }
 
+impl<T: Paged> Dumped for T {
+    fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<T, FilterError> {
+        let mut value = T::read_header(Header(header)).ok_or(FilterError::Invalid)?;
+        if !has_room(value.arrays_bytes()) {
+            return Err(FilterError::NoMemory);
+        }
+        for number in 0..value.arrays_count() {
+            *value.array_mut(number) = Pages::zeroed(value.array(number).len);
+        }
+        Ok(value)
+    }
+
+    /// The next iterator and the bytes for SCANDUMP, which are of one array. The iterator 0 gives the header. Any other is
+    /// one more than the offset of the next chunk.
+    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+        let Some(offset) = iterator.checked_sub(1) else { return Some((1, self.header()?)) };
+        let (number, offset) = self.locate(offset)?;
+        let mut chunk = Vec::new();
+        self.array(number).read(offset, CHUNK_BYTES_MAX, &mut chunk);
+        Some((iterator + chunk.len(), chunk))
+    }
+
+    fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {
+        let (number, offset) = self.locate(offset).ok_or(ChunkError::Offset)?;
+        if chunk.len() > self.array(number).len - offset {
+            return Err(ChunkError::Length);
+        }
+        self.array_mut(number).write(offset, chunk);
+        Ok(())
+    }
+}
+
 /// Says whether so many bytes may be allocated.
 pub type HasRoom<'a> = &'a mut dyn FnMut(usize) -> bool;
 
@@ -384,13 +397,4 @@ pub enum FilterError {
 /// Asks for room for an array of `bytes`, which is `None` after an overflow, and allocates it.
 pub(super) fn allocate(bytes: Option<usize>, has_room: HasRoom<'_>) -> Result<Pages, FilterError> {
     bytes.filter(|bytes| has_room(*bytes)).map(Pages::zeroed).ok_or(FilterError::NoMemory)
-}
-
-/// Asks for room for the declared arrays of a value, and allocates them.
-pub(super) fn allocate_declared<T: Paged>(mut value: T, has_room: HasRoom<'_>) -> Result<T, FilterError> {
-    if !has_room(value.arrays_bytes()) {
-        return Err(FilterError::NoMemory);
-    }
-    value.allocate();
-    Ok(value)
 }

@@ -103,3 +103,16 @@ impl Header<'_> {
 pub(super) fn write_header(numbers: &[(u64, usize)], out: &mut Vec<u8>) {
     numbers.iter().for_each(|(number, bytes)| out.extend_from_slice(&number.to_le_bytes()[..*bytes]));
 }
+
+/// Writes a blob that is `item` and a zero byte. `place` has an offset in the item.
+pub(super) fn write_terminated(item: &[u8], place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
+    let start = place.pop().unwrap_or(0);
+    let done = item.len().min(start.saturating_add(end.saturating_sub(out.len())));
+    out.extend_from_slice(&item[start..done]);
+    if done < item.len() {
+        place.push(done);
+        return false;
+    }
+    out.push(0);
+    true
+}

@@ -334,8 +334,4 @@ impl ModuleType for Box<Array> {
     fn write_blob(&self, _: usize, _: &mut BlobPlace, _: usize, _: &mut Vec<u8>) -> bool {
         true
     }
-
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
-    }
 }

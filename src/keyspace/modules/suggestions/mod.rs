@@ -13,6 +13,7 @@ mod tests;
 
 pub use best::FUZZY_BYTES_MAX;
 
+use super::stored::write_terminated;
 use super::{BlobPlace, Damage, Field, FieldSource, ModuleType, RecordLoader, TypeInfo};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
@@ -260,19 +261,7 @@ impl ModuleType for Box<Suggestions> {
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
         let suggestion = self.nth(number / 2);
         let blob = if number.is_multiple_of(2) { suggestion.text() } else { suggestion.payload() };
-        let start = place.pop().unwrap_or(0);
-        let done = blob.len().min(start.saturating_add(end.saturating_sub(out.len())));
-        out.extend_from_slice(&blob[start..done]);
-        if done < blob.len() {
-            place.push(done)
-        } else {
-            out.push(0)
-        }
-        done == blob.len()
-    }
-
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
+        write_terminated(blob, place, end, out)
     }
 
     fn record_loader(_: u16) -> Option<Box<dyn RecordLoader>> {

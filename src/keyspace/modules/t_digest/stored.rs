@@ -71,10 +71,6 @@ impl ModuleType for Box<TDigest> {
         unreachable!("a t-digest has no blobs")
     }
 
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
-    }
-
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
         Ok(Box::new(Loaded(Some(read(Fields(fields.iter()))?))))
     }

@@ -14,7 +14,7 @@ use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::modules::pages::Pages;
-use crate::keyspace::modules::stored::Fields;
+use crate::keyspace::modules::stored::{Fields, write_terminated};
 use crate::keyspace::modules::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::keyspace::trail::Trail;
 use crate::keyspace::{Collection, Object};
@@ -95,12 +95,8 @@ impl ModuleType for Box<TopK> {
         match number {
             0 => self.buckets.write_blob(place, end, out),
             1 => write_heap(self, place, end, out),
-            _ => write_item(&self.heap[number - FIRST_ITEM_BLOB].item, place, end, out),
+            _ => write_terminated(&self.heap[number - FIRST_ITEM_BLOB].item, place, end, out),
         }
-    }
-
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
     }
 
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
@@ -148,19 +144,6 @@ fn write_heap(sketch: &TopK, place: &mut BlobPlace, end: usize, out: &mut Vec<u8
             out.extend_from_slice(&word.to_le_bytes());
         }
     }
-    true
-}
-
-/// `place` has an offset in the item.
-fn write_item(item: &[u8], place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
-    let start = place.pop().unwrap_or(0);
-    let done = item.len().min(start.saturating_add(end.saturating_sub(out.len())));
-    out.extend_from_slice(&item[start..done]);
-    if done < item.len() {
-        place.push(done);
-        return false;
-    }
-    out.push(0);
     true
 }
 

@@ -359,10 +359,6 @@ impl ModuleType for Box<VectorSet> {
         stored::write_blob(self, number, place, end, out)
     }
 
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
-    }
-
     fn record_loader(_: u16) -> Option<Box<dyn RecordLoader>> {
         Some(Box::new(stored::SetLoader::default()))
     }

@@ -50,7 +50,7 @@ impl Node {
     /// A node of one element.
     pub fn of(new: Incoming<'_>) -> Node {
         if new.bytes.len() < PLAIN_MIN_BYTES {
-            return Node::packed(listpack_of(new.bytes));
+            return Node::packed(Listpack::single(new.bytes));
         }
         let bytes = DataBuffer::new(new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes)));
         Node { body: Body::Plain(Box::new(bytes)), count: 1, is_incompressible: false }
@@ -104,7 +104,7 @@ impl Node {
             // Files get a compressed node as it is.
             Body::Packed(listpack) if listpack.unportable_single().is_some() => None,
             Body::Packed(listpack) => Compressed::of(listpack),
-            Body::Plain(bytes) => Compressed::of(&listpack_of(bytes)),
+            Body::Plain(bytes) => Compressed::of(&Listpack::single(bytes)),
         };
         match compressed {
             Some(compressed) => self.body = Body::Compressed(Box::new(compressed)),
@@ -157,7 +157,7 @@ impl Node {
             Body::Packed(listpack) => std::mem::take(&mut **listpack),
             Body::Compressed(compressed) => compressed.expand(),
             Body::Plain(bytes) if bytes.len() >= HUGE_MIN_BYTES => return None,
-            Body::Plain(bytes) => listpack_of(bytes),
+            Body::Plain(bytes) => Listpack::single(bytes),
         };
         self.count = 0;
         Some(listpack)
@@ -373,13 +373,6 @@ impl Share for Node {
             Body::Compressed(_) | Body::Plain(_) => self.clone(),
         }
     }
-}
-
-/// A listpack of one element.
-fn listpack_of(bytes: &[u8]) -> Listpack {
-    let mut listpack = Listpack::new();
-    listpack.push_back(bytes);
-    listpack
 }
 
 /// The first or the last element.

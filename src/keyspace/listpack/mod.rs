@@ -242,12 +242,11 @@ impl Listpack {
         }
     }
 
-    /// Writes the bytes of a listpack of one string over what is in `out`.
-    pub fn write_single(string: &[u8], out: &mut Vec<u8>) {
+    /// A listpack of one string.
+    pub fn single(string: &[u8]) -> Listpack {
         let mut listpack = Listpack::new();
         listpack.push_back(string);
-        out.clear();
-        out.extend_from_slice(listpack.as_bytes());
+        listpack
     }
 
     /// The bytes of the format.
@@ -285,13 +284,6 @@ impl Listpack {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.len() == HEADER_BYTES + 1
-    }
-
-    /// Bytes that an element takes in a listpack: how collections reckon whether it fits.
-    pub fn element_bytes(bytes: &[u8]) -> usize {
-        let mut scratch = [0; SCRATCH_BYTES];
-        let size = encoded(&Needle::new(bytes).element, &mut scratch).size();
-        size + backlen_size(size)
     }
 
     /// The first element.

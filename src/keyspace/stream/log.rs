@@ -128,9 +128,14 @@ impl Log {
     /// The nodes that a dump writes, with their ids, in order.
     ///
     /// Trimming by id can leave the first node with deleted entries only. It is left out, because Redis 8 refuses it.
-    pub fn nodes(&self) -> impl ExactSizeIterator<Item = (StreamId, &Listpack)> {
+    pub fn nodes(&self) -> impl Iterator<Item = (StreamId, &Listpack)> {
+        self.nodes.iter().skip(self.nodes.len() - self.stored_nodes_count()).map(|(id, node)| (id, node.listpack()))
+    }
+
+    /// The number of [`Log::nodes`].
+    pub fn stored_nodes_count(&self) -> usize {
         let is_first_empty = self.nodes.iter().next().is_some_and(|(_, node)| node.live() == 0);
-        self.nodes.iter().skip(usize::from(is_first_empty)).map(|(id, node)| (id, node.listpack()))
+        self.nodes.len() - usize::from(is_first_empty)
     }
 
     /// The one of [`Log::nodes`] that follows the node with this id, or the first one.

@@ -264,11 +264,7 @@ impl Node {
 
     /// The element `elements` behind `at`.
     fn skip(&self, at: At, elements: u64) -> Option<At> {
-        let mut at = at;
-        for _ in 0..elements {
-            at = self.listpack.next(at)?;
-        }
-        Some(at)
+        (0..elements).try_fold(at, |at, _| self.listpack.next(at))
     }
 
     /// Do all counts agree with what is there?

@@ -37,8 +37,8 @@ impl Nodes {
     }
 
     /// Every node, from the first.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (StreamId, &Node)> {
-        Iter { nodes: self.runs.iter().flatten(), left: self.count }
+    pub fn iter(&self) -> impl Iterator<Item = (StreamId, &Node)> {
+        self.runs.iter().flatten().map(|(id, node)| (*id, node))
     }
 
     pub fn first_mut(&mut self) -> Option<(StreamId, &mut Node)> {
@@ -165,28 +165,6 @@ impl Share for Nodes {
         Nodes { runs: self.runs.iter_mut().map(Share::share).collect(), count: self.count }
     }
 }
-
-/// Nodes in order, which know how many they are.
-struct Iter<I> {
-    nodes: I,
-    left: usize,
-}
-
-impl<'a, I: Iterator<Item = &'a (StreamId, Node)>> Iterator for Iter<I> {
-    type Item = (StreamId, &'a Node);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (id, node) = self.nodes.next()?;
-        self.left -= 1;
-        Some((*id, node))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl<'a, I: Iterator<Item = &'a (StreamId, Node)>> ExactSizeIterator for Iter<I> {}
 
 #[cfg(test)]
 mod tests {

@@ -163,7 +163,7 @@ fn emptied() -> Log {
     [5, 9].into_iter().for_each(|ms| append(&mut log, id(ms, 0), &["f", "v"], UNLIMITED));
     log.delete([id(9, 0)].into_iter());
     log.trim(&Trim { to: Threshold::Id(id(7, 0)), whole_nodes: false, limit: 0 });
-    assert_eq!((log.len(), log.nodes_count(), log.nodes().len()), (0, 1, 0));
+    assert_eq!((log.len(), log.nodes_count(), log.stored_nodes_count()), (0, 1, 0));
     log
 }
 

@@ -93,6 +93,12 @@ pub(super) fn string_end(bytes: &[u8], at: usize) -> Result<u64, Stop> {
     (at as u64).checked_add(size).ok_or(Stop::Damage("a string announces more bytes than there can be"))
 }
 
+/// The end of the string at `at`, once all of it is there.
+pub(super) fn whole_string_end(bytes: &[u8], at: usize) -> Result<usize, Stop> {
+    let end = string_end(bytes, at)?;
+    usize::try_from(end).ok().filter(|end| *end <= bytes.len()).ok_or(Stop::More(end))
+}
+
 /// A string as it was stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Text<'a> {

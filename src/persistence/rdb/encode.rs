@@ -37,8 +37,6 @@ pub struct Encoder {
     dialect: Dialect,
     active_times: ActiveTimes,
     pub(super) compressor: Compressor,
-    /// A listpack for one large element.
-    scratch: Vec<u8>,
 }
 
 impl Encoder {
@@ -208,12 +206,7 @@ impl Encoder {
             }
             Part::Plain(bytes) => {
                 put_length(NODE_PACKED, out);
-                let mut scratch = std::mem::take(&mut self.scratch);
-                Listpack::write_single(bytes, &mut scratch);
-                self.string(&scratch, out);
-                scratch.clear();
-                scratch.shrink_to(SCRATCH_KEPT_MAX);
-                self.scratch = scratch;
+                self.listpack(&Listpack::single(bytes), out);
             }
         }
     }
@@ -287,7 +280,7 @@ impl Encoder {
     }
 
     fn stream(&mut self, stream: &Stream, form: StreamForm, out: &mut Vec<u8>) {
-        put_length(stream.log.nodes().len() as u64, out);
+        put_length(stream.log.stored_nodes_count() as u64, out);
         stream.log.nodes().for_each(|(id, listpack)| self.stream_node(id, listpack, out));
         put_stream_counters(stream, out);
         self.stream_groups(stream, form, GroupsPlace::default(), usize::MAX, out);
@@ -422,9 +415,6 @@ pub(super) fn put_compressed_head(compressed_bytes: usize, length: usize, out: &
     put_length(length as u64, out);
 }
 
-/// What a scratch buffer keeps from one value to the next.
-const SCRATCH_KEPT_MAX: usize = 64 << 10;
-
 fn type_in_version_10(value: Value<'_>) -> u8 {
     match value {
         Value::String(_) => STRING,
@@ -483,12 +473,12 @@ fn put_i64(value: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-fn put_id(id: StreamId, out: &mut Vec<u8>) {
+pub(super) fn put_id(id: StreamId, out: &mut Vec<u8>) {
     put_length(id.ms, out);
     put_length(id.seq, out);
 }
 
-fn id_bytes(id: StreamId) -> [u8; 16] {
+pub(super) fn id_bytes(id: StreamId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
 }
 

@@ -3,7 +3,7 @@
 //! The scan looks at lengths only and makes nothing. It stops where bytes are missing and goes on there once they have come,
 //! so that a value of any size is passed over once.
 
-use Part::{ArrayElements, ArrayValue, Bytes, Fields, Length, Repeat, Score, String};
+use Part::{ArrayElements, ArrayValue, Bytes, Fields, Length, Repeat, Score, Sequence, String};
 
 use super::array;
 use super::cursor::{Stop, length, string_end};
@@ -20,6 +20,8 @@ pub(super) enum Part {
     Score,
     /// A length, and that many times these parts.
     Repeat(&'static [Part]),
+    /// These parts, once.
+    Sequence(&'static [Part]),
     /// The fields of a module, up to their end.
     Fields,
     /// The head of an array, and as many indexes and values as it announces.
@@ -44,6 +46,12 @@ const CONSUMERS: Part = Repeat(&[String, TIME, OWN_PENDING]);
 const CONSUMERS_3: Part = Repeat(&[String, TIME, TIME, OWN_PENDING]);
 /// Name; idempotent ids, each with the id of its entry.
 const PRODUCERS: Part = Repeat(&[String, Repeat(&[String, Length, Length])]);
+/// Length, last id, first id, greatest deleted id, entries added.
+const COUNTERS: Part = Sequence(&[Length; 8]);
+const GROUPS_3: Part = Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]);
+const GROUPS_5: Part = Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3, OWN_PENDING]);
+/// Two limits, the producers, two counters.
+const IDEMPOTENCY: Part = Sequence(&[Length, Length, PRODUCERS, Length, Length]);
 
 /// Whether a value of this type is stored as a single string.
 #[inline]
@@ -71,64 +79,10 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
         HASH_TEMPLATE => &[Length],
         // Nodes, length, last id; groups: name, last id, what waits, consumers.
         STREAM => &[NODES, Length, Length, Length, Repeat(&[String, Length, Length, PENDING, CONSUMERS])],
-        STREAM_2 => &[
-            NODES,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS]),
-        ],
-        STREAM_3 => &[
-            NODES,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]),
-        ],
-        STREAM_4 => &[
-            NODES,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]),
-            Length,
-            Length,
-            PRODUCERS,
-            Length,
-            Length,
-        ],
-        STREAM_5 => &[
-            NODES,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Length,
-            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3, OWN_PENDING]),
-            Length,
-            Length,
-            PRODUCERS,
-            Length,
-            Length,
-        ],
+        STREAM_2 => &[NODES, COUNTERS, Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS])],
+        STREAM_3 => &[NODES, COUNTERS, GROUPS_3],
+        STREAM_4 => &[NODES, COUNTERS, GROUPS_3, IDEMPOTENCY],
+        STREAM_5 => &[NODES, COUNTERS, GROUPS_5, IDEMPOTENCY],
         _ => return None,
     })
 }
@@ -221,6 +175,11 @@ impl Scan {
                     continue;
                 }
                 ArrayValue => reach(array::value_end(bytes, *at)?)?,
+                Sequence(parts) => {
+                    frame.next += 1;
+                    self.frames.push(Frame { parts, next: 0, left: 1 });
+                    continue;
+                }
                 Repeat(_) | ArrayElements => {
                     let (parts, (count, end)) = match part {
                         Repeat(parts) => (*parts, length(bytes, *at)?),

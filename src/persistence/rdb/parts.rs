@@ -62,8 +62,10 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
         Value::Object(Object::Set(set)) if matches!(set.form(), SetForm::Large(_)) => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::SortedSet(set)) if set.listpack().is_none() => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::List(list)) => (list.parts_len(), NODES_MIN),
-        Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => (stream.log.nodes().len(), 0),
-        Value::Object(Object::Stream(stream)) => (stream.log.nodes().len(), NODES_MIN),
+        Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => {
+            (stream.log.stored_nodes_count(), 0)
+        }
+        Value::Object(Object::Stream(stream)) => (stream.log.stored_nodes_count(), NODES_MIN),
         Value::Object(Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::Module(_))
         | Value::String(_) => return None,
     };

@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 
 use super::checksum::Checksum;
-use super::cursor::{Cursor, Stop, length, string_end};
+use super::cursor::{Cursor, Stop, length, string_end, whole_string_end};
 use super::error::RdbError;
 use super::grammar::{Part, Scan, is_one_string, opcode_parts, value_parts};
 use super::module::{self, TypeId};
@@ -423,21 +423,15 @@ impl<'w> Batch<'_, 'w> {
         Ok(item)
     }
 
-    /// Where the key of the value at `at` ends, once it is in the window.
-    fn key_end(&self, at: usize) -> Result<usize, Stop> {
-        let end = string_end(self.window, at + 1)?;
-        usize::try_from(end).ok().filter(|end| *end <= self.window.len()).ok_or(Stop::More(end))
-    }
-
     /// The type of the module's value at `at`.
     #[cold]
     fn module_type(&self, at: usize) -> Result<TypeId, Stop> {
-        Ok(TypeId(length(self.window, self.key_end(at)?)?.0))
+        Ok(TypeId(length(self.window, whole_string_end(self.window, at + 1)?)?.0))
     }
 
     /// The error for a value of the type `kind` at `at`, once its key is in the window.
     fn unsupported_value(&self, kind: u8, at: usize) -> Halt {
-        let key_end = match self.key_end(at) {
+        let key_end = match whole_string_end(self.window, at + 1) {
             Ok(end) => end,
             Err(stop) => return stop.into(),
         };

@@ -14,8 +14,8 @@
 //! released entries, and the state goes into an auxiliary field, the fact. It follows the value, and counts as part of
 //! it here. Other servers skip it in a file, and do not look at it in a payload.
 
-use super::cursor::{Cursor, Stop, string_end};
-use super::encode::{Encoder, put_length};
+use super::cursor::{Cursor, Stop, whole_string_end};
+use super::encode::{Encoder, id_bytes, put_id, put_length};
 use super::error::RdbError;
 use super::file;
 use super::types::OP_AUX;
@@ -38,10 +38,7 @@ pub(super) fn stand_in_name(group: &Group) -> Vec<u8> {
 
 pub(super) fn put_released(group: &Group, out: &mut Vec<u8>) {
     put_length(group.released().len() as u64, out);
-    for id in group.released() {
-        out.extend_from_slice(&id.ms.to_be_bytes());
-        out.extend_from_slice(&id.seq.to_be_bytes());
-    }
+    group.released().for_each(|id| out.extend_from_slice(&id_bytes(id)));
 }
 
 pub(super) fn read_released(cursor: &mut Cursor<'_>) -> Result<Vec<StreamId>, RdbError> {
@@ -62,8 +59,7 @@ pub(super) fn put_idempotency(log: &Log, out: &mut Vec<u8>) {
         put_length(producer.ids().len() as u64, out);
         for (id, entry) in producer.ids() {
             encoder.string(id, out);
-            put_length(entry.ms, out);
-            put_length(entry.seq, out);
+            put_id(entry, out);
         }
     }
     put_length(state.added_count, out);
@@ -107,16 +103,12 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
 
 /// Returns where a stream of type 19 ends in a file: after its fact if one stands at `at`, else at `at`.
 pub(super) fn end_with_fact(bytes: &[u8], at: usize) -> Result<usize, Stop> {
-    let end_of_string = |at: usize| {
-        let end = string_end(bytes, at)?;
-        usize::try_from(end).ok().filter(|end| *end <= bytes.len()).ok_or(Stop::More(end))
-    };
     if *bytes.get(at).ok_or(Stop::More(at as u64 + 1))? != OP_AUX {
         return Ok(at);
     }
-    let name_end = end_of_string(at + 1)?;
+    let name_end = whole_string_end(bytes, at + 1)?;
     let is_fact = Cursor::new(&bytes[at + 1..name_end]).string().is_ok_and(|name| *name == *FACT.as_bytes());
-    if is_fact { end_of_string(name_end) } else { Ok(at) }
+    if is_fact { whole_string_end(bytes, name_end) } else { Ok(at) }
 }
 
 /// Reads the fact that may follow a stream of type 19.

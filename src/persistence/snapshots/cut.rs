@@ -60,10 +60,7 @@ impl CutPlan {
             compress: config.rdbcompression,
             dialect: Dialect::of(config),
             access: KeptAccess::of(config.maxmemory_policy),
-            switches_files: false,
-            begins_files: false,
-            feeds: false,
-            is_hurried: false,
+            ..CutPlan::default()
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
 use crate::keyspace::list::End;
 use crate::keyspace::listpack::{Digits, Element};
-use crate::keyspace::{Object, SnapshotEntry, StringValue, Value};
+use crate::keyspace::{Object, SnapshotEntry, Value};
 use crate::persistence::rdb::payload::{self, Partial};
 use crate::persistence::rdb::{Dialect, Encoder};
 use crate::resp::{write_head, write_request, write_word};
@@ -113,13 +113,8 @@ impl ValueWriter {
         let mut digits = Digits::new();
         let mut number = itoa::Buffer::new();
         let expiry = entry.expiry.map(UnixMillis::get);
-        let text = match entry.value {
-            Value::String(StringValue::Integer(integer)) => Some(digits.format(integer).as_bytes()),
-            Value::String(StringValue::Bytes(bytes)) => Some(bytes),
-            Value::String(StringValue::Shared(bytes)) => Some(&bytes[..]),
-            Value::Object(_) => None,
-        };
-        if let Some(text) = text {
+        if let Value::String(string) = entry.value {
+            let text = string.as_bytes(&mut digits);
             return match expiry {
                 None => write_request(out, [&b"SET"[..], entry.key, text].into_iter()),
                 Some(expiry) => {
@@ -287,11 +282,7 @@ impl ValueWriter {
         if self.ends.is_empty() {
             return;
         }
-        let words = (0..self.ends.len()).map(|at| {
-            let begin = at.checked_sub(1).and_then(|before| self.ends.get(before)).copied().unwrap_or(0);
-            self.words.get(begin..self.ends[at]).unwrap_or_default()
-        });
-        let all: Vec<&[u8]> = [name, key].into_iter().chain(words).collect();
+        let all: Vec<&[u8]> = [name, key].into_iter().chain(self.gathered_words()).collect();
         write_request(out, all.into_iter());
     }
 
@@ -300,8 +291,7 @@ impl ValueWriter {
         if let Value::Object(Object::Hash(hash)) = entry.value
             && hash.has_expiries()
         {
-            let begins = std::iter::once(&0).chain(&self.ends);
-            let fields = begins.zip(&self.ends).step_by(2).map(|(begin, end)| &self.words[*begin..*end]);
+            let fields = self.gathered_words().step_by(2);
             write_field_expiries(entry.key, fields.filter_map(|field| Some((field, hash.expiry(field)?))), out);
         }
     }
@@ -335,6 +325,11 @@ impl ValueWriter {
     fn word(&mut self, bytes: &[u8]) {
         self.words.extend_from_slice(bytes);
         self.ends.push(self.words.len());
+    }
+
+    fn gathered_words(&self) -> impl Iterator<Item = &[u8]> {
+        let begins = std::iter::once(&0).chain(&self.ends);
+        begins.zip(&self.ends).map(|(begin, end)| &self.words[*begin..*end])
     }
 }
 

@@ -103,8 +103,7 @@ fn collection(
         SET_INTSET => loaded(Some(set_of_intset(cursor, limits)?)),
         SORTED_SET_ZIPLIST => loaded(sorted_set_of(listpack_of_ziplist(cursor)?, cursor, limits)?),
         HASH_ZIPLIST => loaded(hash_of(listpack_of_ziplist(cursor)?, cursor, limits)?),
-        LIST_QUICKLIST => loaded(quicklist(cursor, limits, |_| Ok(NODE_PACKED), listpack_of_ziplist)?),
-        LIST_QUICKLIST_2 => loaded(quicklist(cursor, limits, |cursor| cursor.length(), listpack)?),
+        LIST_QUICKLIST | LIST_QUICKLIST_2 => loaded(quicklist(kind, cursor, limits)?),
         HASH_LISTPACK => loaded(hash_of(listpack(cursor)?, cursor, limits)?),
         SORTED_SET_LISTPACK => loaded(sorted_set_of(listpack(cursor)?, cursor, limits)?),
         SET_LISTPACK => loaded(set_of_listpack(listpack(cursor)?, cursor, limits)?),
@@ -204,11 +203,7 @@ fn set_of_intset(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Set, Rd
     if integers.len() as u64 <= limits.set.intset_entries {
         return Ok(Set::from_intset(integers));
     }
-    let mut set = Set::large();
-    integers.iter().for_each(|integer| {
-        set.add(Element::Integer(integer), limits.set);
-    });
-    Ok(set)
+    Ok(large_set(integers.iter().map(Element::Integer), limits))
 }
 
 fn set_of_listpack(listpack: Listpack, cursor: &Cursor<'_>, limits: &LoadLimits) -> Result<Option<Set>, RdbError> {
@@ -219,11 +214,13 @@ fn set_of_listpack(listpack: Listpack, cursor: &Cursor<'_>, limits: &LoadLimits)
     if listpack.len() as u64 <= limits.set.listpack_entries {
         return Ok(Some(Set::from_listpack(listpack)));
     }
+    Ok(Some(large_set(listpack.iter(), limits)))
+}
+
+fn large_set<'a>(members: impl Iterator<Item = Element<'a>>, limits: &LoadLimits) -> Set {
     let mut set = Set::large();
-    listpack.iter().for_each(|member| {
-        set.add(member, limits.set);
-    });
-    Ok(Some(set))
+    members.for_each(|member| _ = set.add(member, limits.set));
+    set
 }
 
 fn hash_of(listpack: Listpack, cursor: &Cursor<'_>, limits: &LoadLimits) -> Result<Option<Hash>, RdbError> {
@@ -305,30 +302,33 @@ fn list_of_ziplist(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Optio
     Ok((!listpack.is_empty()).then_some(list))
 }
 
-fn quicklist(
-    cursor: &mut Cursor<'_>,
-    limits: &LoadLimits,
-    mut container: impl FnMut(&mut Cursor<'_>) -> Result<u64, RdbError>,
-    mut packed: impl FnMut(&mut Cursor<'_>) -> Result<Listpack, RdbError>,
-) -> Result<Option<List>, RdbError> {
+fn quicklist(kind: u8, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<List>, RdbError> {
     let count = cursor.count(1)?;
     let mut list = List::large(limits.list);
     for _ in 0..count {
-        let start = cursor.clone();
-        match container(cursor)? {
-            NODE_PACKED => list.append_part(packed(cursor)?),
-            NODE_PLAIN => {
-                let element = cursor.string()?;
-                if element.is_empty() {
-                    return Err(start.error("a node of a list has no bytes"));
-                }
-                let shared = Some(Bytes::from(element.into_owned()));
-                let bytes = shared.clone().unwrap_or_default();
-                list.append_apart(Incoming { bytes: &bytes, shared });
-            }
-            _ => return Err(start.error("a node of a list is neither packed nor plain")),
+        match kind {
+            LIST_QUICKLIST => list.append_part(listpack_of_ziplist(cursor)?),
+            _ => list_node(cursor, &mut list)?,
         }
     }
     list.built(limits.list);
     Ok((!list.is_empty()).then_some(list))
+}
+
+/// Appends a node that says whether it is a listpack or one plain element.
+fn list_node(cursor: &mut Cursor<'_>, list: &mut List) -> Result<(), RdbError> {
+    let start = cursor.clone();
+    match cursor.length()? {
+        NODE_PACKED => list.append_part(listpack(cursor)?),
+        NODE_PLAIN => {
+            let element = cursor.string()?;
+            if element.is_empty() {
+                return Err(start.error("a node of a list has no bytes"));
+            }
+            let bytes = Bytes::from(element.into_owned());
+            list.append_apart(Incoming { bytes: &bytes, shared: Some(bytes.clone()) });
+        }
+        _ => return Err(start.error("a node of a list is neither packed nor plain")),
+    }
+    Ok(())
 }

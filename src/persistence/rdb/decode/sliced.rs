@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::hashes::Layout;
 use super::stream;
-use super::{LoadLimits, MEMBER_TWICE, listpack};
+use super::{LoadLimits, MEMBER_TWICE, list_node};
 use crate::base::account::Account;
 use crate::base::lzf;
 use crate::keyspace::hash::Hash;
-use crate::keyspace::list::{Incoming, List};
+use crate::keyspace::list::List;
 use crate::keyspace::modules::array::Array;
 use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader, RecordLoader};
 use crate::keyspace::packed_map::MapBuilder;
@@ -27,8 +27,8 @@ use crate::persistence::rdb::cursor::{Cursor, StoredString};
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::module::{self, Opened};
 use crate::persistence::rdb::types::{
-    ARRAY, HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET,
-    SORTED_SET_2, STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5,
+    ARRAY, HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, SET, SORTED_SET_2, STREAM, STREAM_2,
+    STREAM_3, STREAM_4, STREAM_5,
 };
 
 /// With fewer elements, or nodes of a list, a value is decoded at once.
@@ -278,21 +278,7 @@ impl Made {
                 let added = set.add(score, &member, AddRules::default(), limits.sorted_set);
                 matches!(added, Ok(Added::New(_)))
             }
-            Made::List(list) => {
-                match cursor.length()? {
-                    NODE_PACKED => list.append_part(listpack(cursor)?),
-                    NODE_PLAIN => {
-                        let element = cursor.string()?;
-                        if element.is_empty() {
-                            return Err(start.error("a node of a list has no bytes"));
-                        }
-                        let bytes = Bytes::from(element.into_owned());
-                        list.append_apart(Incoming { bytes: &bytes, shared: Some(bytes.clone()) });
-                    }
-                    _ => return Err(start.error("a node of a list is neither packed nor plain")),
-                }
-                true
-            }
+            Made::List(list) => return list_node(cursor, list),
             Made::Array(array) => return array::read_element(cursor, array),
             Made::Stream(_, stream) => {
                 let (id, listpack) = stream::node(cursor)?;
@@ -307,7 +293,7 @@ impl Made {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::list::End;
+    use crate::keyspace::list::{End, Incoming};
     use crate::keyspace::listpack::Element;
     use crate::keyspace::stream::{Group, NodeLimits, Pending, StreamId};
     use crate::keyspace::{Object, Value};

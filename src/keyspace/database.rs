@@ -91,8 +91,7 @@ impl Database {
 
     /// The table of a slot that has keys and is not hidden.
     pub fn shown_table(&self, slot: usize) -> Option<&SlotTable> {
-        let word = self.occupied.get(slot / GROUP_SLOTS)?;
-        self.table(slot).filter(|_| word >> (slot % GROUP_SLOTS) & 1 == 1)
+        self.table(slot).filter(|_| has_bit(&self.occupied, slot))
     }
 
     /// For changes that leave the numbers of keys and of volatile keys as they are.
@@ -193,7 +192,7 @@ impl Database {
         self.rare.update(before, now);
         if now.of(Class::EXPIRING_HASH) != before.of(Class::EXPIRING_HASH) {
             let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
-            let is_hidden = self.hidden.get(group).is_some_and(|word| word & bit != 0);
+            let is_hidden = has_bit(&self.hidden, slot);
             self.with_expiring_hashes.resize(GROUPS_COUNT, 0);
             set_bit(&mut self.with_expiring_hashes[group], bit, now.of(Class::EXPIRING_HASH) > 0 && !is_hidden);
         }
@@ -236,6 +235,10 @@ impl Database {
         next_bit(&self.occupied, from)
     }
 
+    pub fn occupied_slots(&self) -> impl Iterator<Item = usize> + Clone {
+        std::iter::successors(self.next_occupied(0), |slot| self.next_occupied(slot + 1))
+    }
+
     /// The first slot from `from` on that has keys with an expiry.
     pub fn next_volatile(&self, from: usize) -> Option<usize> {
         next_bit(&self.volatile, from)
@@ -251,14 +254,11 @@ impl Database {
 
     /// As `next_occupied`, with those that are hidden.
     pub fn next_held(&self, from: usize) -> Option<usize> {
-        let hidden = next_bit(&self.hidden_occupied, from);
-        match (self.next_occupied(from), hidden) {
-            (Some(shown), Some(hidden)) => Some(shown.min(hidden)),
-            (shown, hidden) => shown.or(hidden),
-        }
+        self.next_occupied(from).into_iter().chain(next_bit(&self.hidden_occupied, from)).min()
     }
 
     /// Keys of hidden slots.
+    #[cfg(test)]
     pub fn hidden_len(&self) -> u64 {
         self.hidden_len
     }
@@ -269,14 +269,9 @@ impl Database {
         if wanted == self.hidden {
             return false;
         }
-        let is_in = |words: &[u64], slot: usize| {
-            words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1)
-        };
-        let old = std::mem::take(&mut self.hidden);
         let held = std::iter::successors(self.next_held(0), |slot| self.next_held(slot + 1));
-        let changed: Vec<usize> = held.filter(|slot| is_in(&old, *slot) != is_in(&wanted, *slot)).collect();
+        let changed: Vec<usize> = held.filter(|slot| has_bit(&self.hidden, *slot) != has_bit(&wanted, *slot)).collect();
         // Each table goes out as what it was and comes in as what it is.
-        self.hidden = old;
         let tables: Vec<_> =
             changed.into_iter().map(|slot| (slot, self.replace_table(slot, SlotTable::default()))).collect();
         self.hidden_occupied.resize(wanted.len(), 0);
@@ -312,8 +307,8 @@ impl Database {
     pub fn overhead_bytes(&self) -> usize {
         let groups = self.len_by_group.len() + self.volatile_by_group.len();
         let bitmaps = (self.occupied.len() + self.volatile.len() + groups) * size_of::<u64>();
-        let occupied = std::iter::successors(self.next_occupied(0), |slot| self.next_occupied(slot + 1));
-        let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
+        let tables: usize =
+            self.occupied_slots().filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
         bitmaps + self.tables.memory_bytes() + tables
     }
 }
@@ -364,8 +359,7 @@ impl Database {
             if !table.is_empty() {
                 table.check(hasher);
             }
-            let is_set =
-                |words: &[u64]| words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1);
+            let is_set = |words: &[u64]| has_bit(words, slot);
             if is_set(&self.hidden) {
                 assert!(!is_set(&self.occupied) && !is_set(&self.volatile));
                 assert_eq!(is_set(&self.hidden_occupied), !table.is_empty());
@@ -385,6 +379,10 @@ impl Database {
 
 fn set_bit(word: &mut u64, bit: u64, on: bool) {
     *word = if on { *word | bit } else { *word & !bit };
+}
+
+fn has_bit(words: &[u64], slot: usize) -> bool {
+    words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1)
 }
 
 fn next_bit(words: &[u64], from: usize) -> Option<usize> {

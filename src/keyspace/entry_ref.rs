@@ -214,6 +214,11 @@ impl<'a> EntryRef<'a> {
         let header = self.header();
         size_class(header.used_bytes(self.key_len(header)))
     }
+
+    /// The bytes of the entry and of what its value has apart from it. `samples` limits the elements that are measured.
+    pub fn memory_bytes(self, samples: usize) -> usize {
+        self.allocated_bytes() + self.plain().map_or(0, |value| value.apart_bytes(samples))
+    }
 }
 
 /// The memory that an entry would take with a packed value whose body has so many bytes.

@@ -41,11 +41,6 @@ impl Keyspace {
         self.databases.iter_mut().for_each(|database| self.has_replaced_tables |= database.hide(slots));
     }
 
-    /// Keys of a database that are hidden.
-    pub fn hidden_len(&self, db: usize) -> u64 {
-        self.databases[db].hidden_len()
-    }
-
     /// From now on keys of this slot that change are noted, and of no other. No value is followed any more.
     pub fn note_touched_of(&mut self, slot: Option<Slot>) {
         self.recorder.take_if(|recorder| matches!(recorder, Recorder::Followed(_)));
@@ -105,9 +100,9 @@ impl Keyspace {
 
     /// An entry as it is, expired or not. Neither counts nor dates anything.
     pub fn entry_as_it_is(&self, db: usize, key: Key<'_>) -> Option<SnapshotEntry<'_>> {
-        let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
-        let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
-        Some(facts(db, key.slot, entry, self.holder(key.slot).packing.unpacker.value(entry), &self.access))
+        let holder = self.holder(key.slot);
+        let entry = holder.own_entry(db, key)?;
+        Some(facts(db, key.slot, entry, holder.packing.unpacker.value(entry), &self.access))
     }
 }
 
@@ -166,12 +161,12 @@ mod tests {
         keyspace.hide_slots(&[slot].into_iter().collect());
         set(&mut keyspace, "a", "1");
         set(&mut keyspace, "b", "2");
-        assert_eq!((keyspace.len(0), keyspace.hidden_len(0), keyspace.slot_len(0, slot)), (1, 1, 1));
+        assert_eq!((keyspace.len(0), keyspace.databases[0].hidden_len(), keyspace.slot_len(0, slot)), (1, 1, 1));
         assert!(keyspace.read(0, Key::new(b"a")).is_some());
         let mut seen = Vec::new();
         keyspace.for_each(0, &mut |_, key, _| seen.push(key.to_vec()));
         assert_eq!(seen, [b"b"]);
         keyspace.hide_slots(&SlotSet::new());
-        assert_eq!((keyspace.len(0), keyspace.hidden_len(0)), (2, 0));
+        assert_eq!((keyspace.len(0), keyspace.databases[0].hidden_len()), (2, 0));
     }
 }

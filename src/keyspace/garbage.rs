@@ -18,27 +18,22 @@ const SAMPLED_ENTRIES: usize = 8;
 const SAMPLES_OF_VALUE: usize = 5;
 
 /// When the memory of what was removed is given back.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Disposal {
     /// Before the call returns.
+    #[default]
     Now,
     /// In slices, by `Keyspace::free_slice`, unless that would be more work than freeing it at once.
     Background,
 }
 
 /// How what nobody asked to be removed is freed: the `lazyfree-lazy-...` settings.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LazyFree {
     /// Keys whose time has come.
     pub expired: Disposal,
     /// Values that a command replaces.
     pub replaced: Disposal,
-}
-
-impl Default for LazyFree {
-    fn default() -> LazyFree {
-        LazyFree { expired: Disposal::Now, replaced: Disposal::Now }
-    }
 }
 
 /// First in, first out.
@@ -193,7 +188,7 @@ pub fn stored_bytes(keyspace: &Keyspace, db: usize, key: Key<'_>) -> usize {
 
 /// Memory of an entry. A large collection is judged by some of its elements, the same ones each time.
 pub(super) fn entry_bytes(entry: EntryRef<'_>) -> u64 {
-    (entry.allocated_bytes() + entry.plain().map_or(0, |value| value.apart_bytes(SAMPLES_OF_VALUE))) as u64
+    entry.memory_bytes(SAMPLES_OF_VALUE) as u64
 }
 
 /// Memory of the entries in these tables, about: judged by some of them.
@@ -202,8 +197,7 @@ pub(super) fn estimate_bytes<'t>(tables: impl IntoIterator<Item = &'t SlotTable,
     let step = occupied.clone().count().div_ceil(SAMPLED_TABLES).max(1);
     let (mut sampled, mut bytes) = (0, 0);
     for table in occupied.clone().step_by(step) {
-        let entries = table.buckets().iter().flat_map(|bucket| bucket.entries());
-        for entry in entries.take(SAMPLED_ENTRIES) {
+        for entry in table.entries().take(SAMPLED_ENTRIES) {
             sampled += 1;
             bytes += entry_bytes(entry);
         }

@@ -84,15 +84,13 @@ impl IntSet {
         if width == 0 {
             return IntSet::new();
         }
-        let mut set = IntSet::new();
         let mut bytes = header(width, integers.len());
         match width {
             2 => bytes.extend(integers.iter().flat_map(|integer| (*integer as i16).to_le_bytes())),
             4 => bytes.extend(integers.iter().flat_map(|integer| (*integer as i32).to_le_bytes())),
             _ => bytes.extend(integers.iter().flat_map(|integer| integer.to_le_bytes())),
         }
-        set.put(bytes, integers.len());
-        set
+        IntSet { bytes: bytes.into() }
     }
 
     /// The bytes of the format; none for a set that never had an integer.
@@ -138,9 +136,7 @@ impl IntSet {
             integer = integer.wrapping_add_unsigned(distance);
             bytes.extend_from_slice(&integer.to_le_bytes()[..width]);
         }
-        let mut set = IntSet::new();
-        set.put(bytes, count);
-        set
+        IntSet { bytes: bytes.into() }
     }
 
     /// Bytes allocated.
@@ -295,14 +291,8 @@ impl IntSet {
         }
     }
 
-    fn put(&mut self, bytes: Vec<u8>, len: usize) {
-        self.bytes = bytes.into();
-        self.set_len(len);
-    }
-
     fn set_len(&mut self, len: usize) {
-        let count = u32::try_from(len).expect("sets keep intsets far below 2^32 integers");
-        self.bytes[4..8].copy_from_slice(&count.to_le_bytes());
+        self.bytes[4..8].copy_from_slice(&count_bytes(len));
     }
 
     /// Moves the allocations that `mover` picks.
@@ -333,12 +323,16 @@ fn search_in<const WIDTH: usize, T: Ord + Copy>(
     if integers.get(index).is_some_and(|bytes| read(*bytes) == wanted) { Ok(index) } else { Err(index) }
 }
 
-/// The header without the count, with room for so many integers behind it.
+/// The header, with room for so many integers behind it.
 fn header(width: usize, count: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + count * width);
     bytes.extend_from_slice(&(width as u32).to_le_bytes());
-    bytes.extend_from_slice(&[0; 4]);
+    bytes.extend_from_slice(&count_bytes(count));
     bytes
+}
+
+fn count_bytes(count: usize) -> [u8; 4] {
+    u32::try_from(count).expect("sets keep intsets far below 2^32 integers").to_le_bytes()
 }
 
 fn width_of(integer: i64) -> usize {

@@ -65,7 +65,7 @@ impl Keyspace {
     ) -> ScanCursor {
         let mut expired = Vec::new();
         let next = self.scan_entries(db, cursor, end_slot, count, &mut |slot, entry| {
-            if entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
+            if self.has_expired(entry) {
                 expired.push((slot, entry.key().to_vec()));
             } else {
                 visit(slot, entry.key(), entry.value_kind());
@@ -111,12 +111,8 @@ impl Keyspace {
 
     /// Visits all keys of a database that are not expired, in order of slots.
     pub fn for_each(&self, db: usize, visit: &mut dyn FnMut(Slot, &[u8], ValueKind)) {
-        let mut next = self.databases[db].next_occupied(0);
-        while let Some(slot) = next {
-            self.for_each_in_slot(db, slot_of(slot), usize::MAX, &mut |key, kind| {
-                visit(slot_of(slot), key, kind);
-            });
-            next = self.databases[db].next_occupied(slot + 1);
+        for slot in self.databases[db].occupied_slots().map(slot_of) {
+            self.for_each_in_slot(db, slot, usize::MAX, &mut |key, kind| visit(slot, key, kind));
         }
     }
 
@@ -125,21 +121,14 @@ impl Keyspace {
         let Some(table) = self.databases[db].table(slot.index()) else {
             return;
         };
-        table
-            .buckets()
-            .iter()
-            .flat_map(|bucket| bucket.entries())
-            .filter(|entry| !entry.expiry().is_some_and(|expiry| self.is_due(expiry)))
-            .take(limit)
-            .for_each(|entry| visit(entry.key(), entry.value_kind()));
+        let live = table.entries().filter(|entry| !self.has_expired(*entry));
+        live.take(limit).for_each(|entry| visit(entry.key(), entry.value_kind()));
     }
 
     /// The keys of a slot that have expired and are still there.
     pub fn expired_in_slot(&self, db: usize, slot: Slot) -> Vec<Vec<u8>> {
-        let table = self.databases[db].table(slot.index());
-        let entries = table.iter().flat_map(|table| table.buckets()).flat_map(|bucket| bucket.entries());
-        let expired = entries.filter(|entry| entry.expiry().is_some_and(|expiry| self.is_due(expiry)));
-        expired.map(|entry| entry.key().to_vec()).collect()
+        let entries = self.databases[db].table(slot.index()).into_iter().flat_map(SlotTable::entries);
+        entries.filter(|entry| self.has_expired(*entry)).map(|entry| entry.key().to_vec()).collect()
     }
 
     /// A key that is not expired, roughly each with the same probability; removes expired ones that it meets.
@@ -151,7 +140,7 @@ impl Keyspace {
             let place = table.random_entry(random)?;
             let entry = table.entry(place);
             let key = entry.key().to_vec();
-            if !entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
+            if !self.has_expired(entry) {
                 return Some(key);
             }
             if self.keeps_expired {
@@ -219,7 +208,7 @@ impl Keyspace {
     /// All keys of a slot, expired ones that nobody met yet included.
     pub fn slot_keys(&self, db: usize, slot: Slot) -> Vec<Box<[u8]>> {
         let Some(table) = self.databases[db].table(slot.index()) else { return Vec::new() };
-        table.buckets().iter().flat_map(|bucket| bucket.entries()).map(|entry| entry.key().into()).collect()
+        table.entries().map(|entry| entry.key().into()).collect()
     }
 
     /// Removes all keys of one slot; how many there were.

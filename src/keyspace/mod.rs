@@ -433,7 +433,15 @@ impl Keyspace {
         let hash = holder.hasher.hash(key.bytes);
         let place = holder.look(db, key, hash)?;
         holder.packing.unpacker.clear();
-        holder.info(db, key, place)
+        let entry = holder.databases[db].table(key.slot.index())?.entry(place);
+        let value = holder.packing.unpacker.value(entry);
+        Some(KeyInfo {
+            value,
+            expiry: entry.expiry().map(UnixMillis),
+            encoding_name: value.encoding_name(key.bytes.len(), entry.is_raw()),
+            idle_seconds: holder.access.idle_seconds(entry.access()),
+            frequency: holder.access.frequency(entry.access()),
+        })
     }
 
     /// Reads a value. Removes the key if it has expired, but counts nothing and does not update the access time.
@@ -457,9 +465,14 @@ impl Keyspace {
 
     #[inline]
     fn live_entry(&self, db: usize, key: Key<'_>) -> Option<EntryRef<'_>> {
-        let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
-        let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
-        (!entry.expiry().is_some_and(|expiry| self.is_due(expiry))).then_some(entry)
+        self.holder(key.slot).own_entry(db, key).filter(|entry| !self.has_expired(*entry))
+    }
+
+    /// The entry of a key in this core's own tables, also if it has expired.
+    #[inline]
+    fn own_entry(&self, db: usize, key: Key<'_>) -> Option<EntryRef<'_>> {
+        let table = self.databases[db].table(key.slot.index())?;
+        Some(table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?))
     }
 
     /// Loads what the search for these keys needs into the CPU's cache. This is worth it from about four keys on,
@@ -640,11 +653,8 @@ impl Keyspace {
         }
         for bytes in self.attention.marked(db, slot) {
             let key = Key::new(&bytes);
-            let hash = self.hasher.hash(key.bytes);
-            let table = self.databases[db].table(key.slot.index());
-            let found = table.and_then(|table| table.find(hash, key.bytes).map(|place| table.entry(place)));
-            if let Some(entry) = found.filter(|_| slot.is_none_or(|slot| slot == key.slot)) {
-                let is_due = entry.expiry().is_some_and(|expiry| self.is_due(expiry));
+            if let Some(entry) = self.own_entry(db, key).filter(|_| slot.is_none_or(|slot| slot == key.slot)) {
+                let is_due = self.has_expired(entry);
                 self.attention.note(db, key.bytes, if is_due { Happening::Lapsed } else { Happening::Changed });
             }
         }
@@ -676,10 +686,6 @@ impl Keyspace {
         self.databases.iter().map(Database::len).sum()
     }
 
-    pub fn is_empty(&self, db: usize) -> bool {
-        self.len(db) == 0
-    }
-
     /// How many keys have an expiry.
     pub fn volatile_len(&self, db: usize) -> u64 {
         self.databases[db].volatile_len()
@@ -698,11 +704,7 @@ impl Keyspace {
         let place = holder.look(db, key, hash)?;
         let table = holder.databases[db].table(key.slot.index())?;
         let entry = table.entry(place);
-        Some(
-            entry.allocated_bytes()
-                + entry.plain().map_or(0, |value| value.apart_bytes(samples))
-                + table.share_bytes(place),
-        )
+        Some(entry.memory_bytes(samples) + table.share_bytes(place))
     }
 
     /// The memory of a database's tables and directories in bytes, without the entries (MEMORY STATS). Visits every
@@ -712,8 +714,8 @@ impl Keyspace {
     }
 
     #[inline]
-    fn is_due(&self, expiry: i64) -> bool {
-        self.expiry_time.get() > expiry && !self.expires_nothing
+    fn has_expired(&self, entry: EntryRef<'_>) -> bool {
+        entry.expiry().is_some_and(|expiry| self.expiry_time.get() > expiry && !self.expires_nothing)
     }
 
     /// Like [`Keyspace::locate`], for readers. With `keeps_expired`, they leave an expired key where it is.
@@ -732,25 +734,13 @@ impl Keyspace {
     fn find(&mut self, db: usize, key: Key<'_>, hash: u64, removes_expired: bool) -> Option<EntryPlace> {
         let table = self.databases[db].table(key.slot.index())?;
         let place = table.find(hash, key.bytes)?;
-        if table.entry(place).expiry().is_some_and(|expiry| self.is_due(expiry)) {
+        if self.has_expired(table.entry(place)) {
             if removes_expired {
                 self.expire(db, key, place);
             }
             return None;
         }
         Some(place)
-    }
-
-    fn info(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<KeyInfo<'_>> {
-        let entry = self.databases[db].table(key.slot.index())?.entry(place);
-        let value = self.packing.unpacker.value(entry);
-        Some(KeyInfo {
-            value,
-            expiry: entry.expiry().map(UnixMillis),
-            encoding_name: value.encoding_name(key.bytes.len(), entry.is_raw()),
-            idle_seconds: self.access.idle_seconds(entry.access()),
-            frequency: self.access.frequency(entry.access()),
-        })
     }
 
     #[inline(always)]
@@ -791,10 +781,7 @@ impl Keyspace {
     /// [`Keyspace::dispose`], [`Keyspace::cut_out`] and [`Keyspace::put_in`].
     #[inline]
     fn changed(&mut self, db: usize, key: Key<'_>, dirty: u64) {
-        self.stats.dirty += dirty;
-        if self.touched.is_some() {
-            self.note_touched(db, key);
-        }
+        self.changed_aside(db, key, dirty);
         if self.attention.notes_changes() {
             search::after_change(self, db, key);
             let hash = self.mark_of(db, key.bytes);
@@ -804,6 +791,7 @@ impl Keyspace {
 
     /// Like [`Keyspace::changed`], for a change that neither WATCH nor waiting clients see: to the consumer groups of a
     /// stream.
+    #[inline]
     fn changed_aside(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
         if self.touched.is_some() {

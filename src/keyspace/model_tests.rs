@@ -387,7 +387,7 @@ fn one_slot_takes_tens_of_thousands_of_keys_and_gives_them_back() {
         }
     }
     check(&keyspace);
-    assert!(keyspace.is_empty(0));
+    assert_eq!(keyspace.len(0), 0);
     assert_eq!(keyspace.databases[0].overhead_bytes(), {
         let mut fresh = super::model_tests::keyspace(1);
         fresh.write(0, Key::new(b"x")).set_integer(1);

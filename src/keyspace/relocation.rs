@@ -45,8 +45,7 @@ impl Keyspace {
     pub fn estimate_bytes(&self) -> u64 {
         const SAMPLED_SLOTS: usize = 32;
         let estimates = self.databases.iter().filter(|database| database.len() > 0).map(|database| {
-            let slots = std::iter::successors(database.next_occupied(0), |slot| database.next_occupied(slot + 1));
-            let tables = slots.take(SAMPLED_SLOTS).filter_map(|slot| database.table(slot));
+            let tables = database.occupied_slots().take(SAMPLED_SLOTS).filter_map(|slot| database.table(slot));
             let keys_count: u64 = tables.clone().map(SlotTable::len).sum();
             let key_bytes = super::garbage::estimate_bytes(tables) / keys_count.max(1);
             (key_bytes + size_of::<usize>() as u64) * database.len()

@@ -82,7 +82,7 @@ impl Keyspace {
         let count = *left;
         let stopped = scan_table(table, cursor.hash, count, &self.hasher, &mut |entry| {
             *left = left.saturating_sub(1);
-            if !entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
+            if !self.has_expired(entry) {
                 visit(entry.key(), entry.value_kind());
             }
         });

@@ -8,7 +8,7 @@ use super::modules::json::{self, Json, Step, Text};
 use super::modules::{Field, ModuleKind};
 use super::packing::Packing;
 use super::scan::scan_table;
-use super::table::{EntryPlace, KeyHash, SlotTable};
+use super::table::{EntryPlace, SlotTable};
 use super::{Digits, Key, Keyspace, Object, Value, ValueKind};
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
@@ -265,8 +265,7 @@ struct Keys<'a>(&'a Keyspace);
 
 impl<'a> Keys<'a> {
     fn entry(&self, key: &[u8], slot: Slot) -> Option<EntryRef<'a>> {
-        let table = self.0.databases[0].table(slot.index())?;
-        Some(table.entry(table.find(self.0.hasher.hash(key), key)?))
+        self.0.own_entry(0, Key { bytes: key, slot })
     }
 }
 

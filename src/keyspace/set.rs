@@ -35,11 +35,12 @@ impl SetLimits {
 /// A set.
 #[derive(Clone, Debug, Default)]
 pub struct Set {
-    form: Form,
+    form: SetForm,
 }
 
+/// The form of a set.
 #[derive(Clone, Debug)]
-enum Form {
+pub enum SetForm {
     Integers(IntSet),
     /// In the order in which the members came.
     Small(Listpack),
@@ -49,17 +50,10 @@ enum Form {
 
 const _: () = assert!(size_of::<Set>() == 24);
 
-impl Default for Form {
+impl Default for SetForm {
     fn default() -> Self {
-        Form::Integers(IntSet::new())
+        SetForm::Integers(IntSet::new())
     }
-}
-
-/// The form of a set, for those that store it.
-pub enum SetForm<'a> {
-    Integers(&'a IntSet),
-    Small(&'a Listpack),
-    Large(&'a PackedMap),
 }
 
 impl Set {
@@ -85,7 +79,7 @@ impl Set {
     /// A set in the form in which it was stored. That a listpack has no member twice is the caller's to check.
     #[inline]
     pub fn from_intset(integers: IntSet) -> Set {
-        Set { form: Form::Integers(integers) }
+        Set { form: SetForm::Integers(integers) }
     }
 
     /// The union of sets of integers, if all are in that form and the result fits it too. It merges them, where adding the
@@ -93,7 +87,7 @@ impl Set {
     pub fn union_of_integers(sets: &[&Set], limits: SetLimits) -> Option<Set> {
         let mut union: Vec<i64> = Vec::new();
         for set in sets {
-            let Form::Integers(integers) = &set.form else { return None };
+            let SetForm::Integers(integers) = &set.form else { return None };
             if integers.len() * MERGED_RATIO_MAX < union.len() {
                 for integer in integers.iter() {
                     _ = union.binary_search(&integer).map_err(|place| union.insert(place, integer));
@@ -111,10 +105,10 @@ impl Set {
     /// The members of this set that are in all `others`, or without `are_common` in none of them. `None` unless all are sets of
     /// integers, and this one is within the limit of that form.
     pub fn filter_integers(&self, others: &[&Set], are_common: bool, limits: SetLimits) -> Option<Set> {
-        let Form::Integers(own) = &self.form else { return None };
+        let SetForm::Integers(own) = &self.form else { return None };
         let mut kept = (own.len() as u64 <= limits.intset_max()).then(|| own.to_vec())?;
         for other in others {
-            let Form::Integers(integers) = &other.form else { return None };
+            let SetForm::Integers(integers) = &other.form else { return None };
             if kept.len() * MERGED_RATIO_MAX < integers.len() {
                 kept.retain(|integer| integers.contains(*integer) == are_common);
             } else {
@@ -127,7 +121,7 @@ impl Set {
     /// See [`Set::from_intset`].
     #[inline]
     pub fn from_listpack(listpack: Listpack) -> Set {
-        Set { form: Form::Small(listpack) }
+        Set { form: SetForm::Small(listpack) }
     }
 
     /// A set of members that were stored one by one, in the form that Redis chooses for them when it loads them. `None`
@@ -169,24 +163,20 @@ impl Set {
 
     /// A set in the large form. The values of the map must be empty.
     pub fn from_map(map: PackedMap) -> Set {
-        Set { form: Form::Large(Box::new(map)) }
+        Set { form: SetForm::Large(Box::new(map)) }
     }
 
     #[inline]
-    pub fn form(&self) -> SetForm<'_> {
-        match &self.form {
-            Form::Integers(integers) => SetForm::Integers(integers),
-            Form::Small(listpack) => SetForm::Small(listpack),
-            Form::Large(map) => SetForm::Large(map),
-        }
+    pub fn form(&self) -> &SetForm {
+        &self.form
     }
 
     /// What OBJECT ENCODING answers.
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
-            Form::Integers(_) => "intset",
-            Form::Small(_) => "listpack",
-            Form::Large(_) => "hashtable",
+            SetForm::Integers(_) => "intset",
+            SetForm::Small(_) => "listpack",
+            SetForm::Large(_) => "hashtable",
         }
     }
 
@@ -194,58 +184,58 @@ impl Set {
     #[inline]
     pub fn len(&self) -> usize {
         match &self.form {
-            Form::Integers(integers) => integers.len(),
-            Form::Small(listpack) => listpack.len(),
-            Form::Large(map) => map.len(),
+            SetForm::Integers(integers) => integers.len(),
+            SetForm::Small(listpack) => listpack.len(),
+            SetForm::Large(map) => map.len(),
         }
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
         match &self.form {
-            Form::Integers(integers) => integers.is_empty(),
-            Form::Small(listpack) => listpack.is_empty(),
-            Form::Large(map) => map.is_empty(),
+            SetForm::Integers(integers) => integers.is_empty(),
+            SetForm::Small(listpack) => listpack.is_empty(),
+            SetForm::Large(map) => map.is_empty(),
         }
     }
 
     /// Whether it has the large form, and so many members that no other would hold them.
     pub fn is_beyond_small_forms(&self, limits: SetLimits) -> bool {
         let small_max = limits.intset_max().max(limits.listpack_entries);
-        matches!(self.form, Form::Large(_)) && self.len() as u64 > small_max
+        matches!(self.form, SetForm::Large(_)) && self.len() as u64 > small_max
     }
 
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         match &self.form {
-            Form::Integers(integers) => integers.memory_bytes(),
-            Form::Small(listpack) => listpack.memory_bytes(),
-            Form::Large(map) => size_of::<PackedMap>() + map.memory_bytes(samples),
+            SetForm::Integers(integers) => integers.memory_bytes(),
+            SetForm::Small(listpack) => listpack.memory_bytes(),
+            SetForm::Large(map) => size_of::<PackedMap>() + map.memory_bytes(samples),
         }
     }
 
     /// Allocations, about.
     pub fn free_effort(&self) -> usize {
         match &self.form {
-            Form::Integers(_) | Form::Small(_) => 1,
-            Form::Large(map) => map.free_effort(),
+            SetForm::Integers(_) | SetForm::Small(_) => 1,
+            SetForm::Large(map) => map.free_effort(),
         }
     }
 
     /// Frees parts, for `Object::dismantle`.
     pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
-        if let Form::Large(map) = &mut self.form { map.dismantle(budget) } else { true }
+        if let SetForm::Large(map) = &mut self.form { map.dismantle(budget) } else { true }
     }
 
     #[inline]
     pub fn contains(&self, member: Element<'_>) -> bool {
         match &self.form {
-            Form::Integers(integers) => member.integer().is_some_and(|integer| integers.contains(integer)),
-            Form::Small(listpack) => {
+            SetForm::Integers(integers) => member.integer().is_some_and(|integer| integers.contains(integer)),
+            SetForm::Small(listpack) => {
                 let needle = Needle::from(member);
                 listpack.first().is_some_and(|first| listpack.find(first, needle, 0).is_some())
             }
-            Form::Large(map) => map.contains(member.as_bytes(&mut Digits::new())),
+            SetForm::Large(map) => map.contains(member.as_bytes(&mut Digits::new())),
         }
     }
 
@@ -253,9 +243,9 @@ impl Set {
     /// them, were they all there is, becomes the large one now.
     pub fn make_room(&mut self, count: usize, limits: SetLimits) {
         let too_many = match &self.form {
-            Form::Integers(_) => count as u64 > limits.intset_entries,
-            Form::Small(_) => count as u64 > limits.listpack_entries,
-            Form::Large(_) => false,
+            SetForm::Integers(_) => count as u64 > limits.intset_entries,
+            SetForm::Small(_) => count as u64 > limits.listpack_entries,
+            SetForm::Large(_) => false,
         };
         if too_many {
             self.make_large();
@@ -265,7 +255,7 @@ impl Set {
     /// Adds a member; whether it is new.
     pub fn add(&mut self, member: Element<'_>, limits: SetLimits) -> bool {
         match &mut self.form {
-            Form::Integers(integers) => match member.integer() {
+            SetForm::Integers(integers) => match member.integer() {
                 Some(integer) => {
                     let added = integers.add(integer);
                     if integers.len() as u64 > limits.intset_max() {
@@ -284,7 +274,7 @@ impl Set {
                     true
                 }
             },
-            Form::Small(listpack) => {
+            SetForm::Small(listpack) => {
                 let found = listpack.first().and_then(|first| listpack.find(first, Needle::from(member), 0));
                 if found.is_some() {
                     return false;
@@ -299,31 +289,31 @@ impl Set {
                 self.push(member);
                 true
             }
-            Form::Large(map) => map.insert(member.as_bytes(&mut Digits::new()), b""),
+            SetForm::Large(map) => map.insert(member.as_bytes(&mut Digits::new()), b""),
         }
     }
 
     /// Removes a member; whether it was there.
     pub fn remove(&mut self, member: Element<'_>) -> bool {
         match &mut self.form {
-            Form::Integers(integers) => member.integer().is_some_and(|integer| integers.remove(integer)),
-            Form::Small(listpack) => {
+            SetForm::Integers(integers) => member.integer().is_some_and(|integer| integers.remove(integer)),
+            SetForm::Small(listpack) => {
                 let found = listpack.first().and_then(|first| listpack.find(first, Needle::from(member), 0));
                 if let Some(at) = found {
                     listpack.remove(at);
                 }
                 found.is_some()
             }
-            Form::Large(map) => map.remove(member.as_bytes(&mut Digits::new())),
+            SetForm::Large(map) => map.remove(member.as_bytes(&mut Digits::new())),
         }
     }
 
     /// Every member once: integers ascending, those of a listpack in the order in which they came, others in none.
     pub fn iter(&self) -> SetIter<'_> {
         match &self.form {
-            Form::Integers(integers) => SetIter::Integers { integers, next: 0 },
-            Form::Small(listpack) => SetIter::Small(listpack.iter()),
-            Form::Large(map) => SetIter::Large(map.iter()),
+            SetForm::Integers(integers) => SetIter::Integers { integers, next: 0 },
+            SetForm::Small(listpack) => SetIter::Small(listpack.iter()),
+            SetForm::Large(map) => SetIter::Large(map.iter()),
         }
     }
 
@@ -331,9 +321,9 @@ impl Set {
     pub fn random(&self, random: &mut Random) -> Option<Element<'_>> {
         let mut nth = || random.below(self.len() as u64);
         match &self.form {
-            Form::Integers(integers) => integers.get(nth() as usize).map(Element::Integer),
-            Form::Small(listpack) => listpack.seek(nth() as i64).map(|at| listpack.get(at)),
-            Form::Large(map) => map.random(random).map(|(member, _)| Element::Bytes(member)),
+            SetForm::Integers(integers) => integers.get(nth() as usize).map(Element::Integer),
+            SetForm::Small(listpack) => listpack.seek(nth() as i64).map(|at| listpack.get(at)),
+            SetForm::Large(map) => map.random(random).map(|(member, _)| Element::Bytes(member)),
         }
     }
 
@@ -341,8 +331,8 @@ impl Set {
     /// end. A member that is there throughout the walk is visited at least once.
     pub fn scan(&self, cursor: u64, count: usize, visit: &mut dyn FnMut(Element<'_>)) -> u64 {
         match &self.form {
-            Form::Large(map) => map.scan(cursor, count, &mut |member, _| visit(Element::Bytes(member))),
-            Form::Integers(_) | Form::Small(_) => {
+            SetForm::Large(map) => map.scan(cursor, count, &mut |member, _| visit(Element::Bytes(member))),
+            SetForm::Integers(_) | SetForm::Small(_) => {
                 self.iter().for_each(visit);
                 0
             }
@@ -351,11 +341,11 @@ impl Set {
 
     /// Makes an intset of a set whose members are all integers, if it is not too long for one.
     pub fn make_integers(&mut self, limits: SetLimits) {
-        if matches!(self.form, Form::Integers(_)) || self.len() as u64 > limits.intset_max() {
+        if matches!(self.form, SetForm::Integers(_)) || self.len() as u64 > limits.intset_max() {
             return;
         }
         if let Some(integers) = self.iter().map(|member| member.integer()).collect() {
-            self.form = Form::Integers(IntSet::from_integers(integers));
+            self.form = SetForm::Integers(IntSet::from_integers(integers));
         }
     }
 
@@ -367,7 +357,7 @@ impl Set {
                 Element::Bytes(bytes) => listpack.push_back(bytes),
             };
         }
-        self.form = Form::Small(listpack);
+        self.form = SetForm::Small(listpack);
     }
 
     fn make_large(&mut self) {
@@ -375,31 +365,31 @@ impl Set {
         for member in self.iter() {
             map.insert(member.as_bytes(&mut Digits::new()), b"");
         }
-        self.form = Form::Large(Box::new(map));
+        self.form = SetForm::Large(Box::new(map));
     }
 
     /// Puts in a member that is not there, whatever the limits say. Not for intsets.
     fn push(&mut self, member: Element<'_>) {
         match (&mut self.form, member) {
-            (Form::Small(listpack), Element::Integer(integer)) => {
+            (SetForm::Small(listpack), Element::Integer(integer)) => {
                 listpack.push_back_integer(integer);
             }
-            (Form::Small(listpack), Element::Bytes(bytes)) => {
+            (SetForm::Small(listpack), Element::Bytes(bytes)) => {
                 listpack.push_back(bytes);
             }
-            (Form::Large(map), member) => {
+            (SetForm::Large(map), member) => {
                 map.insert(member.as_bytes(&mut Digits::new()), b"");
             }
-            (Form::Integers(_), _) => unreachable!("an intset changes its form first"),
+            (SetForm::Integers(_), _) => unreachable!("an intset changes its form first"),
         }
     }
 
     /// Defragments one part, for `Object::move_part`.
     pub(super) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
         match &mut self.form {
-            Form::Integers(integers) => integers.move_blocks(mover),
-            Form::Small(listpack) => listpack.move_blocks(mover),
-            Form::Large(map) => return mover.with_first(part, map).move_part(part, mover),
+            SetForm::Integers(integers) => integers.move_blocks(mover),
+            SetForm::Small(listpack) => listpack.move_blocks(mover),
+            SetForm::Large(map) => return mover.with_first(part, map).move_part(part, mover),
         }
         false
     }
@@ -408,7 +398,7 @@ impl Set {
 impl Share for Set {
     fn share(&mut self) -> Self {
         match &mut self.form {
-            Form::Large(large) => Set { form: Form::Large(large.share()) },
+            SetForm::Large(large) => Set { form: SetForm::Large(large.share()) },
             _ => self.clone(),
         }
     }

@@ -155,6 +155,10 @@ impl SlotTable {
         }
     }
 
+    pub(super) fn entries(&self) -> impl Iterator<Item = EntryRef<'_>> {
+        self.buckets().iter().flat_map(Bucket::entries)
+    }
+
     /// The index in [`SlotTable::buckets`] of the bucket in which keys with `hash` belong.
     #[inline]
     pub(super) fn bucket_index(&self, hash: u64) -> usize {
@@ -387,10 +391,8 @@ impl SlotTable {
         removed: &mut dyn FnMut(EntryBox),
     ) -> usize {
         let visited = self.bucket(bucket_index).len();
-        let mut index = visited;
         let mut any = false;
-        while index > 0 {
-            index -= 1;
+        for index in (0..visited).rev() {
             let bucket = self.bucket_mut(bucket_index);
             if bucket.entry(index).expiry().is_some_and(&is_due) {
                 let entry = bucket.remove(index);
@@ -512,8 +514,7 @@ impl Directory {
         1 << (self.depth - depth)
     }
 
-    fn split(&mut self, index: usize, goes_up: impl FnMut(EntryRef<'_>) -> bool) {
-        let mut index = index;
+    fn split(&mut self, mut index: usize, goes_up: impl FnMut(EntryRef<'_>) -> bool) {
         if self.buckets[index].depth() == self.depth {
             self.double();
             index *= 2;
@@ -547,8 +548,7 @@ impl Directory {
     }
 
     /// Returns the bucket when only one is left.
-    fn merge_around(&mut self, index: usize) -> Option<Bucket> {
-        let mut index = index;
+    fn merge_around(&mut self, mut index: usize) -> Option<Bucket> {
         loop {
             let depth = self.buckets[index].depth();
             let span = self.span(depth);
@@ -622,8 +622,7 @@ impl SlotTable {
             }
         }
         assert_eq!((len, volatile), (self.len(), self.volatile));
-        let entries = self.buckets().iter().flat_map(Bucket::entries);
-        assert_eq!(entries.filter_map(EntryRef::field_expiry).count() as u64, self.expiring_hashes());
+        assert_eq!(self.entries().filter_map(EntryRef::field_expiry).count() as u64, self.expiring_hashes());
         if let Root::Many(directory) = &self.root {
             assert_eq!(deepest, directory.deepest);
             assert!(deepest > 0);

@@ -58,11 +58,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What TYPE answers.
-    pub fn type_name(&self) -> &'static str {
-        self.kind().type_name()
-    }
-
     /// Bytes that it takes beside its entry; of a large collection judged by `samples` elements (see [`Object::memory_bytes`]).
     pub(super) fn apart_bytes(&self, samples: usize) -> usize {
         match self {

@@ -92,7 +92,7 @@ impl<'a> Entry<'a> {
     pub fn set_string(&mut self, bytes: &[u8]) {
         match parse_i64(bytes) {
             Some(integer) => self.set_integer(integer),
-            None => self.store_bytes(bytes, false),
+            None => self.set_plain(bytes),
         }
     }
 
@@ -107,15 +107,15 @@ impl<'a> Entry<'a> {
 
     /// Stores a string that is not looked at for an integer (what INCRBYFLOAT leaves).
     pub fn set_plain(&mut self, bytes: &[u8]) {
-        self.store_bytes(bytes, false);
+        if is_best_embedded(self.key.bytes.len(), bytes.len()) {
+            self.store(NewValue::Embedded(bytes), false);
+        } else {
+            self.store(NewValue::Heap(Bytes::copy_from_slice(bytes)), false);
+        }
     }
 
     /// Stores a string that OBJECT ENCODING calls "raw" whatever its length (what SETRANGE and the like create).
-    pub fn set_raw(&mut self, bytes: &[u8]) {
-        self.store_bytes(bytes, true);
-    }
-
-    /// As [`Entry::set_raw`], without copying what is big (what BITOP and PFMERGE make).
+    /// What is big is not copied (what BITOP and PFMERGE make).
     pub fn set_raw_shared(&mut self, bytes: Bytes) {
         if fits_embedded(self.key.bytes.len(), bytes.len()) {
             self.store(NewValue::Embedded(&bytes), true);
@@ -489,14 +489,6 @@ impl<'a> Entry<'a> {
         self.with_entry(EntryBox::take_heap).flatten()
     }
 
-    fn store_bytes(&mut self, bytes: &[u8], raw: bool) {
-        if is_best_embedded(self.key.bytes.len(), bytes.len()) {
-            self.store(NewValue::Embedded(bytes), raw);
-        } else {
-            self.store(NewValue::Heap(Bytes::copy_from_slice(bytes)), raw);
-        }
-    }
-
     #[inline]
     fn store(&mut self, value: NewValue<'_>, raw: bool) {
         self.place_value::<true>(value, raw, true);
@@ -593,16 +585,6 @@ impl OwnedEntry {
     /// The type of the value.
     pub fn kind(&self) -> ValueKind {
         self.0.borrow().value_kind()
-    }
-
-    /// When it expires.
-    pub fn expiry(&self) -> Option<UnixMillis> {
-        self.0.borrow().expiry().map(UnixMillis)
-    }
-
-    /// Sets, changes or removes the expiry.
-    pub fn set_expiry(&mut self, expiry: Option<UnixMillis>) {
-        self.0.set_expiry(expiry.map(UnixMillis::get));
     }
 }
 

@@ -131,11 +131,7 @@ impl<'a> Item<'a> {
     where
         'a: 'b,
     {
-        match self {
-            Item::Packed(Element::Integer(integer)) => digits.format(integer).as_bytes(),
-            Item::Packed(Element::Bytes(bytes)) => bytes,
-            Item::Plain(bytes) => bytes,
-        }
+        self.element().as_bytes(digits)
     }
 
     /// The element's bytes in a vector of their own.

@@ -501,20 +501,13 @@ fn split_large(entry: &[u8]) -> (&[u8], &[u8]) {
     rest.split_at(u64::from_le_bytes(*header) as usize)
 }
 
-/// Entries of a bucket.
-#[derive(Clone)]
+/// Entries of a bucket. The default is of no bucket.
+#[derive(Clone, Default)]
 pub struct Iter<'a> {
     bucket: Option<&'a Bucket>,
     index: usize,
     offset: usize,
     large_index: usize,
-}
-
-impl Iter<'_> {
-    /// Of no bucket.
-    pub fn empty() -> Self {
-        Iter { bucket: None, index: 0, offset: 0, large_index: 0 }
-    }
 }
 
 impl<'a> Iterator for Iter<'a> {

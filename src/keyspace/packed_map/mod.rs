@@ -179,7 +179,7 @@ impl PackedMap {
 
     /// Every entry once, in no particular order.
     pub fn iter(&self) -> Iter<'_> {
-        Iter { segments: self.segments.iter(), buckets: [].iter(), entries: bucket::Iter::empty() }
+        Iter { segments: self.segments.iter(), buckets: [].iter(), entries: bucket::Iter::default() }
     }
 
     /// Any entry, each with the same probability; `None` when there is none.

@@ -196,11 +196,6 @@ impl Packing {
     }
 
     #[inline]
-    pub fn mode(&self) -> PackMode {
-        self.settings.mode
-    }
-
-    #[inline]
     pub fn compresses(&self) -> bool {
         self.settings.mode >= PackMode::Compress
     }

@@ -184,9 +184,7 @@ impl Keyspace {
     pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
         let holder = self.holder(key.slot);
         let Some(walk) = &holder.snapshot.walk else { return false };
-        let Some(table) = holder.databases[db].table(key.slot.index()) else { return false };
-        let found = table.find(holder.hasher.hash(key.bytes), key.bytes).map(|place| table.entry(place));
-        found.is_some_and(|entry| entry.cut() != holder.snapshot.parity && walk.is_large(entry))
+        holder.own_entry(db, key).is_some_and(|entry| entry.cut() != holder.snapshot.parity && walk.is_large(entry))
     }
 
     /// A write waits until the snapshot has the value of this key. The next slices hand it out before anything else.

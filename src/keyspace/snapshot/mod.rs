@@ -104,6 +104,7 @@ pub(super) struct Snapshot {
 }
 
 /// A snapshot under way.
+#[derive(Default)]
 struct Walk {
     /// None once the snapshot was given up: the rest of the walk only sets parities right.
     sink: Option<Box<dyn SnapshotSink>>,
@@ -245,8 +246,7 @@ impl Snapshot {
 
     /// Gives all entries of a table from another keyspace the parity of this one. They have one parity there, too.
     pub fn adopt(&self, table: &mut SlotTable) {
-        let first = table.buckets().iter().flat_map(|bucket| bucket.entries()).next();
-        if first.is_some_and(|entry| entry.cut() != self.parity) {
+        if table.entries().next().is_some_and(|entry| entry.cut() != self.parity) {
             mark_table(table, self.parity);
         }
     }
@@ -272,19 +272,7 @@ impl Keyspace {
             database.cut_number = number;
         }
         self.snapshot.parity = !self.snapshot.parity;
-        let walk = Walk {
-            sink: Some(sink),
-            db: 0,
-            slot: 0,
-            hash: 0,
-            large: LargeEntries::default(),
-            flushed: FlushedTables::default(),
-            last_db: self.databases.len().saturating_sub(1),
-            urgent: VecDeque::new(),
-            urgent_db: 0,
-            urgent_hash: 0,
-            walked: SlotSet::new(),
-        };
+        let walk = Walk { sink: Some(sink), last_db: self.databases.len().saturating_sub(1), ..Walk::default() };
         self.snapshot.walk = Some(Box::new(walk));
     }
 
@@ -302,10 +290,8 @@ impl Keyspace {
     /// Memory of keys that were flushed or removed and are kept for a snapshot under way, as far as it is measured.
     /// Copies count with their whole size for the moment that they live, so that no key is evicted for their parts.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
-        self.snapshot
-            .walk
-            .as_ref()
-            .map_or(0, |walk| walk.flushed.measured_bytes() + walk.large.removed_bytes() + walk.large.copies_bytes())
+        let Some(walk) = &self.snapshot.walk else { return 0 };
+        walk.flushed.measured_bytes() + walk.large.removed_bytes() + walk.large.copies_bytes()
     }
 
     /// The same without the copies, and with what the sink holds back: what a slow reader of the snapshot costs.

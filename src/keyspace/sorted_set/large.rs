@@ -128,7 +128,7 @@ impl Large {
 
     /// How many members come before this place in the order.
     pub fn count_before(&self, score: f64, member: &[u8]) -> usize {
-        self.tree.count_while(|there, other| order((there, other), (score, member)).is_lt())
+        self.tree.rank(score, member)
     }
 
     /// The ranks of a range by members, when the scores are all the same; some ranks when they are not, but none, as in Redis, when

@@ -11,11 +11,6 @@ pub struct ScoreRange {
 }
 
 impl ScoreRange {
-    /// Both bounds belong to it.
-    pub fn closed(min: f64, max: f64) -> ScoreRange {
-        ScoreRange { min, max, min_exclusive: false, max_exclusive: false }
-    }
-
     #[inline]
     pub fn is_above_min(&self, score: f64) -> bool {
         if self.min_exclusive { score > self.min } else { score >= self.min }
@@ -95,7 +90,7 @@ mod tests {
         assert!(range(2.0, 1.0, false, false).is_empty());
         assert!(range(1.0, 1.0, true, false).is_empty());
         assert!(range(-0.0, 0.0, false, true).is_empty());
-        assert!(!ScoreRange::closed(1.0, 1.0).is_empty());
+        assert!(!range(1.0, 1.0, false, false).is_empty());
         let lex = |min, max| LexRange { min, max }.is_empty();
         assert!(!lex(LexBound::Inclusive(b"a"), LexBound::Inclusive(b"a")));
         assert!(lex(LexBound::Inclusive(b"a"), LexBound::Exclusive(b"a")));

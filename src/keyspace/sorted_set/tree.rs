@@ -40,6 +40,15 @@ struct Child {
     node: Node,
 }
 
+impl Child {
+    /// An inner node above these children. It takes the bound of the first one.
+    fn of_children(mut children: Vec<Child>) -> Child {
+        let bound = std::mem::take(&mut children[0].bound);
+        let count = children.iter().map(|child| child.count).sum();
+        Child { count, bound, node: Node::Inner(Box::new(Inner { children: children.into() })) }
+    }
+}
+
 /// A score and the first bytes of a member: no more of them than it takes.
 #[derive(Clone, Debug, Default)]
 struct Bound {
@@ -61,13 +70,6 @@ impl Bound {
     fn as_entry(&self) -> (f64, &[u8]) {
         (self.score, &self.member)
     }
-}
-
-/// The upper part of a node that was full.
-struct Split {
-    bound: Bound,
-    count: usize,
-    node: Node,
 }
 
 /// Whether a node lies at an end of the tree: whoever adds in order fills nodes there, and half of each is not left
@@ -93,7 +95,8 @@ impl Node {
         }
     }
 
-    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Split> {
+    /// Returns the upper part, if the node was full.
+    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
         match self {
             Node::Leaf(leaf) => insert_into_leaf(leaf, entry, edge),
             Node::Inner(inner) => inner.insert(entry, edge),
@@ -244,7 +247,7 @@ impl Share for Node {
     }
 }
 
-fn insert_into_leaf(leaf: &mut Leaf, entry: (f64, &[u8]), edge: Edge) -> Option<Split> {
+fn insert_into_leaf(leaf: &mut Leaf, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
     let (Ok(at) | Err(at)) = leaf.find(entry.0, entry.1);
     if leaf.len() < LEAF_MAX {
         leaf.insert(at, entry.0, entry.1);
@@ -265,7 +268,7 @@ fn insert_into_leaf(leaf: &mut Leaf, entry: (f64, &[u8]), edge: Edge) -> Option<
         leaf.insert(at, entry.0, entry.1);
     }
     let bound = Bound::between(leaf.get(leaf.len() - 1), upper.get(0));
-    Some(Split { bound, count: upper.len(), node: Node::Leaf(Box::new(upper)) })
+    Some(Child { bound, count: upper.len(), node: Node::Leaf(Box::new(upper)) })
 }
 
 impl Inner {
@@ -287,23 +290,20 @@ impl Inner {
         (last, rank)
     }
 
-    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Split> {
+    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
         let at = self.child_of(entry);
         let is_last = at + 1 == self.children.len();
         let edge = Edge { first: edge.first && at == 0, last: edge.last && is_last };
         let child = &mut self.children[at];
         child.count += 1;
-        let Split { bound, count, node } = child.node.insert(entry, edge)?;
-        child.count -= count;
-        self.children.insert(at + 1, Child { count, bound, node });
+        let upper = child.node.insert(entry, edge)?;
+        child.count -= upper.count;
+        self.children.insert(at + 1, upper);
         if self.children.len() <= INNER_MAX {
             return None;
         }
         let cut = if edge.last { INNER_MAX } else { self.children.len() / 2 };
-        let mut upper = self.children.split_off(cut);
-        let bound = std::mem::take(&mut upper[0].bound);
-        let count = upper.iter().map(|child| child.count).sum();
-        Some(Split { bound, count, node: Node::Inner(Box::new(Inner { children: upper.into() })) })
+        Some(Child::of_children(self.children.split_off(cut)))
     }
 
     /// Notes that a child has lost entries: it goes when it has none, and is merged with a neighbour when both are
@@ -350,10 +350,7 @@ impl OrderTree {
         while level.len() > 1 {
             let mut below = std::mem::take(&mut level).into_iter();
             while below.len() > 0 {
-                let mut children: Vec<Child> = below.by_ref().take(INNER_MAX).collect();
-                let (count, bound) =
-                    (children.iter().map(|child| child.count).sum(), std::mem::take(&mut children[0].bound));
-                level.push(Child { count, bound, node: Node::Inner(Box::new(Inner { children: children.into() })) });
+                level.push(Child::of_children(below.by_ref().take(INNER_MAX).collect()));
             }
         }
         level.pop().map_or_else(OrderTree::default, |Child { count, node, .. }| OrderTree { root: node, len: count })
@@ -366,12 +363,14 @@ impl OrderTree {
 
     /// Adds an entry that is not there.
     pub fn insert(&mut self, score: f64, member: &[u8]) {
-        if let Some(Split { bound, count, node }) = self.root.insert((score, member), Edge { first: true, last: true })
-        {
-            let first =
-                Child { count: self.len + 1 - count, bound: Bound::default(), node: std::mem::take(&mut self.root) };
+        if let Some(upper) = self.root.insert((score, member), Edge { first: true, last: true }) {
+            let first = Child {
+                count: self.len + 1 - upper.count,
+                bound: Bound::default(),
+                node: std::mem::take(&mut self.root),
+            };
             let mut children = Vec::with_capacity(4);
-            children.extend([first, Child { count, bound, node }]);
+            children.extend([first, upper]);
             self.root = Node::Inner(Box::new(Inner { children: children.into() }));
         }
         self.len += 1;

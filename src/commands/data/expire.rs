@@ -35,13 +35,13 @@ fn pexpireat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set_expiry(cx, args, UnixMillis(0), MILLISECONDS, "pexpireat")
 }
 
-/// What the new expiry must satisfy, beside the one that the key has.
+/// What the new expiry must satisfy, beside the one that the key or the field of a hash has.
 #[derive(Clone, Copy, Default)]
-struct Conditions {
-    nx: bool,
-    xx: bool,
-    gt: bool,
-    lt: bool,
+pub(super) struct Conditions {
+    pub nx: bool,
+    pub xx: bool,
+    pub gt: bool,
+    pub lt: bool,
 }
 
 impl Conditions {
@@ -68,8 +68,8 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// A key without an expiry lives forever: nothing is greater.
-    fn allow(self, current: Option<UnixMillis>, new: UnixMillis) -> bool {
+    /// A key or a field without an expiry lives forever: nothing is greater.
+    pub fn allow(self, current: Option<UnixMillis>, new: UnixMillis) -> bool {
         match current {
             None => !self.xx && !self.gt,
             Some(current) => !self.nx && (!self.gt || new > current) && (!self.lt || new < current),
@@ -180,114 +180,88 @@ fn reply_expiry(cx: &mut DataContext<'_>, args: &Args<'_>, answer: impl FnOnce(U
     Ok(())
 }
 
+const EXPIRE: CommandSpec = CommandSpec {
+    name: "expire",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE),
+    group: Group::Generic,
+    since: "1.0.0",
+    summary: "Sets how many seconds a key has to live.",
+    complexity: "O(1)",
+    syntax: "key seconds [NX | XX | GT | LT]",
+    run: Run::OnKeys(expire),
+};
+
+const TTL: CommandSpec = CommandSpec {
+    name: "ttl",
+    arity: Arity::Exactly(2),
+    flags: Flags::READONLY.and(Flags::FAST),
+    keys: Keys::At(1, Access::READ),
+    group: Group::Generic,
+    since: "1.0.0",
+    summary: "Returns how many seconds a key has to live.",
+    complexity: "O(1)",
+    syntax: "key",
+    run: Run::OnKeys(ttl),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "expire",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Generic,
-        since: "1.0.0",
-        summary: "Sets how many seconds a key has to live.",
-        complexity: "O(1)",
-        syntax: "key seconds [NX | XX | GT | LT]",
-        run: Run::OnKeys(expire),
-    },
+    EXPIRE,
     CommandSpec {
         name: "pexpire",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Sets how many milliseconds a key has to live.",
-        complexity: "O(1)",
         syntax: "key milliseconds [NX | XX | GT | LT]",
         run: Run::OnKeys(pexpire),
+        ..EXPIRE
     },
     CommandSpec {
         name: "expireat",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Generic,
         since: "1.2.0",
         summary: "Sets the Unix time in seconds at which a key expires.",
-        complexity: "O(1)",
         syntax: "key unix-time-seconds [NX | XX | GT | LT]",
         run: Run::OnKeys(expireat),
+        ..EXPIRE
     },
     CommandSpec {
         name: "pexpireat",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Sets the Unix time in milliseconds at which a key expires.",
-        complexity: "O(1)",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
         run: Run::OnKeys(pexpireat),
+        ..EXPIRE
     },
-    CommandSpec {
-        name: "ttl",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Generic,
-        since: "1.0.0",
-        summary: "Returns how many seconds a key has to live.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(ttl),
-    },
+    TTL,
     CommandSpec {
         name: "pttl",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Returns how many milliseconds a key has to live.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(pttl),
+        ..TTL
     },
     CommandSpec {
         name: "expiretime",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in seconds at which a key expires.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(expiretime),
+        ..TTL
     },
     CommandSpec {
         name: "pexpiretime",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time in milliseconds at which a key expires.",
-        complexity: "O(1)",
-        syntax: "key",
         run: Run::OnKeys(pexpiretime),
+        ..TTL
     },
     CommandSpec {
         name: "persist",
         arity: Arity::Exactly(2),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Generic,
         since: "2.2.0",
         summary: "Removes the expiry of a key.",
-        complexity: "O(1)",
         syntax: "key",
         run: Run::OnKeys(persist),
+        ..EXPIRE
     },
 ];
 

@@ -4,9 +4,10 @@
 //! only for the fields that have changed. Redis 8 and Valkey 9 both understand these forms.
 
 use super::limits;
-use super::options::{self, Conditions, Lifetime, Options, Unit};
+use super::options::{self, Lifetime, Options, Unit};
 use crate::base::clock::UnixMillis;
 use crate::commands::data::elements::reply_element_or_null;
+use crate::commands::data::expire::Conditions;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -240,151 +241,112 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 const BY_FIELDS: &str = "O(N) in the number of fields named";
 const FIELDS: &str = "key FIELDS numfields field [field ...]";
 
+const HEXPIRE: CommandSpec = CommandSpec {
+    name: "hexpire",
+    arity: Arity::AtLeast(6),
+    flags: Flags::WRITE.and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE),
+    group: Group::Hash,
+    since: "7.4.0",
+    summary: "Sets how many seconds fields of a hash have to live.",
+    complexity: BY_FIELDS,
+    syntax: "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+    run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::Seconds, "hexpire")),
+};
+
+const HTTL: CommandSpec = CommandSpec {
+    name: "httl",
+    arity: Arity::AtLeast(5),
+    flags: Flags::READONLY.and(Flags::FAST),
+    keys: Keys::At(1, Access::READ),
+    group: Group::Hash,
+    since: "7.4.0",
+    summary: "Returns how many seconds fields of a hash have to live.",
+    complexity: BY_FIELDS,
+    syntax: FIELDS,
+    run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::Seconds)),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "hexpire",
-        arity: Arity::AtLeast(6),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "7.4.0",
-        summary: "Sets how many seconds fields of a hash have to live.",
-        complexity: BY_FIELDS,
-        syntax: "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-        run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::Seconds, "hexpire")),
-    },
+    HEXPIRE,
     CommandSpec {
         name: "hpexpire",
-        arity: Arity::AtLeast(6),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Sets how many milliseconds fields of a hash have to live.",
-        complexity: BY_FIELDS,
         syntax: "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::Millis, "hpexpire")),
+        ..HEXPIRE
     },
     CommandSpec {
         name: "hexpireat",
-        arity: Arity::AtLeast(6),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Sets the Unix time in seconds at which fields of a hash expire.",
-        complexity: BY_FIELDS,
         syntax: "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::UnixSeconds, "hexpireat")),
+        ..HEXPIRE
     },
     CommandSpec {
         name: "hpexpireat",
-        arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::BUNDLED),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Sets the Unix time in milliseconds at which fields of a hash expire.",
-        complexity: BY_FIELDS,
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::UnixMillis, "hpexpireat")),
+        ..HEXPIRE
     },
-    CommandSpec {
-        name: "httl",
-        arity: Arity::AtLeast(5),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "7.4.0",
-        summary: "Returns how many seconds fields of a hash have to live.",
-        complexity: BY_FIELDS,
-        syntax: FIELDS,
-        run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::Seconds)),
-    },
+    HTTL,
     CommandSpec {
         name: "hpttl",
-        arity: Arity::AtLeast(5),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Returns how many milliseconds fields of a hash have to live.",
-        complexity: BY_FIELDS,
-        syntax: FIELDS,
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::Millis)),
+        ..HTTL
     },
     CommandSpec {
         name: "hexpiretime",
-        arity: Arity::AtLeast(5),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Returns the Unix time in seconds at which fields of a hash expire.",
-        complexity: BY_FIELDS,
-        syntax: FIELDS,
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::UnixSeconds)),
+        ..HTTL
     },
     CommandSpec {
         name: "hpexpiretime",
-        arity: Arity::AtLeast(5),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Returns the Unix time in milliseconds at which fields of a hash expire.",
-        complexity: BY_FIELDS,
-        syntax: FIELDS,
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::UnixMillis)),
+        ..HTTL
     },
     CommandSpec {
         name: "hpersist",
         arity: Arity::AtLeast(5),
-        flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "7.4.0",
         summary: "Removes the expiry of fields of a hash.",
-        complexity: BY_FIELDS,
         syntax: FIELDS,
         run: Run::OnKeys(hpersist),
+        ..HEXPIRE
     },
     CommandSpec {
         name: "hgetex",
         arity: Arity::AtLeast(5),
-        flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::Hash,
         since: "8.0.0",
         summary: "Returns the values of fields of a hash, and sets or removes their expiry.",
-        complexity: BY_FIELDS,
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
                  FIELDS numfields field [field ...]",
         run: Run::OnKeys(hgetex),
+        ..HEXPIRE
     },
     CommandSpec {
         name: "hsetex",
-        arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
         since: "8.0.0",
         summary: "Sets fields of a hash and their expiry.",
-        complexity: BY_FIELDS,
         syntax: "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                  PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
         run: Run::OnKeys(hsetex),
+        ..HEXPIRE
     },
     CommandSpec {
         name: "hgetdel",
         arity: Arity::AtLeast(5),
-        flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::TAKE),
-        group: Group::Hash,
         since: "8.0.0",
         summary: "Returns the values of fields of a hash, and removes the fields.",
-        complexity: BY_FIELDS,
         syntax: FIELDS,
         run: Run::OnKeys(hgetdel),
+        ..HEXPIRE
     },
 ];

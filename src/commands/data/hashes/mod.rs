@@ -199,7 +199,7 @@ fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(hash) = cx.keyspace.read_hash(cx.db(), key)? {
-        let options = ScanOptions::parse_with(args, NamesOnly::NoValues)?;
+        let options = ScanOptions::parse(args, Some(NamesOnly::NoValues))?;
         next = hash.scan(cursor, options.count, &mut |field, value| {
             if options.wants(field) {
                 found.push(field);
@@ -284,173 +284,133 @@ fn reply_drawn(reply: &mut Reply<'_>, hash: LiveHash<'_>, count: SampleCount, wi
     }
 }
 
+const HSET: CommandSpec = CommandSpec {
+    name: "hset",
+    arity: Arity::AtLeast(4),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE),
+    group: Group::Hash,
+    since: "2.0.0",
+    summary: "Sets fields of a hash.",
+    complexity: "O(N) in the number of fields named",
+    syntax: "key field value [field value ...]",
+    run: Run::OnKeys(hset),
+};
+
+const HGET: CommandSpec = CommandSpec {
+    name: "hget",
+    arity: Arity::Exactly(3),
+    flags: Flags::READONLY.and(Flags::FAST),
+    keys: Keys::At(1, Access::READ),
+    group: Group::Hash,
+    since: "2.0.0",
+    summary: "Returns the value of a field of a hash.",
+    complexity: "O(1)",
+    syntax: "key field",
+    run: Run::OnKeys(hget),
+};
+
+const HGETALL: CommandSpec = CommandSpec {
+    name: "hgetall",
+    arity: Arity::Exactly(2),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Hash,
+    since: "2.0.0",
+    summary: "Returns every field of a hash with its value.",
+    complexity: "O(N) in the number of fields",
+    syntax: "key",
+    run: Run::OnKeys(hgetall),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "hset",
-        arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "2.0.0",
-        summary: "Sets fields of a hash.",
-        complexity: "O(N) in the number of fields named",
-        syntax: "key field value [field value ...]",
-        run: Run::OnKeys(hset),
-    },
+    HSET,
     CommandSpec {
         name: "hmset",
-        arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Sets several fields of a hash; the old name of HSET.",
-        complexity: "O(N) in the number of fields named",
-        syntax: "key field value [field value ...]",
         run: Run::OnKeys(hmset),
+        ..HSET
     },
     CommandSpec {
         name: "hsetnx",
         arity: Arity::Exactly(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
         keys: Keys::At(1, Access::INSERT),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Sets a field of a hash that is not there yet.",
         complexity: "O(1)",
         syntax: "key field value",
         run: Run::OnKeys(hsetnx),
+        ..HSET
     },
-    CommandSpec {
-        name: "hget",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "2.0.0",
-        summary: "Returns the value of a field of a hash.",
-        complexity: "O(1)",
-        syntax: "key field",
-        run: Run::OnKeys(hget),
-    },
+    HGET,
     CommandSpec {
         name: "hmget",
         arity: Arity::AtLeast(3),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Returns the values of several fields of a hash.",
         complexity: "O(N) in the number of fields named",
         syntax: "key field [field ...]",
         run: Run::OnKeys(hmget),
+        ..HGET
     },
-    CommandSpec {
-        name: "hgetall",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "2.0.0",
-        summary: "Returns every field of a hash with its value.",
-        complexity: "O(N) in the number of fields",
-        syntax: "key",
-        run: Run::OnKeys(hgetall),
-    },
-    CommandSpec {
-        name: "hkeys",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "2.0.0",
-        summary: "Returns every field of a hash.",
-        complexity: "O(N) in the number of fields",
-        syntax: "key",
-        run: Run::OnKeys(hkeys),
-    },
+    HGETALL,
+    CommandSpec { name: "hkeys", summary: "Returns every field of a hash.", run: Run::OnKeys(hkeys), ..HGETALL },
     CommandSpec {
         name: "hvals",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Returns the value of every field of a hash.",
-        complexity: "O(N) in the number of fields",
-        syntax: "key",
         run: Run::OnKeys(hvals),
+        ..HGETALL
     },
     CommandSpec {
         name: "hlen",
         arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::LOOK),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Counts the fields of a hash.",
-        complexity: "O(1)",
         syntax: "key",
         run: Run::OnKeys(hlen),
+        ..HGET
     },
     CommandSpec {
         name: "hstrlen",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::LOOK),
-        group: Group::Hash,
         since: "3.2.0",
         summary: "Returns the length of the value of a field in bytes.",
-        complexity: "O(1)",
-        syntax: "key field",
         run: Run::OnKeys(hstrlen),
+        ..HGET
     },
     CommandSpec {
         name: "hexists",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::LOOK),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Says whether a hash has a field.",
-        complexity: "O(1)",
-        syntax: "key field",
         run: Run::OnKeys(hexists),
+        ..HGET
     },
     CommandSpec {
         name: "hdel",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::REMOVE_SOME),
-        group: Group::Hash,
-        since: "2.0.0",
         summary: "Removes fields of a hash.",
-        complexity: "O(N) in the number of fields named",
         syntax: "key field [field ...]",
         run: Run::OnKeys(hdel),
+        ..HSET
     },
     CommandSpec {
         name: "hscan",
         arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
         since: "2.8.0",
         summary: "Walks over the fields of a hash, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of fields for the whole walk",
         syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         run: Run::OnKeys(hscan),
+        ..HGETALL
     },
     CommandSpec {
         name: "hrandfield",
         arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Hash,
         since: "6.2.0",
         summary: "Returns fields of a hash drawn at random.",
         complexity: "O(N) in the number of fields returned",
         syntax: "key [count [WITHVALUES]]",
         run: Run::OnKeys(hrandfield),
+        ..HGETALL
     },
 ];

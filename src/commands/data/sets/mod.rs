@@ -11,9 +11,9 @@ use super::collection_scan::{Found, ScanOptions, parse_cursor};
 use super::elements::{reply_element, reply_element_or_null};
 use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
+use crate::commands::data::arguments::plain_count;
 use crate::commands::data::lengths::scard;
 use crate::config::{Config, NotifyFlags};
-use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -152,7 +152,7 @@ fn sscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(set) = cx.keyspace.read_as::<Set>(cx.db(), key)? {
-        let options = ScanOptions::parse(args)?;
+        let options = ScanOptions::parse(args, None)?;
         next = set.scan(cursor, options.count, &mut |member| {
             if options.wants(member) {
                 found.push(member);
@@ -221,10 +221,7 @@ impl OwnedMember {
 
 fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
-    let count = integer(&args[2])
-        .ok()
-        .and_then(|count| usize::try_from(count).ok())
-        .ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?;
+    let count = plain_count(&args[2])?;
     let limits = limits(cx.config);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let random = &mut *cx.random;
@@ -383,125 +380,115 @@ fn reply_distinct(reply: &mut Reply<'_>, set: &Set, count: usize, random: &mut R
     }
 }
 
+const SADD: CommandSpec = CommandSpec {
+    name: "sadd",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::INSERT),
+    group: Group::Set,
+    since: "1.0.0",
+    summary: "Adds members to a set.",
+    complexity: "O(N) in the number of members named",
+    syntax: "key member [member ...]",
+    run: Run::OnKeys(sadd),
+};
+
+const SISMEMBER: CommandSpec = CommandSpec {
+    name: "sismember",
+    arity: Arity::Exactly(3),
+    flags: Flags::READONLY.and(Flags::FAST),
+    keys: Keys::At(1, Access::LOOK),
+    group: Group::Set,
+    since: "1.0.0",
+    summary: "Says whether a set has a member.",
+    complexity: "O(1)",
+    syntax: "key member",
+    run: Run::OnKeys(sismember),
+};
+
+const SMEMBERS: CommandSpec = CommandSpec {
+    name: "smembers",
+    arity: Arity::Exactly(2),
+    flags: Flags::READONLY,
+    keys: Keys::At(1, Access::READ),
+    group: Group::Set,
+    since: "1.0.0",
+    summary: "Returns every member of a set.",
+    complexity: "O(N) in the number of members",
+    syntax: "key",
+    run: Run::OnKeys(smembers),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "sadd",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::INSERT),
-        group: Group::Set,
-        since: "1.0.0",
-        summary: "Adds members to a set.",
-        complexity: "O(N) in the number of members named",
-        syntax: "key member [member ...]",
-        run: Run::OnKeys(sadd),
-    },
+    SADD,
     CommandSpec {
         name: "srem",
-        arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::REMOVE_SOME),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Removes members of a set.",
-        complexity: "O(N) in the number of members named",
-        syntax: "key member [member ...]",
         run: Run::OnKeys(srem),
+        ..SADD
     },
     CommandSpec {
         name: "smove",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Moves a member from one set to another.",
         complexity: "O(1)",
         syntax: "source destination member",
         run: Run::OnKeys(smove),
+        ..SADD
     },
-    CommandSpec {
-        name: "sismember",
-        arity: Arity::Exactly(3),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::LOOK),
-        group: Group::Set,
-        since: "1.0.0",
-        summary: "Says whether a set has a member.",
-        complexity: "O(1)",
-        syntax: "key member",
-        run: Run::OnKeys(sismember),
-    },
+    SISMEMBER,
     CommandSpec {
         name: "smismember",
         arity: Arity::AtLeast(3),
-        flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::READ),
-        group: Group::Set,
         since: "6.2.0",
         summary: "Says of several members whether a set has them.",
         complexity: "O(N) in the number of members named",
         syntax: "key member [member ...]",
         run: Run::OnKeys(smismember),
+        ..SISMEMBER
     },
     CommandSpec {
         name: "scard",
         arity: Arity::Exactly(2),
-        flags: Flags::READONLY.and(Flags::FAST),
-        keys: Keys::At(1, Access::LOOK),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Counts the members of a set.",
-        complexity: "O(1)",
         syntax: "key",
         run: Run::OnKeys(scard),
+        ..SISMEMBER
     },
-    CommandSpec {
-        name: "smembers",
-        arity: Arity::Exactly(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Set,
-        since: "1.0.0",
-        summary: "Returns every member of a set.",
-        complexity: "O(N) in the number of members",
-        syntax: "key",
-        run: Run::OnKeys(smembers),
-    },
+    SMEMBERS,
     CommandSpec {
         name: "sscan",
         arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Set,
         since: "2.8.0",
         summary: "Walks over the members of a set, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of members for the whole walk",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
         run: Run::OnKeys(sscan),
+        ..SMEMBERS
     },
     CommandSpec {
         name: "spop",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::TAKE),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Removes random members of a set and returns them.",
         complexity: "O(1) without a count, O(N) in the count with one",
         syntax: "key [count]",
         run: Run::OnKeys(spop),
+        ..SADD
     },
     CommandSpec {
         name: "srandmember",
         arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::At(1, Access::READ),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Returns members of a set drawn at random.",
         complexity: "O(1) without a count, O(N) in the count with one",
         syntax: "key [count]",
         run: Run::OnKeys(srandmember),
+        ..SMEMBERS
     },
 ];

@@ -6,16 +6,17 @@
 use super::sources::{Operation, Sources};
 use super::{limits, reply_members};
 use crate::base::hash::HashSet;
+use crate::commands::data::arguments::{at_least_one, not_negative};
 use crate::commands::data::elements::{Member, reply_element};
 use crate::config::NotifyFlags;
-use crate::engine::arguments::{integer, is_word};
+use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Key;
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
-use crate::resp::Args;
+use crate::resp::{Args, Reply};
 
 /// So many searches in a listpack cost about as much as hashing its members.
 const SEARCHES_MAX: usize = 4;
@@ -33,13 +34,7 @@ fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         reply_members(&mut cx.reply, &common);
         return Ok(());
     }
-    let deferred = cx.reply.begin_set();
-    let mut count = 0;
-    for member in intersection(&sets) {
-        reply_element(&mut cx.reply, member);
-        count += 1;
-    }
-    cx.reply.finish(deferred, count);
+    reply_uncounted(&mut cx.reply, intersection(&sets));
     Ok(())
 }
 
@@ -87,15 +82,10 @@ fn parse_counting<'a>(
     args: &Args<'a>,
     takes_approx: bool,
 ) -> Result<(Vec<Key<'a>>, usize), CommandError> {
-    let given = args.len() - 2;
-    let keys_count = integer(&args[1])
-        .ok()
-        .filter(|count| *count > 0)
-        .ok_or(CommandError::text_static("ERR numkeys should be greater than 0"))?;
-    let keys_count = usize::try_from(keys_count)
-        .ok()
-        .filter(|count| *count <= given)
-        .ok_or(CommandError::text_static("ERR Number of keys can't be greater than number of args"))?;
+    let keys_count = at_least_one(&args[1], "ERR numkeys should be greater than 0")?;
+    if keys_count > args.len() - 2 {
+        return Err(CommandError::text_static("ERR Number of keys can't be greater than number of args"));
+    }
     let limit = parse_limit(args, 2 + keys_count, takes_approx)?;
     Ok((args.iter().skip(2).take(keys_count).map(|name| cx.key(name)).collect(), limit))
 }
@@ -109,13 +99,10 @@ fn parse_limit(args: &Args<'_>, mut index: usize, takes_approx: bool) -> Result<
             continue;
         }
         let argument = args.get(index + 1).filter(|_| is_word(option, "LIMIT")).ok_or(CommandError::Syntax)?;
-        limit = integer(argument)
-            .ok()
-            .filter(|limit| *limit >= 0)
-            .ok_or(CommandError::text_static("ERR LIMIT can't be negative"))?;
+        limit = not_negative(argument, "ERR LIMIT can't be negative")?;
         index += 2;
     }
-    Ok(if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) })
+    Ok(if limit == 0 { usize::MAX } else { limit })
 }
 
 /// SINTERSTORE destination key [key ...].
@@ -201,13 +188,7 @@ fn sdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         && matches!(first.form(), SetForm::Large(_))
     {
         // What is big goes out without a copy in between.
-        let deferred = cx.reply.begin_set();
-        let mut count = 0;
-        for member in only_in(first, others) {
-            reply_element(&mut cx.reply, member);
-            count += 1;
-        }
-        cx.reply.finish(deferred, count);
+        reply_uncounted(&mut cx.reply, only_in(first, others));
     } else {
         reply_members(&mut cx.reply, &plan.result(limits));
     }
@@ -223,6 +204,17 @@ fn sdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let result = Difference::plan(&sets).result(limits);
     store(cx, args, result, "sdiffstore");
     Ok(())
+}
+
+/// Writes a set whose size is known only at its end.
+fn reply_uncounted<'s>(reply: &mut Reply<'_>, members: impl Iterator<Item = Element<'s>>) {
+    let deferred = reply.begin_set();
+    let mut count = 0;
+    for member in members {
+        reply_element(reply, member);
+        count += 1;
+    }
+    reply.finish(deferred, count);
 }
 
 fn keys_from<'a>(cx: &DataContext<'_>, args: &Args<'a>, first: usize) -> Vec<Key<'a>> {
@@ -347,113 +339,90 @@ fn store(cx: &mut DataContext<'_>, args: &Args<'_>, result: Set, event: &'static
     }
 }
 
+const SUNION: CommandSpec = CommandSpec {
+    name: "sunion",
+    arity: Arity::AtLeast(2),
+    flags: Flags::READONLY,
+    keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ },
+    group: Group::Set,
+    since: "1.0.0",
+    summary: "Returns the members that any of several sets has.",
+    complexity: "O(N) in the number of members of all sets",
+    syntax: "key [key ...]",
+    run: Run::OnKeys(sunion),
+};
+
+const SUNIONSTORE: CommandSpec = CommandSpec {
+    name: "sunionstore",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: Keys::Into(1, Access::WRITE),
+    group: Group::Set,
+    since: "1.0.0",
+    summary: "Stores the members that any of several sets has.",
+    complexity: "O(N) in the number of members of all sets",
+    syntax: "destination key [key ...]",
+    run: Run::OnKeys(sunionstore),
+};
+
+const SINTERCARD: CommandSpec = CommandSpec {
+    name: "sintercard",
+    arity: Arity::AtLeast(3),
+    flags: Flags::READONLY,
+    keys: Keys::Counted { count_at: 1, access: Access::READ },
+    group: Group::Set,
+    since: "7.0.0",
+    summary: "Counts the members that all of several sets have.",
+    complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
+    syntax: "numkeys key [key ...] [LIMIT limit]",
+    run: Run::OnKeys(sintercard),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sinter",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ },
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Returns the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
-        syntax: "key [key ...]",
         run: Run::OnKeys(sinter),
+        ..SUNION
     },
-    CommandSpec {
-        name: "sintercard",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::Set,
-        since: "7.0.0",
-        summary: "Counts the members that all of several sets have.",
-        complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
-        syntax: "numkeys key [key ...] [LIMIT limit]",
-        run: Run::OnKeys(sintercard),
-    },
+    SINTERCARD,
     CommandSpec {
         name: "sunioncard",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::Set,
         since: "8.10.0",
         summary: "Counts the members that any of several sets has.",
         complexity: "O(N) in the number of members of all sets but the largest",
         syntax: "numkeys key [key ...] [APPROX] [LIMIT limit]",
         run: Run::OnKeys(sunioncard),
+        ..SINTERCARD
     },
     CommandSpec {
         name: "sdiffcard",
-        arity: Arity::AtLeast(3),
-        flags: Flags::READONLY,
-        keys: Keys::Counted { count_at: 1, access: Access::READ },
-        group: Group::Set,
         since: "8.10.0",
         summary: "Counts the members of a set that none of several others has.",
         complexity: "O(N*M) with N the size of the first set and M the number of sets",
-        syntax: "numkeys key [key ...] [LIMIT limit]",
         run: Run::OnKeys(sdiffcard),
+        ..SINTERCARD
     },
     CommandSpec {
         name: "sinterstore",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Into(1, Access::WRITE),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Stores the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
-        syntax: "destination key [key ...]",
         run: Run::OnKeys(sinterstore),
+        ..SUNIONSTORE
     },
-    CommandSpec {
-        name: "sunion",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ },
-        group: Group::Set,
-        since: "1.0.0",
-        summary: "Returns the members that any of several sets has.",
-        complexity: "O(N) in the number of members of all sets",
-        syntax: "key [key ...]",
-        run: Run::OnKeys(sunion),
-    },
-    CommandSpec {
-        name: "sunionstore",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Into(1, Access::WRITE),
-        group: Group::Set,
-        since: "1.0.0",
-        summary: "Stores the members that any of several sets has.",
-        complexity: "O(N) in the number of members of all sets",
-        syntax: "destination key [key ...]",
-        run: Run::OnKeys(sunionstore),
-    },
+    SUNION,
+    SUNIONSTORE,
     CommandSpec {
         name: "sdiff",
-        arity: Arity::AtLeast(2),
-        flags: Flags::READONLY,
-        keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ },
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Returns the members that only the first of several sets has.",
-        complexity: "O(N) in the number of members of all sets",
-        syntax: "key [key ...]",
         run: Run::OnKeys(sdiff),
+        ..SUNION
     },
     CommandSpec {
         name: "sdiffstore",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Into(1, Access::WRITE),
-        group: Group::Set,
-        since: "1.0.0",
         summary: "Stores the members that only the first of several sets has.",
-        complexity: "O(N) in the number of members of all sets",
-        syntax: "destination key [key ...]",
         run: Run::OnKeys(sdiffstore),
+        ..SUNIONSTORE
     },
 ];

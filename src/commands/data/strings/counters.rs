@@ -1,6 +1,5 @@
 //! Numbers in strings: INCR, DECR, INCRBY, DECRBY, INCRBYFLOAT.
 
-use super::string;
 use crate::base::long_double::LongDouble;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
@@ -39,7 +38,7 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => 0,
-        Some(value) => string(value)?.integer().ok_or(CommandError::NotAnInteger)?,
+        Some(value) => value.string()?.integer().ok_or(CommandError::NotAnInteger)?,
     };
     let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
     entry.set_integer(after);
@@ -54,7 +53,9 @@ fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => LongDouble::ZERO,
-        Some(value) => LongDouble::parse(string(value)?.as_bytes(&mut Digits::new())).ok_or(CommandError::NotAFloat)?,
+        Some(value) => {
+            LongDouble::parse(value.string()?.as_bytes(&mut Digits::new())).ok_or(CommandError::NotAFloat)?
+        }
     };
     let delta = LongDouble::parse(&args[2]).ok_or(CommandError::NotAFloat)?;
     let after = before.plus(delta);
@@ -70,65 +71,45 @@ fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+const INCR: CommandSpec = CommandSpec {
+    name: "incr",
+    arity: Arity::Exactly(2),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+    group: Group::String,
+    since: "1.0.0",
+    summary: "Adds one to the integer at a key.",
+    complexity: "O(1)",
+    syntax: "key",
+    run: Run::OnKeys(incr),
+};
+
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "incr",
-        arity: Arity::Exactly(2),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
-        summary: "Adds one to the integer at a key.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(incr),
-    },
-    CommandSpec {
-        name: "decr",
-        arity: Arity::Exactly(2),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
-        summary: "Subtracts one from the integer at a key.",
-        complexity: "O(1)",
-        syntax: "key",
-        run: Run::OnKeys(decr),
-    },
+    INCR,
+    CommandSpec { name: "decr", summary: "Subtracts one from the integer at a key.", run: Run::OnKeys(decr), ..INCR },
     CommandSpec {
         name: "incrby",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
         summary: "Adds to the integer at a key.",
-        complexity: "O(1)",
         syntax: "key increment",
         run: Run::OnKeys(incrby),
+        ..INCR
     },
     CommandSpec {
         name: "decrby",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
         summary: "Subtracts from the integer at a key.",
-        complexity: "O(1)",
         syntax: "key decrement",
         run: Run::OnKeys(decrby),
+        ..INCR
     },
     CommandSpec {
         name: "incrbyfloat",
         arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
         since: "2.6.0",
         summary: "Adds to the floating-point number at a key.",
-        complexity: "O(1)",
         syntax: "key increment",
         run: Run::OnKeys(incrbyfloat),
+        ..INCR
     },
 ];

@@ -331,21 +331,12 @@ pub(super) fn store(entry: &mut Entry<'_>, args: &Args<'_>, value_at: usize) {
 /// `WrongType`: the value is no string.
 #[inline]
 pub(super) fn reply_string(reply: &mut Reply<'_>, value: Value<'_>) -> CommandResult {
-    match string(value)? {
+    match value.string()? {
         StringValue::Integer(integer) => reply.bulk_integer(integer),
         StringValue::Bytes(bytes) => reply.bulk(bytes),
         StringValue::Shared(bytes) => reply.bulk_shared(bytes),
     }
     Ok(())
-}
-
-/// Lets a string through.
-///
-/// # Errors
-/// `WrongType`: the value is no string.
-#[inline]
-pub(super) fn string(value: Value<'_>) -> Result<StringValue<'_>, CommandError> {
-    Ok(value.string()?)
 }
 
 /// The value at the write door as a bulk string, or null. Counts as a read.
@@ -359,6 +350,45 @@ fn reply_old(reply: &mut Reply<'_>, entry: &mut Entry<'_>) -> CommandResult {
         }
     }
 }
+
+const GETSET: CommandSpec = CommandSpec {
+    name: "getset",
+    arity: Arity::Exactly(3),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+    group: Group::String,
+    since: "1.0.0",
+    summary: "Sets the string at a key and returns the one before.",
+    complexity: "O(1)",
+    syntax: "key value",
+    run: Run::OnKeys(getset),
+};
+
+const SETEX: CommandSpec = CommandSpec {
+    name: "setex",
+    arity: Arity::Exactly(4),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: Keys::At(1, Access::WRITE),
+    group: Group::String,
+    since: "2.0.0",
+    summary: "Sets a string that expires after some seconds.",
+    complexity: "O(1)",
+    syntax: "key seconds value",
+    run: Run::OnKeys(setex),
+};
+
+const MSET: CommandSpec = CommandSpec {
+    name: "mset",
+    arity: Arity::AtLeast(3),
+    flags: Flags::WRITE.and(Flags::DENYOOM),
+    keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::WRITE.with(&footprints::MSET) },
+    group: Group::String,
+    since: "1.0.1",
+    summary: "Sets the strings at several keys.",
+    complexity: "O(N) in the number of keys",
+    syntax: "key value [key value ...]",
+    run: Run::OnKeys(mset),
+};
 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -389,73 +419,39 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "getex",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
         since: "6.2.0",
         summary: "Returns the string at a key and changes when it expires.",
-        complexity: "O(1)",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
         run: Run::OnKeys(getex),
+        ..GETSET
     },
     CommandSpec {
         name: "getdel",
         arity: Arity::Exactly(2),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::TAKE),
-        group: Group::String,
         since: "6.2.0",
         summary: "Returns the string at a key and removes the key.",
-        complexity: "O(1)",
         syntax: "key",
         run: Run::OnKeys(getdel),
+        ..GETSET
     },
-    CommandSpec {
-        name: "getset",
-        arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        keys: Keys::At(1, Access::CHANGE_AND_RETURN),
-        group: Group::String,
-        since: "1.0.0",
-        summary: "Sets the string at a key and returns the one before.",
-        complexity: "O(1)",
-        syntax: "key value",
-        run: Run::OnKeys(getset),
-    },
+    GETSET,
     CommandSpec {
         name: "setnx",
-        arity: Arity::Exactly(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
         keys: Keys::At(1, Access::REPLACE),
-        group: Group::String,
-        since: "1.0.0",
         summary: "Sets the string at a key that is not there yet.",
-        complexity: "O(1)",
-        syntax: "key value",
         run: Run::OnKeys(setnx),
+        ..GETSET
     },
-    CommandSpec {
-        name: "setex",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::At(1, Access::WRITE),
-        group: Group::String,
-        since: "2.0.0",
-        summary: "Sets a string that expires after some seconds.",
-        complexity: "O(1)",
-        syntax: "key seconds value",
-        run: Run::OnKeys(setex),
-    },
+    SETEX,
     CommandSpec {
         name: "psetex",
-        arity: Arity::Exactly(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::At(1, Access::WRITE),
-        group: Group::String,
         since: "2.6.0",
         summary: "Sets a string that expires after some milliseconds.",
-        complexity: "O(1)",
         syntax: "key milliseconds value",
         run: Run::OnKeys(psetex),
+        ..SETEX
     },
     CommandSpec {
         name: "mget",
@@ -469,41 +465,23 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [key ...]",
         run: Run::OnKeys(mget),
     },
-    CommandSpec {
-        name: "mset",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::WRITE.with(&footprints::MSET) },
-        group: Group::String,
-        since: "1.0.1",
-        summary: "Sets the strings at several keys.",
-        complexity: "O(N) in the number of keys",
-        syntax: "key value [key value ...]",
-        run: Run::OnKeys(mset),
-    },
+    MSET,
     CommandSpec {
         name: "msetnx",
-        arity: Arity::AtLeast(3),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::REPLACE },
-        group: Group::String,
-        since: "1.0.1",
         summary: "Sets the strings at several keys if none of them is there yet.",
-        complexity: "O(N) in the number of keys",
-        syntax: "key value [key value ...]",
         run: Run::OnKeys(msetnx),
+        ..MSET
     },
     CommandSpec {
         name: "msetex",
         arity: Arity::AtLeast(4),
-        flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::CountedPairs { count_at: 1, access: Access::WRITE.with(&footprints::MSETEX) },
-        group: Group::String,
         since: "8.4.0",
         summary: "Sets the strings at several keys, with one expiry for all.",
-        complexity: "O(N) in the number of keys",
         syntax: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         run: Run::OnKeys(msetex),
+        ..MSET
     },
     conditions::DELEX,
     conditions::DELIFEQ,

@@ -223,6 +223,7 @@ fn greeting<'a>(args: &Args<'a>) -> Result<Greeting<'a>, CommandError> {
 fn describe_server(cx: &mut Context<'_>) {
     let id = cx.caller.client.id as i64;
     let mode = if cx.core.config.cluster_enabled { "cluster" } else { "standalone" };
+    let role = if cx.core.replication.role.is_replica() { "replica" } else { "master" };
     let proto = if cx.reply.version() == RespVersion::V3 { 3 } else { 2 };
     let zone = &cx.core.config.availability_zone;
     let reply = &mut cx.reply;
@@ -232,7 +233,7 @@ fn describe_server(cx: &mut Context<'_>) {
     integer_field(reply, "proto", proto);
     integer_field(reply, "id", id);
     bulk_field(reply, "mode", mode);
-    bulk_field(reply, "role", "master");
+    bulk_field(reply, "role", role);
     reply.bulk(b"modules");
     super::server::modules::write_list(reply);
     if !zone.is_empty() {

@@ -476,3 +476,15 @@ fn directives_of_replication_are_known() {
         }
     });
 }
+
+#[test]
+fn hello_names_the_role() {
+    for kind in [Kind::Redis, Kind::Slotcore] {
+        let server = node(kind, &[]);
+        let role = || server.connect().must("HELLO 2").items()[11].text();
+        assert_eq!(role(), "master");
+        // Nothing listens on port 1.
+        follow(&server, 1);
+        assert_eq!(role(), "replica");
+    }
+}

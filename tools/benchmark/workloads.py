@@ -19,6 +19,11 @@ JOB = (
     "redis.call('HSET', name, 'data', cjson.encode(job)) redis.call('ZADD', KEYS[1], job.tries, 'job') "
     "return {job.tries, redis.call('HGETALL', name)}"
 )
+ADD_ENTRY = "return redis.call('XADD', ARGV[1] .. ':stream', 'MAXLEN', '~', 1000, '*', 'data', ARGV[2])"
+TAKE_ENTRY = (
+    "local name = ARGV[1] .. ':stream' local read = redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'COUNT', 1, 'STREAMS', "
+    "name, '>') if read then redis.call('XACK', name, 'g', read[1][2][1][1]) end return read"
+)
 WORDS = "local n = 0 for _ in ARGV[1]:gmatch('(%a+)=(%S+)') do n = n + 1 end return ARGV[1]:gsub('%s+', n)"
 FORMAT = "local t = {} for i = 1, 200 do t[i] = string.format('%d', i) end return #table.concat(t)"
 
@@ -30,6 +35,15 @@ def key(prefix: str, count: int = KEYS_COUNT) -> str:
 def run_job() -> Command:
     queue = f"{{{key('queue', 200)}}}"
     return ["EVAL", JOB, 1, queue, JSON, queue]
+
+
+def stream_queues() -> Iterable[Command]:
+    return (["XGROUP", "CREATE", f"{{queue:{number}}}:stream", "g", "$", "MKSTREAM"] for number in range(200))
+
+
+def pass_stream_entry() -> list[Command]:
+    queue = f"{{{key('queue', 200)}}}"
+    return [["EVAL", ADD_ENTRY, 1, queue, queue, JSON], ["EVAL", TAKE_ENTRY, 1, queue, queue]]
 
 
 def fields(count: int) -> list[object]:
@@ -260,6 +274,7 @@ COMMANDS = (
     one("PUBLISH to 200", tuple, lambda: ["PUBLISH", "news", VALUE], 1, "--subscribers", 200),
     one("EVAL of INCR", tuple, lambda: ["EVAL", "return redis.call('INCR', KEYS[1])", 1, key("n")]),
     one("EVAL of a job", tuple, run_job),
+    pair("EVAL of a stream queue", stream_queues, pass_stream_entry),
     one("EVAL with cjson", tuple, lambda: ["EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, JSON]),
     one("EVAL with cmsgpack", tuple, lambda: ["EVAL", "return cmsgpack.unpack(cmsgpack.pack({1, 'two', {3, 4}}))", 0]),
     one("EVAL with patterns", tuple, lambda: ["EVAL", WORDS, 0, "user=ann id=12345 path=/some/where " * 4]),

@@ -26,7 +26,7 @@ use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::base::user_data;
 use crate::persistence::aof::changed_slots::KeyScope;
-use crate::resp::{Args, Reply, ReplyBuffer};
+use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
 
 /// A request on the core that runs it.
 pub struct Call<'a> {
@@ -34,6 +34,25 @@ pub struct Call<'a> {
     pub caller: Caller,
     pub slot: Option<Slot>,
     pub args: Args<'a>,
+}
+
+/// A request with a copy of its arguments, so that it can travel alone or wait.
+#[derive(Clone)]
+pub struct OwnedCall {
+    pub command: CommandId,
+    pub caller: Caller,
+    pub slot: Option<Slot>,
+    pub args: ArgsBuf,
+}
+
+impl OwnedCall {
+    pub fn new(call: &Call<'_>) -> OwnedCall {
+        OwnedCall { command: call.command, caller: call.caller, slot: call.slot, args: ArgsBuf::from(&call.args) }
+    }
+
+    pub fn as_call(&self) -> Call<'_> {
+        Call { command: self.command, caller: self.caller, slot: self.slot, args: self.args.as_args() }
+    }
 }
 
 impl Call<'_> {

@@ -45,9 +45,6 @@ pub type AppendOnlyJob = Box<dyn FnOnce() -> Result<(), String> + Send>;
 pub trait Host {
     fn memory(&self) -> ProcessMemory;
 
-    /// Bytes of anonymous huge pages. The kernel walks all pages for it.
-    fn huge_pages_bytes(&self) -> u64;
-
     fn cpu_times(&self) -> CpuTimes;
 
     /// Applies the level and the formats of the log, and whether it hides user data.

@@ -80,10 +80,7 @@ pub fn indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<impl Iterator<Item
         }
         // Redis searches from the same index for all of these commands, whatever their key specification says.
         Keys::AndStore { .. } => (Some(1), stored_key(args, STORE_FROM).map_or(0..0, |at| at..at + 1), 1),
-        Keys::AtAndFound { finder, .. }
-        | Keys::Behind { finder, .. }
-        | Keys::AtOrBehind { finder, .. }
-        | Keys::Found { finder, .. } => {
+        Keys::AtAndFound { finder, .. } | Keys::Behind { finder, .. } | Keys::AtOrBehind { finder, .. } => {
             finder(args, &mut found)?;
             (None, 0..0, 1)
         }
@@ -111,8 +108,7 @@ pub fn access_at(spec: &CommandSpec, args: &Args<'_>, index: usize) -> Access {
         | Keys::Counted { access, .. }
         | Keys::CountedPairs { access, .. }
         | Keys::Behind { access, .. }
-        | Keys::AtOrBehind { access, .. }
-        | Keys::Found { access, .. } => access,
+        | Keys::AtOrBehind { access, .. } => access,
         Keys::Pair(first, access, _) | Keys::Into(first, access) if index == first => access,
         Keys::Into(..) => Access::READ,
         Keys::AtAndFound { at, access, .. } if index == at => access,

@@ -212,11 +212,6 @@ pub enum Keys {
         access: Access,
         behind: Access,
     },
-    /// Any other arrangement.
-    Found {
-        finder: KeyFinder,
-        access: Access,
-    },
 }
 
 /// What a command does with a key: the flags of a key specification. The rights of users follow from them.

@@ -179,13 +179,13 @@ pub fn object(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRe
     Ok(())
 }
 
-/// DEBUG LISTPACK key: no type that exists yet is kept in one.
+/// DEBUG LISTPACK key: the node's small collections are no listpacks that it could print.
 pub fn listpack(_: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     found(parts)?;
     Err(CommandError::text_static("ERR Not a listpack encoded object."))
 }
 
-/// DEBUG HTSTATS-KEY key [full]: no type that exists yet has a table of its own.
+/// DEBUG HTSTATS-KEY key [full]: the node's large collections have no hash tables of Redis's form.
 pub fn key_tables(_: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     found(parts)?;
     Err(CommandError::text_static("ERR The value stored at the specified key is not represented using an hash table"))

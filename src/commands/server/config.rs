@@ -395,9 +395,6 @@ mod tests {
         fn memory(&self) -> ProcessMemory {
             ProcessMemory::default()
         }
-        fn huge_pages_bytes(&self) -> u64 {
-            0
-        }
         fn cpu_times(&self) -> CpuTimes {
             CpuTimes::default()
         }

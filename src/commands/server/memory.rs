@@ -269,8 +269,8 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "STATS",
             "    List what memory is used for.",
             "USAGE <key> [SAMPLES <count>]",
-            "    Tell how many bytes a key and its value take. The count is accepted and not needed:",
-            "    nothing is estimated.",
+            "    Tell how many bytes a key and its value take. Of a large value, <count> elements are",
+            "    sampled (default 5, 0 for all).",
         ],
     );
     Ok(())

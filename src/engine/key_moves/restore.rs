@@ -3,16 +3,14 @@
 //! The handler begins it and is run again, with the same request, when the value is there. Until then the key is on its way, as with
 //! MIGRATE: it can be read as it was, and who writes it waits.
 
-use crate::base::slot::Slot;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
+use crate::engine::execute::{Call, OwnedCall};
 use crate::engine::spec::{CommandSpec, Flags};
-use crate::engine::table::CommandId;
 use crate::keyspace::LoadedValue;
 use crate::persistence::rdb::Sliced;
 use crate::persistence::rdb::payload::PayloadError;
-use crate::resp::{Args, ArgsBuf};
+use crate::resp::Args;
 
 /// A payload of so many bytes may be a value that is made in slices.
 const PAYLOAD_BYTES_MIN: usize = 64 << 10;
@@ -21,26 +19,12 @@ const STEP_ELEMENTS: usize = 128;
 
 /// One value in the making.
 pub struct Restore {
-    call: Again,
+    call: OwnedCall,
     /// The place of the request among its client's.
     pub sequence: u32,
     /// None once the value is made.
     sliced: Option<Sliced>,
     made: Option<Result<LoadedValue<'static>, PayloadError>>,
-}
-
-/// A request that is run again.
-pub struct Again {
-    command: CommandId,
-    caller: Caller,
-    slot: Option<Slot>,
-    args: ArgsBuf,
-}
-
-impl Again {
-    pub fn as_call(&self) -> Call<'_> {
-        Call { command: self.command, caller: self.caller, slot: self.slot, args: self.args.as_args() }
-    }
 }
 
 /// Whether the value of this RESTORE may be made in slices: not where the next command must not wait for it.
@@ -62,9 +46,7 @@ pub fn may_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
 
 impl Restore {
     pub(super) fn new(call: &Call<'_>, sequence: u32, sliced: Sliced) -> Restore {
-        let call =
-            Again { command: call.command, caller: call.caller, slot: call.slot, args: ArgsBuf::from(&call.args) };
-        Restore { call, sequence, sliced: Some(sliced), made: None }
+        Restore { call: OwnedCall::new(call), sequence, sliced: Some(sliced), made: None }
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -88,7 +70,7 @@ impl Restore {
     }
 
     /// Lets the handler have the value that is made; the request that is to be run now. [`Restore::done`] follows.
-    pub fn prepare(self, core: &mut Core) -> Again {
+    pub fn prepare(self, core: &mut Core) -> OwnedCall {
         core.key_moves.made = self.made;
         core.blocked.resume_put_off();
         self.call

@@ -168,9 +168,6 @@ pub trait Ledger {
     /// What the clients of all cores take, as of the last time that their cores looked.
     fn clients_bytes(&self) -> i64;
 
-    /// The largest client of all cores that may be closed.
-    fn largest_client(&self) -> u64;
-
     /// The largest client of the other cores that may be closed, and its core.
     fn largest_client_elsewhere(&self) -> (u64, CoreId);
 }

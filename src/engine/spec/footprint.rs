@@ -89,8 +89,7 @@ impl CommandSpec {
             | Keys::CountedPairs { access, .. }
             | Keys::AtAndFound { access, .. }
             | Keys::Behind { access, .. }
-            | Keys::AtOrBehind { access, .. }
-            | Keys::Found { access, .. } => access.footprint,
+            | Keys::AtOrBehind { access, .. } => access.footprint,
             // It selects series by their labels.
             Keys::None if self.group == Group::Module => &const { Footprint::of_links(Links::FollowedForLatest) },
             Keys::None | Keys::SlotNumber(_) | Keys::IntoCounted { .. } | Keys::AndStore { .. } => &Footprint::PLAIN,

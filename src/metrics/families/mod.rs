@@ -165,7 +165,7 @@ mod tests {
         let exported: BTreeSet<&str> = all().flat_map(fields_of).collect();
         let omitted: BTreeSet<&str> = info::NOT_EXPORTED.iter().flat_map(|(_, names)| names.split(' ')).collect();
         assert_eq!(exported.intersection(&omitted).collect::<Vec<_>>(), Vec::<&&str>::new());
-        let changing = FIELDS.iter().filter(|field| !matches!(field.show, Show::Always(..) | Show::Until(..)));
+        let changing = FIELDS.iter().filter(|field| !matches!(field.show, Show::Always(..)));
         let changing: BTreeSet<&str> = changing.map(|field| field.name).collect();
         let wrong: Vec<&str> = changing.symmetric_difference(&(&exported | &omitted)).copied().collect();
         assert!(wrong.is_empty(), "fields that only INFO's table or only the tables of metrics have: {wrong:?}");

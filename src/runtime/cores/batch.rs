@@ -14,7 +14,7 @@ use crate::engine::execute::Call;
 use crate::engine::keys::likely_key;
 use crate::engine::table::CommandId;
 use crate::keyspace::Key;
-use crate::resp::{Args, ArgsBuf, ReplyBuffer, Span};
+use crate::resp::{Args, ReplyBuffer, Span};
 use crate::runtime::process::allocator::{counted, counted_list};
 
 /// Where a reply belongs: a client and the place of the request among its requests.
@@ -273,24 +273,5 @@ fn clear<T>(list: &mut Vec<T>) {
 fn round_capacity(buffer: &mut Vec<u8>) {
     if buffer.capacity().count_ones() > 1 {
         *buffer = Vec::with_capacity(buffer.capacity().next_power_of_two());
-    }
-}
-
-/// A request that travels alone, with its arguments.
-#[derive(Clone)]
-pub struct OwnedCall {
-    pub command: CommandId,
-    pub caller: Caller,
-    pub slot: Option<Slot>,
-    pub args: ArgsBuf,
-}
-
-impl OwnedCall {
-    pub fn new(call: &Call<'_>) -> OwnedCall {
-        OwnedCall { command: call.command, caller: call.caller, slot: call.slot, args: ArgsBuf::from(&call.args) }
-    }
-
-    pub fn as_call(&self) -> Call<'_> {
-        Call { command: self.command, caller: self.caller, slot: self.slot, args: self.args.as_args() }
     }
 }

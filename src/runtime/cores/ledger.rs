@@ -425,11 +425,6 @@ impl Ledger for CoreLedger {
         self.node.clients_bytes.load(Ordering::Relaxed)
     }
 
-    fn largest_client(&self) -> u64 {
-        let largest = self.node.cores.iter().map(|line| line.largest_client_bytes.load(Ordering::Relaxed));
-        largest.max().unwrap_or(0)
-    }
-
     fn largest_client_elsewhere(&self) -> (u64, CoreId) {
         let others = self.node.cores.iter().enumerate().filter(|(core, _)| *core != self.id.index());
         let largest = others.map(|(core, line)| (line.largest_client_bytes.load(Ordering::Relaxed), core));
@@ -508,7 +503,7 @@ mod tests {
         cores[1].offer_client(400);
         assert_eq!(cores[0].largest_client_elsewhere(), (400, CoreId::new(1)));
         assert_eq!(cores[2].largest_client_elsewhere(), (900, CoreId::FIRST));
-        assert_eq!((cores[2].largest_client(), cores[2].clients_bytes()), (900, 1500));
+        assert_eq!(cores[2].clients_bytes(), 1500);
         assert_eq!(cores[0].settle_clients(0), 500);
     }
 }

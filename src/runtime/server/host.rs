@@ -62,10 +62,6 @@ impl Host for Process {
         }
     }
 
-    fn huge_pages_bytes(&self) -> u64 {
-        kib_line("/proc/self/smaps_rollup", "AnonHugePages:").unwrap_or(0)
-    }
-
     fn cpu_times(&self) -> CpuTimes {
         CpuTimes {
             process: cpu_time(UsageWho::RUSAGE_SELF),

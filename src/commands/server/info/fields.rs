@@ -10,7 +10,6 @@ use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
 use crate::engine::memory_limit::budget_bytes;
 use crate::engine::stalls::Stall;
-use Coming::Persistence;
 use Section::{
     Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,
     Latencystats, Memory, Modules, Persistence as Saved, Replication as Replicas, Search, Server, Stats,
@@ -123,8 +122,6 @@ pub enum Show {
     Integer(ShowInteger),
     /// The value, when there is anything to say.
     Maybe(fn(&Figures<'_>) -> Option<String>),
-    /// This, until that part of the node exists.
-    Until(&'static str, Coming),
     /// This, always: nothing here corresponds, for this reason.
     Always(&'static str, &'static str),
     /// Whole lines, `name:value` each.
@@ -133,12 +130,6 @@ pub enum Show {
     ByteLines(fn(&Figures<'_>) -> Vec<Vec<u8>>),
     /// The value, of a replica, when there is anything to say of its primary.
     OfPrimary(fn(&Figures<'_>, &UpstreamFigures) -> Option<String>),
-}
-
-/// Which part of the node will bring the real value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Coming {
-    Persistence,
 }
 
 /// One row.
@@ -156,7 +147,7 @@ impl Field {
             Show::Integer(value) => Some(value(figures, &mut itoa::Buffer::new()).to_owned().into()),
             Show::Maybe(value) => value(figures).map(Cow::from),
             Show::OfPrimary(value) => value(figures, figures.replication.upstream.as_ref()?).map(Cow::from),
-            Show::Until(value, _) | Show::Always(value, _) => Some(value.into()),
+            Show::Always(value, _) => Some(value.into()),
             Show::Lines(_) | Show::ByteLines(_) => None,
         }
     }
@@ -172,10 +163,6 @@ const fn integer(section: Section, name: &'static str, value: ShowInteger) -> Fi
 
 const fn maybe(section: Section, name: &'static str, value: fn(&Figures<'_>) -> Option<String>) -> Field {
     Field { section, name, show: Show::Maybe(value) }
-}
-
-const fn until(section: Section, name: &'static str, value: &'static str, coming: Coming) -> Field {
-    Field { section, name, show: Show::Until(value, coming) }
 }
 
 const fn always(section: Section, name: &'static str, value: &'static str, why: &'static str) -> Field {
@@ -621,7 +608,7 @@ pub const FIELDS: &[Field] = &[
     integer(Search, "search_queued_writes", |f, n| n.format(f.search.backlog)),
     integer(Search, "search_open_cursors", |f, n| n.format(f.search.cursors_count)),
     //
-    until(Debugging, "eventloop_duration_aof_sum", "0", Persistence),
+    always(Debugging, "eventloop_duration_aof_sum", "0", "the loop does not wait for writes to the file"),
     integer(Debugging, "eventloop_duration_cron_sum", |f, n| n.format(f.stats.ticks_ns / 1000)),
     integer(Debugging, "eventloop_duration_max", |f, n| n.format(f.stats.turn_max_ns / 1000)),
     integer(Debugging, "eventloop_cmd_per_cycle_max", |f, n| n.format(f.stats.turn_commands_max)),

@@ -237,7 +237,6 @@ fn key_specs(spec: &CommandSpec) -> Vec<KeySpec> {
             };
             vec![at(1, Access::READ), behind("STORE"), behind("STOREDIST")]
         }
-        Keys::Found { access, .. } => vec![KeySpec { access, begin: Begin::Unknown, find: Find::Unknown }],
     }
 }
 

@@ -159,3 +159,11 @@ pub fn remove(host: &mut impl Host, paths: Vec<PathBuf>) {
         DiskDriver::send(host, CoreId::FIRST, Box::new(job));
     }
 }
+
+/// The system's words without its number.
+pub fn reason(error: &std::io::Error) -> String {
+    match error.raw_os_error() {
+        Some(number) => nix::errno::Errno::from_raw(number).desc().to_owned(),
+        None => error.to_string(),
+    }
+}

@@ -24,6 +24,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
+use super::retired::Reporter;
 use super::{Feature, FirstHost, Host, bus};
 use crate::cluster::group::PortFigures;
 use crate::cluster::machine::GroupFailoverRefusal;
@@ -107,9 +108,9 @@ impl GroupPorts {
             rejected_count: AtomicU64::new(0),
             allocated_bytes: AtomicI64::new(0),
         });
-        let ((notices, notices_end), (requests_end, requests)) = (channel(), channel());
-        let first =
-            ports::FirstCoreLink { notices: notices_end, requests: requests_end, waker, shared: shared.clone() };
+        let (notices, notices_end) = channel();
+        let (requests_end, requests) = Reporter::new(waker);
+        let first = ports::FirstCoreLink { notices: notices_end, requests: requests_end, shared: shared.clone() };
         let epoll = watched::new_epoll().map_err(cannot)?;
         threads::spawn("group-ports", move || Ports::run(epoll, listeners, first)).map_err(cannot)?;
         Ok(GroupPorts {

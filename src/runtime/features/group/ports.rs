@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::Receiver;
 
 use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags, EpollTimeout};
 use slab::Slab;
@@ -27,7 +27,7 @@ use crate::base::repeats::Repeats;
 use crate::cluster::group::Route;
 use crate::cluster::sentinel::Watcher;
 use crate::engine::client::Endpoint;
-use crate::runtime::io::wake::Waker;
+use crate::runtime::features::retired::Reporter;
 use crate::runtime::net::listen::Accepted;
 use crate::runtime::net::{admission, tcp};
 use crate::runtime::process::allocator;
@@ -50,17 +50,8 @@ const WAKE_TOKEN: u64 = u64::MAX;
 /// The thread's end of its link with core 0.
 pub struct FirstCoreLink {
     pub notices: Receiver<Notice>,
-    pub requests: Sender<Request>,
-    pub waker: Waker,
+    pub requests: Reporter<Request>,
     pub shared: Arc<Shared>,
-}
-
-impl FirstCoreLink {
-    fn ask(&self, request: Request) {
-        // This fails only when the node stops.
-        _ = self.requests.send(request);
-        self.waker.wake();
-    }
 }
 
 enum Connection {
@@ -142,7 +133,7 @@ impl Ports {
         };
         if self.is_drain_awaited && !self.connections.iter().any(is_pipe) {
             self.is_drain_awaited = false;
-            self.first.ask(Request::Drained);
+            self.first.requests.tell(Request::Drained);
         }
     }
 
@@ -308,7 +299,7 @@ impl Ports {
             Connection::Sentinel(client) => {
                 client.active_ms = now_ms();
                 if client.serve(&self.facts, &mut self.buffer)? {
-                    self.first.ask(Request::FailOver(client.session.id));
+                    self.first.requests.tell(Request::FailOver(client.session.id));
                 }
                 if std::mem::take(&mut client.session.has_failed_login) {
                     let line = format!("A login from {} on group-sentinel-port has failed", client.peer.ip());
@@ -350,7 +341,7 @@ impl Ports {
                     tcp::set_options(&stream, self.facts.member_keepalive_s())?;
                 }
                 self.first.shared.admitting_count.fetch_add(1, Relaxed);
-                self.first.ask(Request::Admit(Accepted {
+                self.first.requests.tell(Request::Admit(Accepted {
                     descriptor: OwnedFd::from(stream).into(),
                     peer: Endpoint::Tcp(SocketAddr::new(origin.address.ip(), origin.address.port())),
                     local: Endpoint::Tcp(SocketAddr::new(local.ip(), local.port())),

@@ -6,13 +6,12 @@ use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
 use super::{
-    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, ownership, publish, safeguard, say_words, state_mut,
-    step, tell_first,
+    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, safeguard, say_words, state_mut, step,
+    tell_first,
 };
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::machine::{Event as ClusterEvent, Grant};
-use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
@@ -111,12 +110,13 @@ pub(super) fn link_settings(
 
 fn poll_attempts(host: &mut impl FirstHost) -> bool {
     let attempts = exporting(host).attempts.iter();
-    let reports: Vec<_> = attempts.flat_map(|(job, attempt)| attempt.reports().map(|report| (*job, report))).collect();
+    let reports: Vec<_> =
+        attempts.flat_map(|(job, attempt)| attempt.thread.reports.try_iter().map(|report| (*job, report))).collect();
     let worked = !reports.is_empty();
     for (job, report) in reports {
         let is_last = !matches!(report, Report::Connected);
         let ended = exporting(host).attempts.extract_if(.., |(name, _)| is_last && *name == job);
-        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.retire()).collect();
+        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.thread.retire()).collect();
         retired::join_later(host, threads);
         match report {
             Report::Connected => step(host, job, Event::Connected),
@@ -154,9 +154,7 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
 
 /// The walks do not wait for the answer, because earlier releases give none.
 fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
-    let target = job_named(host, job).and_then(|job| job.target);
-    let state = ownership::cluster(host).map(|cluster| cluster.state());
-    if state.and_then(|state| Some(state.node(state.find(&target?)?))).is_some_and(may_be_slotcore) {
+    if safeguard::is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
         say_words(host, job, &bundle::OFFER);
         if host.core().config.compresses() {
             say_words(host, job, &compression::setting::MIGRATION_WORDS);

@@ -6,19 +6,14 @@
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::user_data;
-use crate::engine::core::MemoryFigures;
-use crate::runtime::features::retired::Retired;
+use crate::runtime::features::retired::{Cancellation, Reporter, ReportingThread, Retired};
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::transport::Transport;
-use crate::runtime::process::{allocator, threads};
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 128 << 10;
@@ -63,20 +58,10 @@ pub enum Report {
     Failed(String),
 }
 
-/// Where whoever cancels finds the socket; nothing once it is cancelled.
-#[derive(Default)]
-enum SocketHandle {
-    #[default]
-    NotYet,
-    Socket(TcpStream),
-    Cancelled,
-}
-
 /// Core 0's hold of an attempt.
 pub struct TargetAttempt {
-    held: Arc<Mutex<SocketHandle>>,
-    reports: Receiver<Report>,
-    thread: JoinHandle<MemoryFigures>,
+    cancellation: Arc<Cancellation>,
+    pub thread: ReportingThread<Report>,
 }
 
 impl TargetAttempt {
@@ -85,66 +70,45 @@ impl TargetAttempt {
     /// # Errors
     /// There is no thread for it.
     pub fn begin(settings: Settings, waker: Waker) -> Result<TargetAttempt, String> {
-        let held = Arc::<Mutex<SocketHandle>>::default();
-        let (report, reports) = channel();
-        let attempt = Attempt { settings, held: held.clone(), report, waker };
-        let thread = threads::spawn_with_stack("migration", STACK_BYTES, move || {
-            attempt.run();
-            allocator::figures()
-        });
-        let thread = thread.map_err(|error| format!("can't start a thread: {error}"))?;
-        Ok(TargetAttempt { held, reports, thread })
+        let cancellation = Arc::<Cancellation>::default();
+        let shared = cancellation.clone();
+        let run = move |reporter| Attempt { settings, cancellation: shared, reporter }.run();
+        let thread = ReportingThread::spawn("migration", Some(STACK_BYTES), waker, run);
+        Ok(TargetAttempt { cancellation, thread: thread.map_err(|error| format!("can't start a thread: {error}"))? })
     }
 
-    /// The reports that have come.
-    pub fn reports(&self) -> impl Iterator<Item = Report> {
-        self.reports.try_iter()
+    /// The last report, if it has come.
+    pub fn outcome(&self) -> Option<Report> {
+        self.thread.reports.try_iter().find(|report| !matches!(report, Report::Connected))
     }
 
     /// Nobody wants it any more.
     pub fn cancel(self) -> Retired {
-        let held =
-            std::mem::replace(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner), SocketHandle::Cancelled);
-        if let SocketHandle::Socket(socket) = held {
-            let _ = socket.shutdown(Shutdown::Both);
-        }
-        Retired::new(self.thread)
-    }
-
-    /// It has reported its last.
-    pub fn retire(self) -> Retired {
-        Retired::new(self.thread)
+        self.cancellation.cancel();
+        self.thread.retire()
     }
 }
 
 struct Attempt {
     settings: Settings,
-    held: Arc<Mutex<SocketHandle>>,
-    report: Sender<Report>,
-    waker: Waker,
+    cancellation: Arc<Cancellation>,
+    reporter: Reporter<Report>,
 }
 
 impl Attempt {
     fn run(self) {
         let report = self.make().unwrap_or_else(Report::Failed);
-        // Whoever cancels must not find a socket that is no longer ours.
-        let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
-        if !matches!(held, SocketHandle::Cancelled) {
-            self.say(report);
+        if self.cancellation.finish() {
+            self.reporter.tell(report);
         }
-    }
-
-    fn say(&self, report: Report) {
-        let _ = self.report.send(report);
-        self.waker.wake();
     }
 
     fn make(&self) -> Result<Report, String> {
         let peer = self.settings.peer.name();
         let Settings { host, port, dialer, patience, .. } = &self.settings;
-        let connected = dialer.connect(host, *port, *patience, |socket| self.share(socket));
+        let connected = dialer.connect(host, *port, *patience, |socket| self.cancellation.share(socket));
         let mut socket = connected.map_err(|error| format!("Unable to connect to {peer} node: {error}"))?;
-        self.say(Report::Connected);
+        self.reporter.tell(Report::Connected);
         if let Some(auth) = dialer.login() {
             let lost = |error| format!("Failed to send AUTH command to {peer} node: {error}");
             socket.write_all(auth).map_err(lost)?;
@@ -168,16 +132,6 @@ impl Attempt {
         }
         let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
         ready.map(|()| Report::Made(socket, rest)).map_err(|error| error.to_string())
-    }
-
-    /// Leaves a handle of the socket for whoever cancels the attempt. Fails if it is cancelled already.
-    fn share(&self, socket: &TcpStream) -> std::io::Result<()> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(*held, SocketHandle::Cancelled) {
-            return Err(ErrorKind::Interrupted.into());
-        }
-        *held = SocketHandle::Socket(socket.try_clone()?);
-        Ok(())
     }
 }
 

@@ -310,8 +310,8 @@ fn keep_unchecked(host: &mut impl Host, node: HexId, migrating: &SlotSet, why: &
 fn poll_checks(host: &mut impl FirstHost) -> bool {
     let Some(term) = &mut custody(host).term else { return false };
     let answered = term.checks.iter_mut().find_map(|check| {
-        let report = check.attempt.as_ref()?.reports().find(|report| !matches!(report, Report::Connected))?;
-        Some((check.node, check.attempt.take()?.retire(), report))
+        let report = check.attempt.as_ref()?.outcome()?;
+        Some((check.node, check.attempt.take()?.thread.retire(), report))
     });
     let (id, Some((node, thread, report))) = (term.id, answered) else { return false };
     retired::join_later(host, [thread]);

@@ -27,12 +27,11 @@ pub(super) fn ask_source(host: &mut impl FirstHost, name: HexId) {
 /// Takes the answers of sources. Returns true if there were any.
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let attempts = state_mut(host).requests.iter();
-    let reports = attempts.flat_map(|(name, attempt)| attempt.reports().map(|report| (*name, report)));
-    let answers: Vec<_> = reports.filter(|(_, report)| !matches!(report, Report::Connected)).collect();
+    let answers: Vec<_> = attempts.filter_map(|(name, attempt)| Some((*name, attempt.outcome()?))).collect();
     let has_answers = !answers.is_empty();
     for (name, answer) in answers {
         let ended = state_mut(host).requests.extract_if(.., |(other, _)| *other == name);
-        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.retire()).collect();
+        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.thread.retire()).collect();
         retired::join_later(host, threads);
         // A source that has agreed makes a connection of its own.
         if let Report::Refused(why) | Report::Failed(why) = answer {

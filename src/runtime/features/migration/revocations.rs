@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 
 use super::link::{Report, TargetAttempt};
-use super::{ownership, send, state, state_mut};
+use super::{ownership, safeguard, send, state, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::engine::error::CommandError;
 use crate::resp::Args;
 use crate::runtime::features::{FirstHost, Host, retired};
@@ -54,9 +53,7 @@ impl Revocation {
         if self.attempt.is_some() || host.now_ms() < self.due_ms {
             return true;
         }
-        let Some(state) = ownership::cluster(host).map(|cluster| cluster.state()) else { return false };
-        let has_receipts = state.find(&target).is_some_and(|index| may_be_slotcore(state.node(index)));
-        if self.waiting.is_empty() || !has_receipts {
+        if self.waiting.is_empty() || !safeguard::is_slotcore(host, Some(target)) {
             return false;
         }
         match ownership::ask_about(host, target, &["REVOKE"], &self.waiting) {
@@ -68,11 +65,9 @@ impl Revocation {
 
     /// An error reply ends the matter too: such a target would also refuse to show its receipts.
     fn take_outcome(&mut self, host: &mut impl Host) {
-        let mut reports = self.attempt.iter().flat_map(|(attempt, _)| attempt.reports());
-        let report = reports.find(|report| !matches!(report, Report::Connected));
-        drop(reports);
+        let report = self.attempt.as_ref().and_then(|(attempt, _)| attempt.outcome());
         let Some((attempt, slots)) = self.attempt.take_if(|_| report.is_some()) else { return };
-        retired::join_later(host, [attempt.retire()]);
+        retired::join_later(host, [attempt.thread.retire()]);
         if matches!(report, Some(Report::Failed(_))) {
             self.waiting.extend(slots.iter());
             self.due_ms = host.now_ms() + RETRY_MS;

@@ -7,12 +7,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -20,19 +17,18 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use crate::base::clock::{Clock, monotonic_us};
 use crate::base::hex::HexId;
 use crate::config::RdbVersionCheck;
-use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::replication::second_channel::Channel;
 use crate::resp::write_request;
+use crate::runtime::features::Host;
+use crate::runtime::features::disk::{self, reason};
 use crate::runtime::features::loading::{Location, Surveyor};
-use crate::runtime::features::retired::Retired;
-use crate::runtime::features::{Host, disk};
+use crate::runtime::features::retired::{Cancellation, Reporter, ReportingThread, Retired};
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::dial::{DialError, Dialer};
 use crate::runtime::net::transport::Transport;
-use crate::runtime::process::{allocator, threads};
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 256 << 10;
@@ -127,17 +123,14 @@ struct Shared {
     heard_ms: AtomicU64,
     /// `repl-timeout`: the longest silence.
     timeout_s: AtomicU32,
-    is_cancelled: AtomicBool,
-    /// The socket, once there is one, for who cancels.
-    socket: Mutex<Option<TcpStream>>,
+    cancellation: Cancellation,
 }
 
 /// Core 0's hold of an attempt.
 pub struct PrimaryAttempt {
     shared: Arc<Shared>,
-    reports: Receiver<Report>,
     temporary: PathBuf,
-    thread: JoinHandle<MemoryFigures>,
+    pub thread: ReportingThread<Report>,
 }
 
 impl Shared {
@@ -162,25 +155,18 @@ impl PrimaryAttempt {
     /// A line for the log, when a thread cannot be had.
     pub fn begin(settings: LinkSettings, waker: Waker) -> Result<PrimaryAttempt, String> {
         let shared = Arc::new(Shared { timeout_s: settings.timeout_s.into(), ..Shared::default() });
-        let (report, reports) = channel();
         // One that was called off may still be there when the next one begins.
         let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let name =
             format!("temp-{}.{number}.{}.{}", Clock::read().unix().seconds(), std::process::id(), settings.file_name);
         let temporary = settings.folder.join(name);
-        let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, waker };
-        let started = threads::spawn_with_stack("link", STACK_BYTES, move || {
-            attempt.run();
-            allocator::figures()
-        });
+        let own = shared.clone();
+        let path = temporary.clone();
+        let run = move |reporter| Attempt { settings, shared: own, temporary: path, reporter }.run();
+        let started = ReportingThread::spawn("link", Some(STACK_BYTES), waker, run);
         let thread =
             started.map_err(|error| format!("Can't start the thread that connects with the master: {error}"))?;
-        Ok(PrimaryAttempt { shared, reports, temporary, thread })
-    }
-
-    /// The next report, if there is one.
-    pub fn report(&self) -> Option<Report> {
-        self.reports.try_recv().ok()
+        Ok(PrimaryAttempt { shared, temporary, thread })
     }
 
     /// Bytes of data that are to come (0 when that is not known), and that have come.
@@ -200,18 +186,9 @@ impl PrimaryAttempt {
 
     /// Nobody wants it any more.
     pub fn cancel(self, host: &mut impl Host) -> Retired {
-        self.shared.is_cancelled.store(true, Ordering::Release);
-        let socket = self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(socket) = socket {
-            let _ = socket.shutdown(Shutdown::Both);
-        }
+        self.shared.cancellation.cancel();
         disk::remove(host, vec![self.temporary]);
-        Retired::new(self.thread)
-    }
-
-    /// It has reported its last.
-    pub fn retire(self) -> Retired {
-        Retired::new(self.thread)
+        self.thread.retire()
     }
 }
 
@@ -220,30 +197,22 @@ struct Attempt {
     settings: LinkSettings,
     shared: Arc<Shared>,
     temporary: PathBuf,
-    report: Sender<Report>,
-    waker: Waker,
+    reporter: Reporter<Report>,
 }
 
 impl Attempt {
     fn run(self) {
         let report = self.make().unwrap_or_else(Report::Failed);
-        // Whoever cancels must not find a socket that is no longer ours.
-        *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        if self.shared.is_cancelled.load(Ordering::Acquire) {
+        if !self.shared.cancellation.finish() {
             let _ = fs::remove_file(&self.temporary);
             return;
         }
-        self.say(report);
-    }
-
-    fn say(&self, report: Report) {
-        let _ = self.report.send(report);
-        self.waker.wake();
+        self.reporter.tell(report);
     }
 
     fn make(&self) -> Result<Report, String> {
         let mut peer = self.open()?;
-        self.say(Report::Connected);
+        self.reporter.tell(Report::Connected);
         tracing::info!("Non blocking connect for SYNC fired the event.");
         let mut handshake = Handshake::new(self.settings.introduction.clone());
         peer.send(&handshake.begin())?;
@@ -255,10 +224,10 @@ impl Attempt {
                 Next::Refused(line) => return Ok(Report::Refused(line)),
                 Next::Continue { id } => return peer.into_made().map(|link| Report::Continues { id, link }),
                 Next::Full { id, place } => {
-                    self.say(Report::Full(id));
+                    self.reporter.tell(Report::Full(id));
                     let report = self.receive_snapshot(&mut peer, id, place)?;
                     if let Report::Received(received) = &report {
-                        self.say(Report::Stream { link: peer.into_made()?, awaits_ack: received.by_mark });
+                        self.reporter.tell(Report::Stream { link: peer.into_made()?, awaits_ack: received.by_mark });
                     }
                     return Ok(report);
                 }
@@ -266,8 +235,8 @@ impl Attempt {
                     let mut second = self.open()?;
                     let (id, place) = channel.open(&self.settings.introduction, &mut peer, &mut second)?;
                     tracing::info!("Full resync from master over a second channel: {id}:{place}");
-                    self.say(Report::Full(id));
-                    self.say(Report::Stream { link: peer.into_made()?, awaits_ack: false });
+                    self.reporter.tell(Report::Full(id));
+                    self.reporter.tell(Report::Stream { link: peer.into_made()?, awaits_ack: false });
                     return self.receive_snapshot(&mut second, id, place);
                 }
             }
@@ -310,8 +279,9 @@ impl Attempt {
             let (kind, value) = if settings.dialer.is_tls() { ("TLS", "yes") } else { ("plain", "no") };
             return Err(format!("Unable to connect to MASTER: it has no {kind} port, and tls-replication is {value}"));
         }
-        let connected =
-            settings.dialer.connect(&settings.host, settings.port, self.shared.timeout(), |socket| self.share(socket));
+        let connected = settings.dialer.connect(&settings.host, settings.port, self.shared.timeout(), |socket| {
+            self.shared.cancellation.share(socket)
+        });
         connected.map_err(|error| match error {
             DialError::Name(error) => format!("Unable to connect to MASTER: {}", reason(&error)),
             DialError::Connect(error) if is_timeout(&error) => HANDSHAKE_TIMED_OUT.to_owned(),
@@ -319,16 +289,6 @@ impl Attempt {
                 format!("Error condition on socket for SYNC: {}", reason(&error))
             }
         })
-    }
-
-    /// Leaves a handle of the socket for whoever cancels the attempt. Fails if it is cancelled already.
-    fn share(&self, socket: &TcpStream) -> io::Result<()> {
-        let clone = socket.try_clone()?;
-        *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(clone);
-        if self.shared.is_cancelled.load(Ordering::Acquire) {
-            return Err(io::Error::from(ErrorKind::Interrupted));
-        }
-        Ok(())
     }
 
     /// The file that the data go to.
@@ -439,7 +399,7 @@ impl Channel for Peer<'_> {
         let mut request = Vec::new();
         write_request(&mut request, words.iter().copied());
         self.send(&request)?;
-        while !self.shared.is_cancelled.load(Ordering::Acquire) {
+        while !self.shared.cancellation.is_cancelled() {
             let line = self.line()?;
             if !line.is_empty() {
                 return Ok(line);
@@ -529,12 +489,4 @@ fn unreadable(error: RdbError) -> String {
 
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
-}
-
-/// The system's words without its number.
-fn reason(error: &io::Error) -> String {
-    match error.raw_os_error() {
-        Some(number) => nix::errno::Errno::from_raw(number).desc().to_owned(),
-        None => error.to_string(),
-    }
 }

@@ -107,7 +107,7 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
 
 fn poll_now(host: &mut impl FirstHost) -> bool {
     let mut worked = false;
-    while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(PrimaryAttempt::report) {
+    while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(|attempt| attempt.thread.report()) {
         worked = true;
         reported(host, report);
     }
@@ -249,7 +249,7 @@ fn reported(host: &mut impl FirstHost, report: Report) {
         state_mut(host).link.waiting.take_if(|_| !matches!(report, Report::Received(_)));
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
-        retired::join_later(host, attempt.map(PrimaryAttempt::retire));
+        retired::join_later(host, attempt.map(|attempt| attempt.thread.retire()));
     }
     match report {
         Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),

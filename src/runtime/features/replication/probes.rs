@@ -13,7 +13,6 @@ use crate::keyspace::modules::ModuleKinds;
 use crate::replication::modules::{self, Answer, PeerModules};
 use crate::replication::replicas::{Replica, SyncRequest};
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::retired::Retired;
 use crate::runtime::features::{FirstHost, retired};
 use crate::runtime::net::dial::Dialer;
 use crate::runtime::process::{allocator, threads};
@@ -86,7 +85,7 @@ pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Optio
         }
         allocator::figures()
     });
-    retired::join_later(host, thread.ok().map(Retired::new));
+    retired::join_later(host, thread.ok());
     state_mut(host).transfers.probes.push(Probe { client: replica.client, request, answer });
 }
 

@@ -22,9 +22,10 @@ use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::replies::error_reply;
-use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
+use crate::runtime::features::snapshots::file_stream::{self, FileStream, Sent};
 use crate::runtime::features::snapshots::sink::Sink;
-use crate::runtime::features::snapshots::stream::{SnapshotStream, StreamSettings};
+use crate::runtime::features::snapshots::stream::{self, StreamSettings};
+use crate::runtime::features::snapshots::target::SnapshotTarget;
 use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
 use crate::runtime::features::{FirstHost, Host, retired};
@@ -230,11 +231,7 @@ fn begin_snapshot_if_due(host: &mut impl FirstHost) {
 
 /// Gives up a snapshot whose replicas have all gone. It costs time and memory, and delays the next one.
 fn cancel_snapshot_if_needless(host: &mut impl FirstHost) {
-    let delivery = match snapshots::current(host) {
-        Some(SaveFor::Replicas) => Delivery::Stream,
-        Some(SaveFor::ReplicasFile) => Delivery::File,
-        _ => return,
-    };
+    let Some(delivery) = snapshots::current(host).and_then(snapshots::delivery_of) else { return };
     let is_walking = !snapshots::is_cut_beginning(host) && !snapshots::is_stream_at_end(host);
     if is_walking && !step(host, |_, cx| Serving::is_snapshot_needed(cx, delivery)) {
         tracing::info!("Giving up the snapshot for replicas: none waits for it any more");
@@ -251,14 +248,14 @@ pub fn begin_stream(host: &mut impl FirstHost, due: DueSnapshot) {
 ///
 /// # Errors
 /// A line for the log.
-fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotStream, String> {
+fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotTarget, String> {
     let (clients, mark) = step(host, |machines, cx| machines.serving.begin_stream(cx));
     if clients.is_empty() {
         return Err("no replica waits for a snapshot any more".to_owned());
     }
     let (checksum, patience) = (host.core().config.rdbchecksum, patience(host));
     let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec() };
-    SnapshotStream::begin(settings, sinks(host, &clients), host.waker())
+    stream::begin(settings, sinks(host, &clients), host.waker())
 }
 
 /// Tells the replicas of a snapshot at which replication offset its cut is.
@@ -326,7 +323,7 @@ fn send_ready_file(host: &mut impl FirstHost) -> bool {
     let are_quiet = are_quiet(host, ReplicaState::WaitsForFile);
     let Some(file) = state_mut(host).transfers.ready.take_if(|_| are_quiet) else { return false };
     let clients = step(host, |machines, cx| machines.serving.begin_file(cx));
-    match FileStream::begin(file, patience(host), sinks(host, &clients), host.waker()) {
+    match file_stream::begin(file, patience(host), sinks(host, &clients), host.waker()) {
         Ok(stream) => state_mut(host).transfers.files.push(stream),
         Err(line) => {
             tracing::warn!("{line}");

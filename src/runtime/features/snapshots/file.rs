@@ -11,25 +11,18 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
-use std::time::Duration;
 
-use crate::base::core_id::CoreId;
+use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::base::folder;
-use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
-use crate::runtime::features::retired::Retired;
+use crate::runtime::features::disk::reason;
+use crate::runtime::features::retired::Reporter;
 use crate::runtime::io::wake::Waker;
-use crate::runtime::process::allocator::{self, Uncounted};
-use crate::runtime::process::priority;
-use crate::runtime::process::threads;
 
 /// With `rdb-save-incremental-fsync` the disk is this far behind at most.
 const SYNC_STEP_BYTES: usize = 4 << 20;
-/// How long the end of the process waits for the writer.
-const WRITER_END_WAIT: Duration = Duration::from_millis(100);
 
 /// How and where a file is written.
 #[derive(Clone, Debug)]
@@ -58,125 +51,35 @@ impl FileSettings {
     }
 }
 
-enum Job {
-    /// Bytes of a core's chunk, or the header.
-    Write(CoreId, Uncounted),
-    Finish,
-}
-
-/// What the writer reports.
-#[derive(Debug)]
-pub enum Written {
-    /// Bytes that came from this core are written: it may have the buffer again.
-    Bytes(CoreId, Uncounted),
-    /// A replica has gone, or does not take what it is sent (streams only).
-    Gone(u64),
-    /// The complete file, open for reading. `End` follows (files only).
-    File(File),
-    /// The file is in its place, or cannot be: the line for the log.
-    End(Result<(), String>),
-}
-
 /// What becomes of a file: whoever says it first, the writer or core 0, has the last word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+pub(super) enum Fate {
     /// It goes to its place now.
     Kept,
     /// Nobody wants it.
     GivenUp,
 }
 
-/// Core 0's hold of a file being written. Dropped before the end, it takes the temporary file with it.
-pub struct SnapshotFile {
-    temporary: PathBuf,
-    fate: Arc<OnceLock<Fate>>,
-    jobs: Sender<Job>,
-    reports: Receiver<Written>,
-    thread: JoinHandle<MemoryFigures>,
-}
-
-impl SnapshotFile {
-    /// Starts the writer.
-    ///
-    /// # Errors
-    /// A line for the log.
-    pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotFile, String> {
-        let temporary = settings.temporary();
-        let fate = Arc::<OnceLock<Fate>>::default();
-        let create = {
-            let (path, fate) = (temporary.clone(), fate.clone());
-            move || {
-                if let Some(earlier) = &settings.after {
-                    earlier.wait();
-                }
-                Writer::create(settings, path, fate)
-            }
-        };
-        let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
-        let started = threads::spawn("snapshot", move || {
-            priority::lower();
-            match create() {
-                Ok(writer) => writer.run(&jobs_taken, &report, &waker),
-                // Like a failed write, it is reported when the cut is complete and the first bytes have come.
-                Err(line) if jobs_taken.recv().is_ok() => {
-                    let _ = report.send(Written::End(Err(line)));
-                    waker.wake();
-                }
-                Err(_) => {}
-            }
-            drop((jobs_taken, report, waker));
-            allocator::figures()
-        });
-        let thread =
-            started.map_err(|error| format!("Can't start the thread that writes a snapshot: {}", reason(&error)))?;
-        Ok(SnapshotFile { temporary, fate, jobs, reports, thread })
-    }
-
-    /// Appends bytes. After a failure they go nowhere: the report of the failure is on its way.
-    pub fn write(&self, core: CoreId, bytes: impl Into<Uncounted>) {
-        let _ = self.jobs.send(Job::Write(core, bytes.into()));
-    }
-
-    /// All was written: writes the footer and puts the file in its place.
-    pub fn finish(&self) {
-        let _ = self.jobs.send(Job::Finish);
-    }
-
-    /// The writer has reported its end.
-    pub fn retire(self) -> Retired {
-        Retired::new(self.thread)
-    }
-
-    /// Gives the file up: it goes, and the old one stays.
-    ///
-    /// # Errors
-    /// The file, which is being put in its place already: its end is reported in a moment.
-    pub fn give_up(self) -> Result<Retired, SnapshotFile> {
-        match *self.fate.get_or_init(|| Fate::GivenUp) {
-            Fate::GivenUp => Ok(Retired::new(self.thread)),
-            Fate::Kept => Err(self),
+/// Starts the writer. If the target is dropped before the end, it takes the temporary file with it.
+///
+/// # Errors
+/// A line for the log.
+pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotTarget, String> {
+    let path = settings.temporary();
+    let fate = Arc::<OnceLock<Fate>>::default();
+    let destination = Destination::File { temporary: path.clone(), fate: fate.clone() };
+    let started = SnapshotTarget::begin(destination, waker, move |jobs, reporter| {
+        if let Some(earlier) = &settings.after {
+            earlier.wait();
         }
-    }
-
-    /// Gives the file up. If the writer is about to rename it, returns its name. It cannot replace the old file once
-    /// that name is removed.
-    pub fn withdraw(&self) -> Option<PathBuf> {
-        (*self.fate.get_or_init(|| Fate::GivenUp) == Fate::Kept).then(|| self.temporary.clone())
-    }
-
-    /// As [`SnapshotFile::give_up`], for the end of the process. Does not wait for a writer that is stuck in a call.
-    pub fn remove(self) {
-        self.fate.get_or_init(|| Fate::GivenUp);
-        drop(self.jobs);
-        // The writer may be about to create the file.
-        while self.reports.recv_timeout(WRITER_END_WAIT).is_ok() {}
-        _ = fs::remove_file(&self.temporary);
-    }
-
-    /// The next report, if there is one.
-    pub fn report(&self) -> Option<Written> {
-        self.reports.try_recv().ok()
-    }
+        match Writer::create(settings, path, fate) {
+            Ok(writer) => writer.run(jobs, &reporter),
+            // Like a failed write, it is reported when the cut is complete and the first bytes have come.
+            Err(line) if jobs.recv().is_ok() => reporter.tell(Written::End(Err(line))),
+            Err(_) => {}
+        }
+    });
+    started.map_err(|error| format!("Can't start the thread that writes a snapshot: {}", reason(&error)))
 }
 
 /// Puts a small snapshot, given without its footer, in the place of the old file, and waits for the disk. Returns the
@@ -230,17 +133,17 @@ impl Writer {
     }
 
     /// Works until the file is in its place, something fails, or nobody wants it any more.
-    fn run(mut self, jobs: &Receiver<Job>, reports: &Sender<Written>, waker: &Waker) {
+    fn run(mut self, jobs: &Receiver<Job>, reporter: &Reporter<Written>) {
         let outcome = loop {
             match jobs.recv().ok().filter(|_| self.fate.get().is_none()) {
                 Some(Job::Write(core, bytes)) => {
                     if let Err(line) = self.append(&bytes) {
                         break Err(line);
                     }
-                    let _ = reports.send(Written::Bytes(core, bytes));
-                    waker.wake();
+                    reporter.tell(Written::Bytes(core, bytes));
                 }
                 Some(Job::Finish) => break self.put_in_place(),
+                Some(Job::Preface(..)) => unreachable!("only a stream has a preface"),
                 None => {
                     let _ = fs::remove_file(&self.path);
                     return;
@@ -248,11 +151,10 @@ impl Writer {
             }
         };
         match outcome {
-            Ok(()) => _ = reports.send(Written::File(self.file)),
+            Ok(()) => reporter.tell(Written::File(self.file)),
             Err(_) => _ = fs::remove_file(&self.path),
         }
-        let _ = reports.send(Written::End(outcome));
-        waker.wake();
+        reporter.tell(Written::End(outcome));
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -296,17 +198,11 @@ fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// The system's words without its number.
-fn reason(error: &io::Error) -> String {
-    match error.raw_os_error() {
-        Some(number) => nix::errno::Errno::from_raw(number).desc().to_owned(),
-        None => error.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::core_id::CoreId;
+    use std::sync::mpsc::channel;
 
     fn fresh_folder(name: &str) -> PathBuf {
         let folder = std::env::temp_dir().join(format!("slotcore-{name}-{}", std::process::id()));
@@ -328,10 +224,10 @@ mod tests {
     }
 
     /// What the writer reports until its end.
-    fn reports(file: &SnapshotFile) -> (usize, Result<(), String>) {
+    fn reports(file: &SnapshotTarget) -> (usize, Result<(), String>) {
         let mut bytes = 0;
         loop {
-            match file.reports.recv().unwrap() {
+            match file.thread.reports.recv().unwrap() {
                 Written::Bytes(_, more) => bytes += more.len(),
                 Written::File(_) => {}
                 Written::Gone(_) => panic!("a file has no replicas"),
@@ -348,7 +244,7 @@ mod tests {
     fn bytes_come_in_order_behind_them_the_footer_and_the_old_file_goes_last() {
         let folder = fresh_folder("file");
         fs::write(folder.join("dump.rdb"), b"old").unwrap();
-        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+        let file = begin(settings(&folder), waker()).unwrap();
         file.write(CoreId::FIRST, b"one".to_vec());
         file.write(CoreId::new(1), vec![b'x'; SYNC_STEP_BYTES]);
         assert_eq!(fs::read(folder.join("dump.rdb")).unwrap(), b"old");
@@ -365,7 +261,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_reported_once_and_nothing_is_put_in_place() {
         let folder = fresh_folder("full");
-        let (report, reports) = channel();
+        let (report, reports) = Reporter::new(waker());
         let (jobs, jobs_taken) = channel();
         jobs.send(Job::Write(CoreId::FIRST, vec![0u8; 100].into())).unwrap();
         jobs.send(Job::Finish).unwrap();
@@ -375,7 +271,7 @@ mod tests {
         let settings = settings(&folder);
         let fate = Arc::default();
         let writer = Writer { file: full, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 };
-        writer.run(&jobs_taken, &report, &waker());
+        writer.run(&jobs_taken, &report);
         drop(report);
         let all: Vec<Written> = reports.iter().collect();
         let [Written::End(Err(line))] = &all[..] else { panic!("{all:?}") };
@@ -390,16 +286,16 @@ mod tests {
         fs::write(folder.join("dump.rdb"), b"newer").unwrap();
         // The writer is told to finish before it hears that nobody wants the file: it may be at the disk just now.
         for chunks in 0..40 {
-            let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+            let file = begin(settings(&folder), waker()).unwrap();
             (0..chunks).for_each(|_| file.write(CoreId::FIRST, vec![b'x'; 1000]));
             file.finish();
             match file.give_up() {
                 Ok(retired) => {
-                    retired.join();
+                    retired.join().unwrap();
                     assert_eq!(fs::read(folder.join("dump.rdb")).unwrap(), b"newer");
                 }
                 Err(file) => {
-                    while !matches!(file.reports.recv().unwrap(), Written::End(Ok(()))) {}
+                    while !matches!(file.thread.reports.recv().unwrap(), Written::End(Ok(()))) {}
                     fs::write(folder.join("dump.rdb"), b"newer").unwrap();
                 }
             }
@@ -411,11 +307,11 @@ mod tests {
     #[test]
     fn a_file_that_nobody_wants_any_more_goes() {
         let folder = fresh_folder("unwanted");
-        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+        let file = begin(settings(&folder), waker()).unwrap();
         file.write(CoreId::FIRST, b"one".to_vec());
-        let SnapshotFile { jobs, reports, .. } = file;
+        let SnapshotTarget { jobs, thread, .. } = file;
         drop(jobs);
-        while reports.recv().is_ok() {}
+        while thread.reports.recv().is_ok() {}
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
         fs::remove_dir_all(folder).unwrap();
     }

@@ -5,19 +5,13 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-
-use super::sink::Sink;
-use super::stream::{LOOK_EVERY, spawn};
-use crate::engine::core::MemoryFigures;
-use crate::runtime::features::retired::Retired;
+use super::sink::{self, Sink};
+use crate::runtime::features::retired::{Reporter, ReportingThread};
 use crate::runtime::io::wake::Waker;
+use crate::runtime::process::priority;
 
 /// Bytes of the file that are read at once, for one replica.
 const READ_BYTES: usize = 256 << 10;
@@ -34,41 +28,20 @@ pub enum Sent {
 }
 
 /// Core 0's hold of a file being sent.
-pub struct FileStream {
-    reports: Receiver<Sent>,
-    thread: JoinHandle<MemoryFigures>,
-}
+pub type FileStream = ReportingThread<Sent>;
 
-impl FileStream {
-    /// Starts the thread that sends a file to these, behind its length.
-    ///
-    /// # Errors
-    /// A line for the log.
-    pub fn begin(source: File, patience: Duration, sinks: Vec<Sink>, waker: Waker) -> Result<FileStream, String> {
-        let (reports, taken) = channel();
-        let now = Instant::now();
-        let readers = sinks.into_iter().map(|sink| ReplicaProgress { sink, taken: 0, moved: now }).collect();
-        let sender = FileSender { source, patience, reports, waker };
-        let thread = spawn(move || sender.run(readers))?;
-        Ok(FileStream { reports: taken, thread })
-    }
-
-    /// The next report, if there is one.
-    pub fn report(&self) -> Option<Sent> {
-        self.reports.try_recv().ok()
-    }
-
-    /// Nothing more is to be sent.
-    pub fn retire(self) -> Retired {
-        Retired::new(self.thread)
-    }
-}
-
-struct FileSender {
-    source: File,
-    patience: Duration,
-    reports: Sender<Sent>,
-    waker: Waker,
+/// Starts the thread that sends a file to these, behind its length.
+///
+/// # Errors
+/// A line for the log.
+pub fn begin(source: File, patience: Duration, sinks: Vec<Sink>, waker: Waker) -> Result<FileStream, String> {
+    let now = Instant::now();
+    let readers = sinks.into_iter().map(|sink| ReplicaProgress { sink, taken: 0, moved: now }).collect();
+    let started = FileStream::spawn("snapshot", None, waker, move |reporter| {
+        priority::lower();
+        send_file(&source, patience, readers, &reporter);
+    });
+    started.map_err(|error| format!("Can't start the thread that sends a snapshot: {error}"))
 }
 
 /// A replica, and how many bytes it has taken.
@@ -79,40 +52,28 @@ struct ReplicaProgress {
     moved: Instant,
 }
 
-impl FileSender {
-    fn run(self, mut readers: Vec<ReplicaProgress>) {
-        let length = self.source.metadata().map_or(0, |found| found.len());
-        let head = format!("${length}\r\n").into_bytes();
-        let total = head.len() as u64 + length;
-        let mut buffer = vec![0; READ_BYTES];
-        while !readers.is_empty() {
-            readers.retain_mut(|reader| {
-                let client_id = reader.sink.client_id;
-                match reader.send(&self.source, &head, &mut buffer) {
-                    Ok(()) if reader.taken == total => self.tell(Sent::Whole(client_id)),
-                    Ok(()) if reader.moved.elapsed() < self.patience => return true,
-                    Ok(()) => self.tell(Sent::Gone(client_id)),
-                    Err(error) => {
-                        tracing::warn!("Error sending DB to replica: {error}");
-                        self.tell(Sent::Gone(client_id));
-                    }
+fn send_file(source: &File, patience: Duration, mut readers: Vec<ReplicaProgress>, reporter: &Reporter<Sent>) {
+    let length = source.metadata().map_or(0, |found| found.len());
+    let head = format!("${length}\r\n").into_bytes();
+    let total = head.len() as u64 + length;
+    let mut buffer = vec![0; READ_BYTES];
+    while !readers.is_empty() {
+        readers.retain_mut(|reader| {
+            let client_id = reader.sink.client_id;
+            match reader.send(source, &head, &mut buffer) {
+                Ok(()) if reader.taken == total => reporter.tell(Sent::Whole(client_id)),
+                Ok(()) if reader.moved.elapsed() < patience => return true,
+                Ok(()) => reporter.tell(Sent::Gone(client_id)),
+                Err(error) => {
+                    tracing::warn!("Error sending DB to replica: {error}");
+                    reporter.tell(Sent::Gone(client_id));
                 }
-                false
-            });
-            let waiting = readers.iter().map(|reader| PollFd::new(reader.sink.socket.as_fd(), PollFlags::POLLOUT));
-            let mut waiting: Vec<PollFd<'_>> = waiting.collect();
-            if !waiting.is_empty() {
-                // Whatever it says, the next round finds out.
-                let _ = poll(&mut waiting, PollTimeout::try_from(LOOK_EVERY).unwrap_or(PollTimeout::ZERO));
             }
-        }
-        self.tell(Sent::End);
+            false
+        });
+        sink::await_room(readers.iter().map(|reader| &reader.sink));
     }
-
-    fn tell(&self, report: Sent) {
-        let _ = self.reports.send(report);
-        self.waker.wake();
-    }
+    reporter.tell(Sent::End);
 }
 
 impl ReplicaProgress {
@@ -158,7 +119,7 @@ mod tests {
         });
         let (sinks, readers) = pairs.unzip();
         let waker = crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST);
-        (FileStream::begin(source, patience, sinks, waker).unwrap(), readers)
+        (super::begin(source, patience, sinks, waker).unwrap(), readers)
     }
 
     fn read(reader: &mut UnixStream) -> Vec<u8> {

@@ -10,7 +10,6 @@ use std::fs::File;
 use std::sync::{Arc, OnceLock};
 
 use super::file::FileSettings;
-use super::target::SnapshotTarget;
 use super::{SnapshotsDriver, cancel, current, file, file_settings, header, state, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -73,8 +72,8 @@ pub fn replace_file(host: &mut impl Host, client: ClientRef) {
         // No reply leaves after the cut of a shutdown or a reload. The others go elsewhere.
         SaveFor::Shutdown(_) | SaveFor::Reload | SaveFor::Rewrite | SaveFor::Replicas => false,
     });
-    if let (Some(_), Some(SnapshotTarget::File(file))) = (outdated, &state(host).target)
-        && let Some(path) = file.withdraw()
+    if let (Some(_), Some(target)) = (outdated, &state(host).target)
+        && let Some(path) = target.withdraw()
     {
         disk::run(host, Queue::Data, || std::fs::remove_file(path));
     }

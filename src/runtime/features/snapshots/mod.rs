@@ -16,7 +16,7 @@ pub mod header;
 mod output;
 pub mod sink;
 pub mod stream;
-mod target;
+pub mod target;
 mod walk;
 
 use std::fs::File;
@@ -41,10 +41,9 @@ use crate::replication::machine::Delivery;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
-use file::{FileSettings, SnapshotFile, Written};
+use file::FileSettings;
 use header::Front;
-use stream::SnapshotStream;
-use target::SnapshotTarget;
+use target::{SnapshotTarget, Written};
 use walk::{CoreWalk, WINDOW_BYTES};
 
 /// A reply that waits, and for whom.
@@ -147,7 +146,7 @@ impl Feature for SnapshotsDriver {
         let Some(host) = &mut host.first() else { return false };
         let mut worked = flush::poll(host);
         while !state(host).flushes.replaces(host.cut().number)
-            && let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report)
+            && let Some(report) = state_mut(host).target.as_ref().and_then(|target| target.thread.report())
         {
             worked = true;
             reported(host, report);
@@ -356,7 +355,7 @@ fn reported(host: &mut impl FirstHost, report: Written) {
         Written::Gone(client_id) => emit_on_first(host, NodeEvent::ReplicaLost(client_id)),
         Written::File(file) => state_mut(host).saved = Some(file),
         Written::End(result) => {
-            let writer = state_mut(host).target.take().map(SnapshotTarget::retire);
+            let writer = state_mut(host).target.take().map(|target| target.thread.retire());
             retired::join_later(host, writer);
             step(host, |machine, cx| machine.target_ended(cx, result));
         }
@@ -397,7 +396,7 @@ pub fn holds_stream(host: &impl Host) -> bool {
 
 /// Whether replicas may have received all of the snapshot that is streamed to them.
 pub fn is_stream_at_end(host: &impl Host) -> bool {
-    matches!(&state(host).target, Some(SnapshotTarget::Replicas(stream)) if stream.is_at_end())
+    state(host).target.as_ref().is_some_and(SnapshotTarget::is_stream_at_end)
 }
 
 /// Gives this core's walk all the time that it can use.
@@ -482,22 +481,22 @@ fn open(host: &mut impl FirstHost, due: DueSnapshot) {
 /// Begins a snapshot that is written to a file: the base of a rewrite, or else `dbfilename`.
 pub fn begin_file(host: &mut impl FirstHost, due: DueSnapshot, base: Option<Base>) {
     let (plan, settings) = (plan(host, due.purpose, base.as_ref()), file_settings(host, base));
-    begin(host, due, plan, |host| SnapshotFile::begin(settings, host.waker()).map(SnapshotTarget::File));
+    begin(host, due, plan, |host| file::begin(settings, host.waker()));
 }
 
 /// Begins a snapshot that is streamed to replicas. The error of `open` is a line for the log.
-pub fn begin_stream<H: FirstHost>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotStream, String>) {
+pub fn begin_stream<H: FirstHost>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotTarget, String>) {
     let plan = plan(host, due.purpose, None);
-    begin(host, due, plan, |host| open(host).map(SnapshotTarget::Replicas));
+    begin(host, due, plan, open);
 }
 
 /// Gives the stream of the snapshot under way the bytes that go before its header.
 pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
-    if let Some(SnapshotTarget::Replicas(stream)) = &state(host).target {
+    if let Some(stream) = &state(host).target {
         // The socket of a replica that was just refused stays open until the turn ends.
         let replicas = host.core().clients.iter().map(|(_, client)| client).filter(|client| client.is_replica);
-        stream.exclude(replicas.filter(|replica| replica.closing.is_some()).map(|replica| replica.id).collect());
-        stream.preface(preface);
+        let excluded = replicas.filter(|replica| replica.closing.is_some()).map(|replica| replica.id);
+        stream.preface(preface, excluded.collect());
     }
 }
 
@@ -614,7 +613,8 @@ fn ended(host: &mut impl FirstHost, purpose: SaveFor, outcome: Outcome, waiting:
     emit_on_first(host, NodeEvent::SnapshotAnswered);
 }
 
-fn delivery_of(purpose: SaveFor) -> Option<Delivery> {
+/// How a snapshot gets to replicas. `None` if it is not for them.
+pub fn delivery_of(purpose: SaveFor) -> Option<Delivery> {
     match purpose {
         SaveFor::Replicas => Some(Delivery::Stream),
         SaveFor::ReplicasFile => Some(Delivery::File),

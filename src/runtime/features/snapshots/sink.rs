@@ -3,13 +3,17 @@
 //! With TLS, the thread has the connection's session for that time, and gives it back when the sink is dropped.
 
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{MsgFlags, send};
 
 use crate::runtime::features::tls::loan::Loan;
+
+/// How often a thread that waits for sockets looks whether anybody still wants what it sends.
+const LOOK_EVERY_MS: u16 = 200;
 
 /// A replica's socket.
 pub struct Sink {
@@ -41,4 +45,14 @@ impl Sink {
         self.sent_bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
     }
+}
+
+/// Waits until one of the sinks takes more bytes, or for a short time. Returns false at once if there is no sink.
+pub fn await_room<'a>(sinks: impl Iterator<Item = &'a Sink>) -> bool {
+    let mut waiting: Vec<_> = sinks.map(|sink| PollFd::new(sink.socket.as_fd(), PollFlags::POLLOUT)).collect();
+    if !waiting.is_empty() {
+        // Whatever it says, the next round finds out.
+        let _ = poll(&mut waiting, LOOK_EVERY_MS);
+    }
+    !waiting.is_empty()
 }

@@ -1,65 +1,116 @@
 //! Where a snapshot goes: into a file, or to replicas. Core 0 hands the bytes over and hears what became of them in the same way.
 
-use super::file::{SnapshotFile, Written};
-use super::stream::SnapshotStream;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::file::Fate;
 use crate::base::core_id::CoreId;
-use crate::runtime::features::retired::Retired;
+use crate::runtime::features::retired::{Reporter, ReportingThread, Retired};
+use crate::runtime::io::wake::Waker;
 use crate::runtime::process::allocator::Uncounted;
+use crate::runtime::process::priority;
+
+/// How long the end of the process waits for the writer.
+const WRITER_END_WAIT: Duration = Duration::from_millis(100);
+
+pub(super) enum Job {
+    /// What comes before the snapshot, and the client ids of the replicas that get nothing more (streams only).
+    Preface(Vec<u8>, Vec<u64>),
+    /// Bytes of a core's chunk, or the header.
+    Write(CoreId, Uncounted),
+    Finish,
+}
+
+/// What the writer reports.
+#[derive(Debug)]
+pub enum Written {
+    /// Bytes that came from this core are written: it may have the buffer again.
+    Bytes(CoreId, Uncounted),
+    /// A replica has gone, or does not take what it is sent (streams only).
+    Gone(u64),
+    /// The complete file, open for reading. `End` follows (files only).
+    File(File),
+    /// The file is in its place, or cannot be: the line for the log.
+    End(Result<(), String>),
+}
 
 /// Where the bytes of a snapshot go.
-pub enum SnapshotTarget {
-    File(SnapshotFile),
-    Replicas(SnapshotStream),
+pub(super) enum Destination {
+    File { temporary: PathBuf, fate: Arc<OnceLock<Fate>> },
+    Replicas { is_at_end: Arc<AtomicBool> },
+}
+
+/// Core 0's hold of the thread that writes a snapshot.
+pub struct SnapshotTarget {
+    destination: Destination,
+    pub(super) jobs: Sender<Job>,
+    pub(super) thread: ReportingThread<Written>,
 }
 
 impl SnapshotTarget {
-    /// Appends bytes of this core.
+    /// Starts the thread, which does `write`.
+    pub(super) fn begin(
+        destination: Destination,
+        waker: Waker,
+        write: impl FnOnce(&Receiver<Job>, Reporter<Written>) + Send + 'static,
+    ) -> io::Result<SnapshotTarget> {
+        let (jobs, jobs_taken) = channel();
+        let thread = ReportingThread::spawn("snapshot", None, waker, move |reporter| {
+            priority::lower();
+            write(&jobs_taken, reporter);
+        })?;
+        Ok(SnapshotTarget { destination, jobs, thread })
+    }
+
+    /// Sends a stream's bytes that go before the snapshot. The replicas with the `excluded` client ids get nothing more.
+    pub fn preface(&self, bytes: Vec<u8>, excluded: Vec<u64>) {
+        if let Destination::Replicas { .. } = self.destination {
+            let _ = self.jobs.send(Job::Preface(bytes, excluded));
+        }
+    }
+
+    /// Appends bytes of this core. After a failure they go nowhere: the report of the failure is on its way.
     pub fn write(&self, core: CoreId, bytes: impl Into<Uncounted>) {
-        match self {
-            SnapshotTarget::File(file) => file.write(core, bytes),
-            SnapshotTarget::Replicas(stream) => stream.write(core, bytes),
-        }
+        let _ = self.jobs.send(Job::Write(core, bytes.into()));
     }
 
-    /// All was written.
+    /// All was written: writes the footer, and puts a file in its place.
     pub fn finish(&self) {
-        match self {
-            SnapshotTarget::File(file) => file.finish(),
-            SnapshotTarget::Replicas(stream) => stream.finish(),
-        }
+        let _ = self.jobs.send(Job::Finish);
     }
 
-    /// The next report, if there is one.
-    pub fn report(&self) -> Option<Written> {
-        match self {
-            SnapshotTarget::File(file) => file.report(),
-            SnapshotTarget::Replicas(stream) => stream.report(),
-        }
+    /// Whether a replica may have received the closing mark. It can answer before the thread has reported the end.
+    pub fn is_stream_at_end(&self) -> bool {
+        matches!(&self.destination, Destination::Replicas { is_at_end } if is_at_end.load(Ordering::Acquire))
     }
 
-    /// Gives up what is not complete.
+    /// Gives a file up. If the writer is about to rename it, returns its name. It cannot replace the old file once
+    /// that name is removed.
+    pub fn withdraw(&self) -> Option<PathBuf> {
+        let Destination::File { temporary, fate } = &self.destination else { return None };
+        (*fate.get_or_init(|| Fate::GivenUp) == Fate::Kept).then(|| temporary.clone())
+    }
+
+    /// Gives up what is not complete. A file goes, and the old one stays.
     ///
     /// # Errors
     /// A file that is being put in its place already: its end is reported in a moment.
     pub fn give_up(self) -> Result<Retired, SnapshotTarget> {
-        match self {
-            SnapshotTarget::File(file) => file.give_up().map_err(SnapshotTarget::File),
-            SnapshotTarget::Replicas(stream) => Ok(stream.retire()),
-        }
+        if self.withdraw().is_some() { Err(self) } else { Ok(self.thread.retire()) }
     }
 
-    /// The end was reported.
-    pub fn retire(self) -> Retired {
-        match self {
-            SnapshotTarget::File(file) => file.retire(),
-            SnapshotTarget::Replicas(stream) => stream.retire(),
-        }
-    }
-
-    /// Leaves nothing behind, for the end of the process.
+    /// Leaves nothing behind, for the end of the process. Does not wait for a writer that is stuck in a call.
     pub fn remove(self) {
-        if let SnapshotTarget::File(file) = self {
-            file.remove();
-        }
+        let Destination::File { temporary, fate } = self.destination else { return };
+        fate.get_or_init(|| Fate::GivenUp);
+        drop(self.jobs);
+        // The writer may be about to create the file.
+        while self.thread.reports.recv_timeout(WRITER_END_WAIT).is_ok() {}
+        _ = fs::remove_file(temporary);
     }
 }

@@ -5,8 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use crate::config::Config;
 use crate::engine::core::StateUpdate;
-use crate::runtime::features::retired::{self, Retired};
-use crate::runtime::features::{Feature, FirstHost, Host};
+use crate::runtime::features::{Feature, FirstHost, Host, retired};
 use crate::runtime::process::allocator;
 use crate::runtime::process::threads;
 use crate::tls::{self, Credentials, TlsError};
@@ -63,7 +62,7 @@ fn begin(host: &mut impl Host) {
     };
     match threads::spawn("certificates", read) {
         Ok(thread) => {
-            retired::join_later(host, [Retired::new(thread)]);
+            retired::join_later(host, [thread]);
             let (config, old) = (host.core().config.clone(), host.core().credentials().clone());
             state_mut(host).reading = Some(Reading { config, old, result });
         }

@@ -4,13 +4,14 @@
 //! wait in a queue, of which a turn takes `max-new-tls-connections-per-cycle`. `connection::Encryption` seals the replies.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, TryRecvError};
 
 use super::loan::Loan;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::engine::accounts;
 use crate::engine::client::{Client, CloseReason};
+use crate::runtime::features::retired::Reporter;
 use crate::runtime::features::{Feature, Host};
 use crate::runtime::net::connection::{Connection, Encryption};
 use crate::tls::{Fault, Flow, Session};
@@ -194,13 +195,9 @@ fn fail(host: &mut impl Host, index: u32, fault: &Fault, was_established: bool) 
 /// must be drained. What it sends meanwhile waits.
 pub fn lend(host: &mut impl Host, replica: ClientRef) -> Option<Loan> {
     let session = encryption(host, replica.index)?.lend()?;
-    let ((sender, receiver), waker) = (channel(), host.waker());
+    let (give_back, receiver) = Reporter::new(host.waker());
     state_mut(host).loans.push((replica, receiver));
-    let give_back = move |session| {
-        _ = sender.send(session);
-        waker.wake();
-    };
-    Some(Loan::new(session, Box::new(give_back)))
+    Some(Loan::new(session, give_back))
 }
 
 fn take_sessions_back(host: &mut impl Host) -> bool {

@@ -2,24 +2,23 @@
 
 use std::io;
 
+use crate::runtime::features::retired::Reporter;
 use crate::tls::Session;
 
 /// Most bytes that are sealed at once.
 const SEALED_BYTES_MAX: usize = 64 << 10;
 
-/// Takes a session back. It gets `None` if a record is half sent, so that the connection cannot go on.
-pub type GiveBack = Box<dyn FnOnce(Option<Session>) + Send>;
-
 /// A TLS session that its connection has lent.
 pub struct Loan {
-    lent: Option<(Session, GiveBack)>,
+    /// The connection gets `None` back if a record is half sent, so that it cannot go on.
+    lent: Option<(Session, Reporter<Option<Session>>)>,
     /// Records that the socket has not taken yet, and how many bytes of the snapshot were sealed with them.
     unsent: Vec<u8>,
     sealed_bytes: usize,
 }
 
 impl Loan {
-    pub fn new(session: Session, give_back: GiveBack) -> Loan {
+    pub fn new(session: Session, give_back: Reporter<Option<Session>>) -> Loan {
         Loan { lent: Some((session, give_back)), unsent: Vec::new(), sealed_bytes: 0 }
     }
 
@@ -42,7 +41,7 @@ impl Loan {
 impl Drop for Loan {
     fn drop(&mut self) {
         if let Some((session, give_back)) = self.lent.take() {
-            give_back(self.unsent.is_empty().then_some(session));
+            give_back.tell(self.unsent.is_empty().then_some(session));
         }
     }
 }

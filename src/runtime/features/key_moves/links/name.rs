@@ -2,12 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, TryRecvError};
 
 use crate::engine::key_moves::Target;
+use crate::runtime::features::retired::ReportingThread;
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::dial;
-use crate::runtime::process::threads;
 
 /// Stack of the thread: the resolver's own needs.
 const STACK_BYTES: usize = 256 << 10;
@@ -22,13 +22,9 @@ impl Search {
     /// Begins to look the target's name up. `None` if it cannot be a name, or there is no thread.
     pub fn begin(target: &Target, waker: Waker) -> Option<Search> {
         let (host, port) = (String::from_utf8(target.host.clone()).ok()?, target.port_number());
-        let (report, reports) = channel();
-        let started = threads::spawn_with_stack("name", STACK_BYTES, move || {
-            // Nobody may wait for it any more.
-            let _ = report.send(dial::look_up(&host, port));
-            waker.wake();
-        });
-        started.ok().map(|_| Search { target: target.clone(), reports })
+        let thread =
+            ReportingThread::spawn("name", Some(STACK_BYTES), waker, move |core| core.tell(dial::look_up(&host, port)));
+        Some(Search { target: target.clone(), reports: thread.ok()?.reports })
     }
 
     /// The addresses, or the resolver's error. `None` while the search goes on.

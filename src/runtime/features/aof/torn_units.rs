@@ -70,12 +70,6 @@ impl TornUnits {
     }
 }
 
-impl std::fmt::Debug for TornUnits {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.paths.fmt(out)
-    }
-}
-
 /// Reads the files side by side in the order of the units, so that the tally stays small.
 fn count_parts(paths: &[PathBuf]) -> Result<PartsTally, String> {
     let mut heads = Vec::new();

@@ -28,11 +28,9 @@ const STACK_BYTES: usize = 1 << 20;
 
 /// Loading that has been planned and not begun.
 pub struct Prepared {
-    pub inboxes: Vec<Inbox>,
-    pub shared: Arc<Shared>,
+    inboxes: Vec<Inbox>,
     pub rules: KeyRules,
-    source: Source,
-    reader: FileReader,
+    pub(super) reader: FileReader,
 }
 
 impl Prepared {
@@ -75,17 +73,7 @@ impl Prepared {
             items_count: 0,
             found,
         };
-        Prepared { inboxes, shared, rules, source, reader }
-    }
-
-    /// Has the snapshot become the base of the append-only files, to which so many cores write.
-    pub fn make_base(&mut self, config: &Config, writers: usize) {
-        self.reader.base_for = Some((Box::new(config.clone()), writers));
-    }
-
-    /// Leaves the node's libraries as they are. See [`Shared::take_deferred_libraries`].
-    pub fn defer_libraries(&mut self) {
-        self.reader.settings.defers_libraries = true;
+        Prepared { inboxes, rules, reader }
     }
 
     /// What each core begins with, in their order.
@@ -103,8 +91,9 @@ impl Prepared {
 
     /// Core 0's view of the thread.
     pub fn reading(&self) -> Reading {
-        let is_from_memory = self.reader.plan.files.iter().any(|file| file.location.path().is_none());
-        Reading { shared: self.shared.clone(), source: self.source, is_from_memory, told_s: 0, told_bytes: None }
+        let FileReader { plan, dealer, .. } = &self.reader;
+        let is_from_memory = plan.files.iter().any(|file| file.location.path().is_none());
+        Reading { shared: dealer.shared.clone(), source: plan.source, is_from_memory, told_s: 0, told_bytes: None }
     }
 }
 

@@ -54,6 +54,7 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, log, supervisor};
 use crate::search::catalog::Update;
 use job::{LoadOrder, OldData};
+use parcel::Notes;
 use part::{Part, Slice};
 use plan::Source;
 
@@ -456,12 +457,8 @@ fn prepare(
         LastRun::default(),
     );
     prepared.rules.replaces = replaces;
-    if becomes_base {
-        prepared.make_base(&core.config, core.writers_count());
-    }
-    if old_data == OldData::Swapped {
-        prepared.defer_libraries();
-    }
+    prepared.reader.base_for = becomes_base.then(|| (core.config.clone(), core.writers_count()));
+    prepared.reader.settings.defers_libraries = old_data == OldData::Swapped;
     let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
     Ok(started)
@@ -502,7 +499,8 @@ fn finish_if_due(host: &mut impl FirstHost) {
     if !own.loader.are_all_parts_loaded() {
         return;
     }
-    let swaps = own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure().is_none());
+    let swaps =
+        own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure.get().is_none());
     if !swaps || core.hides_data() || !core.stalls.is_paused_by_client(core.clock.unix()) {
         step(host, Loader::finish);
     } else if !core.disk.is_swap_held && !host.is_publishing() {
@@ -515,18 +513,17 @@ fn finish_if_due(host: &mut impl FirstHost) {
 fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
     let Some(reading) = state_mut(host).reading.take() else { return };
     let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
-    let failure = shared.failure();
+    let failure = shared.failure.get().cloned();
+    let mut notes = std::mem::take(&mut *shared.notes());
     host.node_mut().persistence.loading.progress = None;
     if state(host).staging.is_some()
-        && let Err(line) = failure
-            .clone()
-            .map_or_else(|| swap_all(host, &shared.take_deferred_libraries(), shared.take_deferred_indexes()), Err)
+        && let Err(line) = failure.clone().map_or_else(|| swap_all(host, &notes.libraries, notes.indexes.take()), Err)
     {
         // Nothing has changed, so `end_vain_loading` follows.
         LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
         return emit_on_first(host, NodeEvent::FullSyncLoaded(Err(line)));
     }
-    emit_on_first(host, NodeEvent::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
+    emit_on_first(host, NodeEvent::ImportsLoaded { facts: &notes.imports, are_primarys: is_primarys });
     let node = host.node_mut();
     let loading = &mut node.persistence.loading;
     loading.last_keys_loaded = shared.keys.loaded.load(Ordering::Relaxed);
@@ -536,9 +533,9 @@ fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &Slot
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
     let view = host.core().disk.after_loading(replaces_files);
     match purpose {
-        LoadFor::Start => finish_start(host, &reading, slots, view),
+        LoadFor::Start => finish_start(host, notes, slots, view),
         LoadFor::Primary => {
-            if let Some((folder, files)) = shared.take_folder() {
+            if let Some((folder, files)) = notes.folder {
                 manager::start(host, folder, files);
                 // The base is in the primary's format, and may be the same file as `dbfilename`.
                 if host.core().config.appendonly {
@@ -547,14 +544,14 @@ fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &Slot
             }
             if failure.is_none() {
                 count_unsaved_changes(host.core_mut(), &reading);
-                let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
+                let open = notes.open_slots.unwrap_or(SlotChanges::whole_set(Vec::new()));
                 bus::apply_slot_changes(host, &open);
             } else {
                 // Clients must not see half of the data.
                 LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
             }
             host.publish_disk(view);
-            emit_on_first(host, NodeEvent::FullSyncLoaded(failure.map_or(Ok(shared.history()), Err)));
+            emit_on_first(host, NodeEvent::FullSyncLoaded(failure.map_or(Ok(notes.history), Err)));
         }
         LoadFor::Command(client) => {
             let reply = reload_reply(host, reading.source, failure);
@@ -589,9 +586,9 @@ fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>], indexes: Option<Update
     Ok(())
 }
 
-fn finish_start(host: &mut impl FirstHost, reading: &Reading, slots: &SlotSet, view: DiskView) {
-    emit_on_first(host, NodeEvent::HistoryLoaded(reading.shared.history()));
-    if let Some((folder, files)) = reading.shared.take_folder() {
+fn finish_start(host: &mut impl FirstHost, notes: Notes, slots: &SlotSet, view: DiskView) {
+    emit_on_first(host, NodeEvent::HistoryLoaded(notes.history));
+    if let Some((folder, files)) = notes.folder {
         manager::start(host, folder, files);
     }
     let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));

@@ -5,13 +5,14 @@
 //! it has handed out is done.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::{AtomicI32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
+use super::reader::Failure;
 use super::window::CHUNK_BYTES;
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
@@ -34,6 +35,7 @@ const KEPT_BYTES_MAX: usize = 4 * CHUNK_BYTES;
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// What the reader and all cores look at.
+#[derive(Default)]
 pub struct Shared {
     pub total_bytes: u64,
     pub handed_bytes: AtomicU64,
@@ -42,25 +44,29 @@ pub struct Shared {
     pub keys: KeyCounts,
     /// `key-load-delay`, as it is now.
     pub key_delay_us: AtomicI32,
-    /// Something is wrong with a value: the reader need not go on.
-    pub has_failed: AtomicBool,
-    /// What it is, the first time.
-    failure: Mutex<Option<String>>,
-    /// The folder of append-only files and the files that the cores go on with, left for core 0.
-    folder: Mutex<Option<(Folder, Vec<AppendFile>)>>,
-    /// What the files say of imports of slots (`cluster::migration::facts`).
-    imports: Mutex<Vec<String>>,
-    /// The code of the libraries, if core 0 must not take them over before the load has succeeded.
-    libraries: Mutex<Vec<Vec<u8>>>,
-    /// The same for the definitions of search indexes.
-    indexes: Mutex<Option<Update>>,
-    /// What the snapshot says of the history that it belongs to, left for core 0.
-    history: Mutex<HistoryFacts>,
-    /// The slots that were open when the snapshot was made, if there were any.
-    pub open_slots: OnceLock<SlotChanges>,
-    /// What the files have last said of `value-compression`.
-    compression: Mutex<Option<bool>>,
+    /// The first thing that is wrong with a value: the reader need not go on.
+    pub failure: OnceLock<String>,
+    notes: Mutex<Notes>,
     reader: OnceLock<Thread>,
+}
+
+/// What the reader has found beside the keys, left for core 0.
+#[derive(Default)]
+pub struct Notes {
+    /// The folder of append-only files and the files that the cores go on with.
+    pub folder: Option<(Folder, Vec<AppendFile>)>,
+    /// What the files say of imports of slots (`cluster::migration::facts`).
+    pub imports: Vec<String>,
+    /// The code of the libraries, if core 0 must not take them over before the load has succeeded.
+    pub libraries: Vec<Vec<u8>>,
+    /// The same for the definitions of search indexes.
+    pub indexes: Option<Update>,
+    /// What the snapshot says of the history that it belongs to.
+    pub history: HistoryFacts,
+    /// The slots that were open when the snapshot was made, if there were any.
+    pub open_slots: Option<SlotChanges>,
+    /// What the files have last said of `value-compression`. All cores read it.
+    pub compression: Option<bool>,
 }
 
 /// The keys of a load, summed over the cores.
@@ -76,86 +82,24 @@ pub struct KeyCounts {
 
 impl Shared {
     pub fn new(total_bytes: u64, key_delay_us: i32) -> Shared {
-        Shared {
-            total_bytes,
-            handed_bytes: AtomicU64::new(0),
-            written_with_bytes: AtomicU64::new(0),
-            keys: KeyCounts::default(),
-            key_delay_us: AtomicI32::new(key_delay_us),
-            has_failed: AtomicBool::new(false),
-            failure: Mutex::new(None),
-            folder: Mutex::new(None),
-            imports: Mutex::new(Vec::new()),
-            libraries: Mutex::new(Vec::new()),
-            indexes: Mutex::new(None),
-            history: Mutex::new(HistoryFacts::default()),
-            open_slots: OnceLock::new(),
-            compression: Mutex::new(None),
-            reader: OnceLock::new(),
-        }
+        Shared { total_bytes, key_delay_us: key_delay_us.into(), ..Shared::default() }
     }
 
     /// A core has met damage.
     pub fn fail(&self, line: String) {
-        let mut failure = self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        failure.get_or_insert(line);
-        self.has_failed.store(true, Ordering::Release);
+        _ = self.failure.set(line);
     }
 
-    pub fn leave_folder(&self, folder: Folder, files: Vec<AppendFile>) {
-        *self.folder.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some((folder, files));
-    }
-
-    pub fn take_folder(&self) -> Option<(Folder, Vec<AppendFile>)> {
-        self.folder.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    /// Locks the notes.
+    pub fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// `None` changes nothing.
     pub fn note_compression(&self, is_on: Option<bool>) {
         if is_on.is_some() {
-            *self.compression.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = is_on;
+            self.notes().compression = is_on;
         }
-    }
-
-    pub fn compression(&self) -> Option<bool> {
-        *self.compression.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    pub fn note_import(&self, import: String) {
-        self.imports.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(import);
-    }
-
-    pub fn take_imports(&self) -> Vec<String> {
-        std::mem::take(&mut *self.imports.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
-    }
-
-    pub fn defer_library(&self, code: Vec<u8>) {
-        self.libraries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(code);
-    }
-
-    pub fn defer_indexes(&self, update: Update) {
-        self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get_or_insert_default().append(update);
-    }
-
-    pub fn take_deferred_indexes(&self) -> Option<Update> {
-        self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
-    }
-
-    pub fn take_deferred_libraries(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut *self.libraries.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
-    }
-
-    /// Enters what was found of the history.
-    pub fn note_history(&self, note: impl FnOnce(&mut HistoryFacts)) {
-        note(&mut self.history.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
-    }
-
-    pub fn history(&self) -> HistoryFacts {
-        *self.history.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    pub fn failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 }
 
@@ -278,9 +222,6 @@ pub struct Dealer {
     under_way: Vec<usize>,
 }
 
-/// The node ends: nobody takes parcels any more.
-pub struct Ended;
-
 /// The ends of the queues of one loading.
 pub fn connect(cores_count: usize, shared: &Arc<Shared>, wakers: Wakers) -> (Dealer, Vec<Inbox>) {
     let (mut producers, mut consumers, mut inboxes) = (Vec::new(), Vec::new(), Vec::new());
@@ -322,7 +263,7 @@ impl Dealer {
     ///
     /// # Errors
     /// When the node ends.
-    pub fn hand_out(&mut self, chunk: Chunk, parcels: Vec<Parcel>) -> Result<(), Ended> {
+    pub fn hand_out(&mut self, chunk: Chunk, parcels: Vec<Parcel>) -> Result<(), Failure> {
         let chunk = Arc::new(chunk);
         for (index, parcel) in parcels.into_iter().enumerate().filter(|(_, parcel)| !parcel.is_empty()) {
             self.push(index, Parcel { chunk: chunk.clone(), ..parcel })?;
@@ -334,7 +275,7 @@ impl Dealer {
     ///
     /// # Errors
     /// When the node ends.
-    pub fn settle(&mut self) -> Result<(), Ended> {
+    pub fn settle(&mut self) -> Result<(), Failure> {
         loop {
             self.take_back();
             if self.under_way.iter().all(|count| *count == 0) {
@@ -348,14 +289,14 @@ impl Dealer {
     ///
     /// # Errors
     /// When the node ends.
-    pub fn end(mut self) -> Result<(), Ended> {
+    pub fn end(mut self) -> Result<(), Failure> {
         for index in 0..self.to.len() {
             self.push(index, Parcel { is_end: true, ..Parcel::default() })?;
         }
         self.settle()
     }
 
-    fn push(&mut self, index: usize, mut parcel: Parcel) -> Result<(), Ended> {
+    fn push(&mut self, index: usize, mut parcel: Parcel) -> Result<(), Failure> {
         while self.under_way[index] == PARCELS_MAX {
             self.take_back();
             if self.under_way[index] == PARCELS_MAX {
@@ -371,9 +312,9 @@ impl Dealer {
         Ok(())
     }
 
-    fn wait(&self) -> Result<(), Ended> {
+    fn wait(&self) -> Result<(), Failure> {
         if self.to.iter().any(Producer::is_abandoned) {
-            return Err(Ended);
+            return Err(Failure::Ended);
         }
         std::thread::park_timeout(WAIT_MAX);
         Ok(())

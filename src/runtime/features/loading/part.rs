@@ -89,7 +89,7 @@ impl Part {
 
     /// What the files have last said of `value-compression`.
     pub fn compression(&self) -> Option<bool> {
-        self.inbox.shared.compression()
+        self.inbox.shared.notes().compression
     }
 
     /// Works for one slice, or until `loading-process-events-interval-bytes` are done.
@@ -124,7 +124,7 @@ impl Part {
 
     /// The next items of a parcel; returns how many bytes they had.
     fn group(&mut self, core: &mut Core, current: &mut Current) -> u64 {
-        if self.inbox.shared.has_failed.load(Ordering::Relaxed) {
+        if self.inbox.shared.failure.get().is_some() {
             // What is given up is given back.
             (current.next, current.large, current.script) = (usize::MAX, None, None);
             return 0;

@@ -48,7 +48,7 @@ impl Location {
 }
 
 /// One file.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PlannedFile {
     pub location: Location,
     /// As the log calls it.
@@ -64,14 +64,7 @@ pub struct PlannedFile {
     pub torn_units: Option<Arc<TornUnits>>,
 }
 
-impl PlannedFile {
-    fn snapshot(location: Location, name: String, bytes: u64) -> PlannedFile {
-        PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false, torn_units: None }
-    }
-}
-
 /// All files, in their order.
-#[derive(Clone, Debug)]
 pub struct Plan {
     pub source: Source,
     pub files: Vec<PlannedFile>,
@@ -91,6 +84,12 @@ pub struct Afterwards {
 }
 
 impl Plan {
+    fn of_snapshot(location: Location, name: String, bytes: u64, afterwards: Option<Afterwards>) -> Plan {
+        let file =
+            PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false, torn_units: None };
+        Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, successors: Vec::new(), afterwards }
+    }
+
     /// A snapshot that was received from a primary. A file takes the place of `dbfilename`, unless nothing is kept on disk here and
     /// `rdb-del-sync-files` says so.
     pub fn received(location: Location, bytes: u64, config: &Config) -> Plan {
@@ -98,8 +97,7 @@ impl Plan {
         let keeps_nothing = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
         let becomes = (!keeps_nothing).then(|| PathBuf::from(&config.dir).join(&config.dbfilename));
         let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
-        let file = PlannedFile::snapshot(location, name, bytes);
-        Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, successors: Vec::new(), afterwards }
+        Plan::of_snapshot(location, name, bytes, afterwards)
     }
 
     /// The snapshot in `dbfilename`.
@@ -114,15 +112,7 @@ impl Plan {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: {error}")),
         };
-        let location = Location::Path(PathBuf::from(&name));
-        let file = PlannedFile::snapshot(location, name, bytes);
-        Ok(Some(Plan {
-            source: Source::Snapshot,
-            files: vec![file],
-            total_bytes: bytes,
-            successors: Vec::new(),
-            afterwards: None,
-        }))
+        Ok(Some(Plan::of_snapshot(Location::Path(PathBuf::from(&name)), name, bytes, None)))
     }
 
     /// Logs that a start with `appendonly yes` does not read `dbfilename`, if that file exists. `append_only` is what it

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::commands::{self, CommandCutter, Findings};
 use super::index::Index;
-use super::parcel::{Dealer, Ended};
+use super::parcel::Dealer;
 use super::plan::{Afterwards, Plan, PlannedFile, Source};
 use super::records::RecordCutter;
 use super::section::{Section, Sorted};
@@ -41,16 +41,10 @@ pub struct ReaderSettings {
 
 /// Why loading ends early.
 pub enum Failure {
-    /// The node ends.
+    /// The node ends: nobody takes parcels any more.
     Ended,
     /// One line for the operator.
     Fatal(String),
-}
-
-impl From<Ended> for Failure {
-    fn from(_: Ended) -> Failure {
-        Failure::Ended
-    }
 }
 
 impl From<String> for Failure {
@@ -106,7 +100,7 @@ impl FileReader {
             // A base may name an offset, but the incremental files have gone on from there.
             let at_end = self.folder.as_ref().map(|(folder, _)| offset_file::read(folder)).unwrap_or_default();
             self.found.exact_marks = at_end.id.zip(at_end.place).map(|(id, offset)| LastMarks::exactly(id, offset));
-            self.dealer.shared.note_history(|history| *history = at_end);
+            self.dealer.shared.notes().history = at_end;
         }
         let torn_units = files.iter().find_map(|file| file.torn_units.as_ref());
         self.found.settlements = torn_units.map_or_else(Vec::new, |units| units.settlements());
@@ -147,11 +141,12 @@ impl FileReader {
             _ => {
                 let (files, marks) = self.inspection.take().map(|it| it.judge(&folder, &self.found)).unzip();
                 let at_least = marks.and_then(LastMarks::at_least);
-                self.dealer.shared.note_history(|history| (history.append_only, history.at_least) = (files, at_least));
+                self.dealer.shared.notes().history.append_only = files;
+                self.dealer.shared.notes().history.at_least = at_least;
                 folder.begin(writers, &self.found).map_err(Failure::Fatal)?
             }
         };
-        self.dealer.shared.leave_folder(folder, files);
+        self.dealer.shared.notes().folder = Some((folder, files));
         Ok(())
     }
 }
@@ -266,7 +261,7 @@ impl FileReader {
 
     /// The cores have run all commands of an append-only file.
     fn conclude(&mut self, file: &PlannedFile, findings: Findings, begun: Instant) -> Result<(), Failure> {
-        findings.imports.into_iter().for_each(|fact| self.dealer.shared.note_import(fact));
+        self.dealer.shared.notes().imports.extend(findings.imports);
         self.found.is_stamping |= file.writer.is_some() && findings.coverage.is_stamping;
         self.found.marks.append(findings.marks);
         // After a relocation, the file of core 0 may stand in another core's place. Its annotations would hide later ones.
@@ -397,10 +392,7 @@ impl FileReader {
 
     /// A core may have met damage that cannot be seen from here.
     fn look_for_failure(&self) -> Result<(), Failure> {
-        match self.dealer.shared.has_failed.load(Ordering::Acquire) {
-            true => fatal(self.dealer.shared.failure().unwrap_or_default()),
-            false => Ok(()),
-        }
+        self.dealer.shared.failure.get().cloned().map_or(Ok(()), fatal)
     }
 
     /// `key-load-delay`: so many microseconds for each item, or one microsecond for every so many items.

@@ -82,12 +82,14 @@ impl Notes<'_> {
             Record::Aux { name, value } if *name == *INDEXES_FACT.as_bytes() => {
                 let update = Update::decode(&value).map_err(|error| damage(file, 0, &error.0))?;
                 match self.defers_libraries {
-                    true => self.shared.defer_indexes(update),
+                    true => self.shared.notes().indexes.get_or_insert_default().append(update),
                     false => records.indexes.get_or_insert_default().append(update),
                 }
             }
             Record::Aux { name, value } => self.fact(&name, &value),
-            Record::Function(source) if self.defers_libraries => self.shared.defer_library(source.into_owned()),
+            Record::Function(source) if self.defers_libraries => {
+                self.shared.notes().libraries.push(source.into_owned())
+            }
             Record::Function(source) => records.libraries.push(source.into_owned()),
             Record::End(ChecksumVerdict::Differs { stored, computed }) => {
                 let reason = format!("RDB CRC error: the checksum should be {computed:x} and is {stored:x}");
@@ -117,20 +119,14 @@ impl Notes<'_> {
                 self.shared.written_with_bytes.store(bytes, Ordering::Relaxed);
                 tracing::info!("RDB memory usage when created {:.2} Mb", bytes as f64 / (1024.0 * 1024.0));
             }
-            b"repl-id" => self.shared.note_history(|history| history.id = HexId::parse(value)),
-            b"repl-offset" => {
-                self.shared.note_history(|history| history.place = u64::try_from(number()).ok());
-            }
-            b"repl-stream-db" => {
-                self.shared.note_history(|history| history.db = u16::try_from(number()).ok());
-            }
-            name if name == FORK_FACT.as_bytes() => {
-                self.shared.note_history(|history| history.fork = Fork::parse(&text))
-            }
+            b"repl-id" => self.shared.notes().history.id = HexId::parse(value),
+            b"repl-offset" => self.shared.notes().history.place = u64::try_from(number()).ok(),
+            b"repl-stream-db" => self.shared.notes().history.db = u16::try_from(number()).ok(),
+            name if name == FORK_FACT.as_bytes() => self.shared.notes().history.fork = Fork::parse(&text),
             name if name == COMPRESSION_FACT.as_bytes() => self.shared.note_compression(Some(value == b"yes")),
-            name if name == SLOT_IMPORT_FACT.as_bytes() => self.shared.note_import(text.into_owned()),
+            name if name == SLOT_IMPORT_FACT.as_bytes() => self.shared.notes().imports.push(text.into_owned()),
             name if name == OPEN_SLOTS_FACT.as_bytes() => match SlotChanges::parse(value) {
-                Some(open) => _ = self.shared.open_slots.set(open),
+                Some(open) => _ = self.shared.notes().open_slots.get_or_insert(open),
                 None => tracing::warn!("RDB AUX field '{OPEN_SLOTS_FACT}' is damaged, and is ignored"),
             },
             name if name == active_times::FACT.as_bytes() => self.active_times = Some(text.into_owned()),

@@ -312,6 +312,7 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<Option<i64>, String>
 }
 
 /// What was found in the commands of a file.
+#[derive(Default)]
 struct Commands {
     /// From the start of the file to the end of the last whole command or transaction that was read.
     whole_bytes: u64,
@@ -327,9 +328,10 @@ struct Commands {
 }
 
 /// Where reading has stopped.
-#[derive(PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 enum End {
     /// At the end of the file, which may be within a command.
+    #[default]
     OfFile,
     /// At the end of the file, between `MULTI` and `EXEC`.
     InTransaction,
@@ -342,31 +344,29 @@ enum End {
 fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands> {
     let (mut reader, mut at) = (CommandReader::default(), 0);
     let mut units = Units { whole_bytes: window.offset, is_open: false };
-    let (mut begins_without_timestamp, mut has_timestamp, mut has_command) = (false, false, false);
-    let mut lines_count = 0;
-    let mut coverage = Coverage::default();
+    let mut found = Commands::default();
     let end = loop {
         let data = window.bytes.get(at..).unwrap_or_default();
         match reader.next(data) {
             Ok(Step::Command { bytes }) => {
                 let name = reader.args(data).get(0).unwrap_or_default().to_vec();
-                lines_count += 1 + 2 * reader.spans().len();
+                found.lines_count += 1 + 2 * reader.spans().len();
                 reader.pass();
                 at += bytes;
                 units.command(&name, window.offset + at as u64);
-                has_command = true;
-                coverage.command();
-                begins_without_timestamp |= !has_timestamp;
+                found.has_command = true;
+                found.coverage.command();
+                found.begins_without_timestamp |= !found.has_timestamp;
             }
             Ok(Step::Annotation { bytes }) => {
                 let time_s = timestamp_in(&data[..bytes]);
-                has_timestamp |= time_s.is_some();
+                found.has_timestamp |= time_s.is_some();
                 if time_s.is_some_and(|time_s| time_s > until_s) {
                     break End::LaterTimestamp;
                 }
-                coverage.annotation(&data[..bytes]);
+                found.coverage.annotation(&data[..bytes]);
                 at += bytes;
-                lines_count += 1;
+                found.lines_count += 1;
                 units.annotation(window.offset + at as u64);
             }
             Ok(Step::Incomplete) if window.is_at_end => {
@@ -383,15 +383,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
             }
         }
     };
-    Ok(Commands {
-        whole_bytes: units.whole_bytes,
-        lines_count,
-        end,
-        begins_without_timestamp,
-        has_timestamp,
-        has_command,
-        coverage,
-    })
+    Ok(Commands { whole_bytes: units.whole_bytes, end, ..found })
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::Folder;
+use super::folder::{Folder, create_synced};
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
 
@@ -48,9 +48,7 @@ pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::R
     for entry in increments {
         File::open(path.join(OsStr::from_bytes(&entry.name)))?.sync_all()?;
     }
-    let mut file = File::create(path_of(path, file_name))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
+    let file = create_synced(&path_of(path, file_name), text.as_bytes())?;
     folder::sync(path)?;
     Ok(file)
 }

@@ -446,9 +446,7 @@ impl Folder {
     fn add_flush(&mut self, time_s: i64, cores: &[CoreId]) -> io::Result<Vec<AppendFile>> {
         self.last_increment += 1;
         let entry = self.increment_entry(self.last_increment);
-        let mut file = File::create(self.path_of(&entry))?;
-        file.write_all(format::flush_at(time_s).as_bytes())?;
-        file.sync_all()?;
+        create_synced(&self.path_of(&entry), format::flush_at(time_s).as_bytes())?;
         self.unnamed.push(entry);
         self.add(cores, None, 0).inspect_err(|_| _ = self.unnamed.pop())
     }
@@ -495,9 +493,7 @@ impl Folder {
     fn write_base(&mut self, bytes: &[u8]) -> io::Result<FileEntry> {
         self.last_base += 1;
         let base = self.base_entry(self.last_base);
-        let mut file = File::create(self.path_of(&base))?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
+        create_synced(&self.path_of(&base), bytes)?;
         tracing::info!("Creating AOF base file {}", String::from_utf8_lossy(&base.name));
         Ok(base)
     }
@@ -517,8 +513,7 @@ impl Folder {
         for _ in cores {
             self.last_increment += 1;
             let entry = self.increment_entry(self.last_increment);
-            let file = File::create(self.path_of(&entry))?;
-            file.sync_all()?;
+            let file = create_synced(&self.path_of(&entry), &[])?;
             tracing::info!("Creating AOF incr file {}", String::from_utf8_lossy(&entry.name));
             entries.push(entry);
             files.push(self.append_file(file, self.last_increment, 0));
@@ -629,10 +624,16 @@ pub fn replace_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::R
 /// Writes what is to become the manifest of this name.
 fn write_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<PathBuf> {
     let temporary = folder.join(format!("temp-{name}"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(&manifest.to_bytes())?;
-    file.sync_all()?;
+    create_synced(&temporary, &manifest.to_bytes())?;
     Ok(temporary)
+}
+
+/// Creates a file with these bytes, and syncs it. The caller must sync the folder.
+pub(super) fn create_synced(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let mut file = File::create(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -6,10 +6,11 @@
 //! The file has one line: `blank` if the node has started without any files, `cut` if these were damaged or shortened, and
 //! otherwise `stale`.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 
+use super::folder::create_synced;
 use crate::base::folder;
 use crate::config::Config;
 
@@ -75,11 +76,7 @@ impl Marker {
             Gap::Damage => CUT,
             Gap::Everything => BLANK,
         };
-        let written = File::create(&path).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        });
-        if let Err(error) = written.and_then(|()| folder::sync(&self.folder)) {
+        if let Err(error) = create_synced(&path, text.as_bytes()).and_then(|_| folder::sync(&self.folder)) {
             tracing::warn!("Can't write {}: {}", path.display(), folder::reason(&error));
         }
     }

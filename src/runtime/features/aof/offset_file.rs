@@ -45,7 +45,7 @@ impl FilesEnd {
     /// # Errors
     /// A file cannot be examined.
     pub fn of(folder: &Folder, at: StreamOffset) -> io::Result<FilesEnd> {
-        Ok(FilesEnd { at, checksum: checksum_of(&text_of(folder, at)?) })
+        Ok(FilesEnd { at, checksum: Checksum::of(text_of(folder, at)?.as_bytes()) })
     }
 }
 
@@ -56,7 +56,7 @@ impl FilesEnd {
 /// for nothing.
 pub fn write(folder: &Folder, end: FilesEnd) -> io::Result<()> {
     let text = text_of(folder, end.at)?;
-    if checksum_of(&text) != end.checksum {
+    if Checksum::of(text.as_bytes()) != end.checksum {
         return Err(io::Error::other("the files have changed"));
     }
     File::create(path_of(folder))?.write_all(text.as_bytes())
@@ -105,11 +105,5 @@ fn text_of(folder: &Folder, StreamOffset { id, offset, db }: StreamOffset) -> io
         let modified_ns = file.modified()?.duration_since(UNIX_EPOCH).map_err(io::Error::other)?.as_nanos();
         text += &format!("file {} {} {modified_ns}\n", entry.name.escape_ascii(), file.len());
     }
-    Ok(format!("{text}crc64 {:016x}\n", checksum_of(&text)))
-}
-
-fn checksum_of(text: &str) -> u64 {
-    let mut checksum = Checksum::new();
-    checksum.update(text.as_bytes());
-    checksum.value()
+    Ok(format!("{text}crc64 {:016x}\n", Checksum::of(text.as_bytes())))
 }

@@ -6,7 +6,6 @@
 
 use std::convert::Infallible;
 
-use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::journal::JournalReader;
 use crate::engine::stalls;
@@ -19,10 +18,6 @@ pub struct RelayDriver;
 
 impl Feature for RelayDriver {
     type Message = Infallible;
-
-    fn receive(_: &mut impl Host, _: CoreId, message: Infallible) {
-        match message {}
-    }
 
     #[inline]
     fn begin_turn(host: &mut impl Host) {

@@ -47,7 +47,7 @@ impl Feature for DiskDriver {
     type Message = Job;
 
     fn receive(host: &mut impl Host, _: CoreId, job: Job) {
-        host.split::<Self>().1.push(Queue::Cleanup, job);
+        host.state_mut::<Self>().push(Queue::Cleanup, job);
     }
 
     fn begin_tick(host: &mut impl Host) {
@@ -58,7 +58,7 @@ impl Feature for DiskDriver {
     }
 
     fn after_stop(host: &mut impl Host) {
-        for DiskThread { jobs, handle, .. } in host.split::<Self>().1.threads.iter_mut().filter_map(Option::take) {
+        for DiskThread { jobs, handle, .. } in host.state_mut::<Self>().threads.iter_mut().filter_map(Option::take) {
             drop(jobs);
             _ = handle.join();
         }
@@ -138,7 +138,7 @@ pub fn run<T: Send + 'static>(
         _ = sender.send(Box::new(work()));
         waker.wake();
     };
-    host.split::<DiskDriver>().1.push(queue, Box::new(job));
+    host.state_mut::<DiskDriver>().push(queue, Box::new(job));
     Task { result, kind: PhantomData }
 }
 

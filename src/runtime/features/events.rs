@@ -5,7 +5,7 @@
 //! emitter's other steps is the order in which things happen. Handlers may call the emitter's driver again.
 
 use super::aof::{manager, relay, writer};
-use super::snapshots::DueSnapshot;
+use super::snapshots::{self, DueSnapshot};
 use super::{FirstHost, Host, bus, group, loading, migration, replication, shutdown};
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
@@ -158,7 +158,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
 
         NodeEvent::BaseDue(due) => manager::begin_base(host, due),
-        NodeEvent::StreamDue(due) => replication::replicas::begin_stream(host, due),
+        NodeEvent::StreamDue(due) => snapshots::begin_stream(host, due, replication::replicas::open_stream),
         NodeEvent::CutWaits => replication::primary::pause(host),
         NodeEvent::CutMayNotWait => replication::primary::resume_if_caught_up(host),
         NodeEvent::CutWaitEnded => replication::primary::resume(host),

@@ -56,6 +56,11 @@ pub trait Host: Cores + Clients + Requests {
         D::of(self.parts().1)
     }
 
+    #[inline]
+    fn state_mut<D: Driver>(&mut self) -> &mut D {
+        D::of_mut(self.parts_mut().1)
+    }
+
     /// The core's data and a driver's own state, to change both.
     #[inline]
     fn split<D: Driver>(&mut self) -> (&mut Core, &mut D) {

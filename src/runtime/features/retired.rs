@@ -127,7 +127,7 @@ impl Feature for RetiredDriver {
 
     /// Joins the threads that have ended, and adds their memory figures to this core's.
     fn tick(host: &mut impl Host) {
-        for thread in host.split::<Self>().1.threads.extract_if(.., |thread| thread.is_finished()) {
+        for thread in host.state_mut::<Self>().threads.extract_if(.., |thread| thread.is_finished()) {
             if let Ok(figures) = thread.join() {
                 allocator::take_over(figures);
             }
@@ -141,7 +141,7 @@ impl Feature for RetiredDriver {
 
 /// Keeps threads until they have ended.
 pub fn join_later(host: &mut impl Host, threads: impl IntoIterator<Item = Retired>) {
-    host.split::<RetiredDriver>().1.threads.extend(threads);
+    host.state_mut::<RetiredDriver>().threads.extend(threads);
 }
 
 /// Whether every retired thread has been joined.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use nix::sys::epoll::{Epoll, EpollCreateFlags};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use super::retired::Reporter;
@@ -111,7 +112,7 @@ impl GroupPorts {
         let (notices, notices_end) = channel();
         let (requests_end, requests) = Reporter::new(waker);
         let first = ports::FirstCoreLink { notices: notices_end, requests: requests_end, shared: shared.clone() };
-        let epoll = watched::new_epoll().map_err(cannot)?;
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(|error| cannot(error.into()))?;
         threads::spawn("group-ports", move || Ports::run(epoll, listeners, first)).map_err(cannot)?;
         Ok(GroupPorts {
             notices,
@@ -150,9 +151,9 @@ impl Feature for GroupDriver {
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
-        if let Some(mut dismissal) = host.split::<GroupDriver>().1.dismissal.take() {
+        if let Some(mut dismissal) = host.state_mut::<GroupDriver>().dismissal.take() {
             let goes_on = dismissal.advance(host);
-            host.split::<GroupDriver>().1.dismissal = goes_on.then_some(dismissal);
+            host.state_mut::<GroupDriver>().dismissal = goes_on.then_some(dismissal);
         }
     }
 
@@ -171,7 +172,7 @@ impl Feature for GroupDriver {
 
 /// Makes this core, core 0, work with the thread.
 pub fn start(host: &mut impl FirstHost, ports: GroupPorts) {
-    host.split::<GroupDriver>().1.ports = Some(Box::new(ports));
+    host.state_mut::<GroupDriver>().ports = Some(Box::new(ports));
 }
 
 /// Handles the thread's requests, and tells it of a new view. Returns true if there was a request.
@@ -195,7 +196,7 @@ fn poll(host: &mut impl FirstHost) -> bool {
                 }
             }
             Ok(Request::Drained) => {
-                let ports = host.split::<GroupDriver>().1.ports.iter_mut();
+                let ports = host.state_mut::<GroupDriver>().ports.iter_mut();
                 ports.filter(|ports| ports.stop == Stop::Draining).for_each(|ports| ports.stop = Stop::Drained);
             }
             Err(_) => {
@@ -214,7 +215,7 @@ fn poll(host: &mut impl FirstHost) -> bool {
 pub fn begin_dismissal(host: &mut impl Host) {
     if host.core().cluster.group == GroupRole::Serving && host.core().config.group_port != 0 {
         let now_ms = host.now_ms();
-        host.split::<GroupDriver>().1.dismissal.get_or_insert_with(|| Box::new(Dismissal::new(now_ms)));
+        host.state_mut::<GroupDriver>().dismissal.get_or_insert_with(|| Box::new(Dismissal::new(now_ms)));
     }
 }
 
@@ -226,7 +227,7 @@ pub fn is_dismissing(host: &impl Host) -> bool {
 
 /// The node is about to end, or that is cancelled. Meanwhile `group-port` takes no clients, and passes no more requests on.
 pub fn set_stopping(host: &mut impl FirstHost, is_stopping: bool) {
-    if let Some(ports) = &mut host.split::<GroupDriver>().1.ports {
+    if let Some(ports) = &mut host.state_mut::<GroupDriver>().ports {
         ports.stop = if is_stopping { Stop::Draining } else { Stop::NotAsked };
         publish_facts(host);
     }

@@ -4,15 +4,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 
-use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
+use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 
 use crate::runtime::io::socket::KERNEL_SOCKETS;
-
-/// # Errors
-/// The process has no descriptor left.
-pub fn new_epoll() -> io::Result<Epoll> {
-    Ok(Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?)
-}
 
 /// A socket that does not block. Closing it takes it out of the epoll.
 pub struct Watched {

@@ -51,17 +51,17 @@ impl Feature for KeyMovesDriver {
             host.resume_key_waiters();
         }
         // The connections of jobs that have ended are free for those that wait.
-        has_ended && state(host).mover.has_line()
+        has_ended && host.state::<Self>().mover.has_line()
     }
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().key_moves.has_fresh() && may_begin(host.core()) || !state(host).links.orders.is_empty()
+        host.core().key_moves.has_fresh() && may_begin(host.core()) || !host.state::<Self>().links.orders.is_empty()
     }
 
     #[inline]
     fn deadline_ms(host: &impl Host) -> Option<u64> {
-        state(host).mover.deadline_ms()
+        host.state::<Self>().mover.deadline_ms()
     }
 
     fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
@@ -74,27 +74,17 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
-        let orders = &mut state_mut(host).links.orders;
+        let orders = &mut host.state_mut::<Self>().links.orders;
         if !orders.is_empty() {
             orders.drain(..).for_each(|order| order.give_to(backend));
         }
     }
 }
 
-#[inline]
-fn state(host: &impl Host) -> &KeyMovesDriver {
-    host.state()
-}
-
-#[inline]
-fn state_mut(host: &mut impl Host) -> &mut KeyMovesDriver {
-    host.split().1
-}
-
 /// Whether keys of this core are on their way to other nodes.
 #[inline]
 pub fn moves_keys(host: &impl Host) -> bool {
-    !state(host).mover.is_empty()
+    !host.state::<KeyMovesDriver>().mover.is_empty()
 }
 
 fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Option<LinkEvent>) {
@@ -106,8 +96,8 @@ fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Opt
 
 /// Begins new jobs, and goes on with the others. Returns true if some have ended.
 fn go_on_moving(host: &mut impl Host) -> bool {
-    if state(host).links.waker.is_none() {
-        state_mut(host).links.waker = Some(host.waker());
+    if host.state::<KeyMovesDriver>().links.waker.is_none() {
+        host.state_mut::<KeyMovesDriver>().links.waker = Some(host.waker());
     }
     let (core, KeyMovesDriver { mover, links }) = host.split();
     links.dialer = Dialer::new(core, core.config.tls_cluster).with_any_source();
@@ -125,7 +115,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
 
 fn answer_ended(host: &mut impl Host) -> bool {
     let mut has_ended = false;
-    while let Some((number, moved, outcome)) = state_mut(host).mover.next_ended() {
+    while let Some((number, moved, outcome)) = host.state_mut::<KeyMovesDriver>().mover.next_ended() {
         let scope = ReplyScope::new(host.core(), KeyScope::None);
         let answer = key_moves::end(host.core_mut(), number, &moved, outcome);
         host.core_mut().note_change(None);
@@ -137,7 +127,7 @@ fn answer_ended(host: &mut impl Host) -> bool {
 
 #[inline]
 pub fn dump_urgency(host: &impl Host) -> Option<Urgency> {
-    let own = state(host);
+    let own = host.state::<KeyMovesDriver>();
     (own.mover.wants_to_dump(host.core(), &own.links) && !are_called_off(host.core())).then_some(Urgency::Normal)
 }
 

@@ -84,7 +84,7 @@ impl Feature for MetricsDriver {
 
 /// Makes this core publish from its next tick on.
 pub fn start(host: &mut impl Host, snapshots: Arc<Snapshots>) {
-    host.split::<MetricsDriver>().1.snapshots = Some(snapshots);
+    host.state_mut::<MetricsDriver>().snapshots = Some(snapshots);
 }
 
 /// Whether this tick must publish. All cores do so at their first tick of a second, so that their figures fit together.

@@ -8,7 +8,6 @@ use crate::cluster::membership::Membership;
 use crate::cluster::migration::{End, Event, State, facts};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
-use crate::engine::flush;
 use crate::resp::Args;
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
 
@@ -149,6 +148,5 @@ pub fn report_dropped(host: &mut impl Host) -> bool {
 
 fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
     host.cancel_imports(slots);
-    flush::drop_slots(host.core_mut(), slots);
-    host.carry_out_effects();
+    bus::drop_slots(host, slots);
 }

@@ -141,7 +141,7 @@ impl Feature for PackingDriver {
 
     /// Keys that come next have not aged while the core slept.
     fn set_ticking(host: &mut impl Host, _: bool) {
-        host.split::<Self>().1.ticked.1 = host.now_ms();
+        host.state_mut::<Self>().ticked.1 = host.now_ms();
     }
 
     #[inline]

@@ -33,9 +33,3 @@ pub(super) fn order_if_due(host: &mut impl Host) {
         order(host, Relocation { layout, reason, ..Relocation::default() }, None);
     }
 }
-
-/// Returns `relocation` without the moves that must not happen now.
-pub(super) fn restrict(host: &impl Host, mut relocation: Relocation) -> Relocation {
-    relocation.layout = relocation.layout.map(|layout| limit(host, layout));
-    relocation
-}

@@ -308,8 +308,8 @@ fn step<T>(
 fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
     match action {
         Action::Prepare(number) => {
-            let relocation = state(host).orders.current().cloned().expect("an attempt has its order");
-            let relocation = gathering::restrict(host, relocation);
+            let mut relocation = state(host).orders.current().cloned().expect("an attempt has its order");
+            relocation.layout = relocation.layout.map(|layout| gathering::limit(host, layout));
             RelocationDriver::send_to_all(host, || RelocationMessage::Prepare(number, relocation.clone()));
         }
         Action::Park(cores) => {

@@ -53,7 +53,7 @@ pub(super) fn after_poll(host: &mut impl Host) {
     }
     for (target, request) in std::mem::take(&mut own.asking) {
         if let Some(host) = &mut host.first() {
-            replicas::asks(host, target, &request);
+            replicas::asks(host, target, &request, None);
             continue;
         }
         if host.connection(target.client.index).is_some_and(|connection| connection.receiving) {

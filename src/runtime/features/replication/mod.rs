@@ -143,12 +143,14 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::BeginTerm(term) => commit::begin_term(host, term),
             ReplicationMessage::TermBegun { term, number } => state_mut(host).machines.commit.core_began(term, number),
             ReplicationMessage::Committed => {}
-            ReplicationMessage::BatchAwaited(number) => host.on_first(|host| waits::on_awaited(host, number)),
+            ReplicationMessage::BatchAwaited(number) => {
+                host.on_first(|host| host.node_mut().replication.replicas.await_batch(number))
+            }
             ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
             ReplicationMessage::Index(job) => stream::index_block(host, job),
-            ReplicationMessage::Indexed(job) => stream::block_indexed(host, *job),
+            ReplicationMessage::Indexed(job) => state_mut(host).dealer.queue.finish(*job),
             ReplicationMessage::ApplyOwn => apply::run_next_own(host),
             ReplicationMessage::Applied(batch) => host.on_first(|host| stream::batch_applied(host, batch)),
             ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
@@ -223,7 +225,7 @@ impl Feature for ReplicationDriver {
         own.machines.waits.are_receipts_stale
             || host.core().stamps.has_open_batch()
             || own.arrivals.has_work()
-            || own.dealer.has_work()
+            || own.dealer.queue.has_work()
             || stream::has_buffered_work(host)
             || holds::have_moves_ended(host)
             || holds::is_still(host)
@@ -233,7 +235,8 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         throttle::is_on(host)
-            || state(host).dealer.has_queued()
+            // Queued bytes may be waiting for an index, which they do only for a short time.
+            || !state(host).dealer.queue.is_empty()
             || state(host).link.is_buffering()
             || host.core().stalls.has(Stall::SlowCore)
     }

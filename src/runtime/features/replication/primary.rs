@@ -485,7 +485,7 @@ pub fn resume(host: &mut impl Host) {
 pub fn resume_if_caught_up(host: &mut impl FirstHost) {
     let (applying, dealer) = (&following(host).applying, &state(host).dealer);
     let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
-    if applying.is_paused() && applying.has_room(dealer.aside_bytes()) && dealer.has_room() && !is_held() {
+    if applying.is_paused() && applying.has_room(dealer.aside_bytes) && dealer.queue.has_room() && !is_held() {
         resume(host);
     }
 }

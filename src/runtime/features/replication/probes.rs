@@ -112,7 +112,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
             replica.facts.modules = modules;
         }
         if let Some((target, request)) = probe.request {
-            replicas::asks_with(host, target, &request, Some(modules));
+            replicas::asks(host, target, &request, Some(modules));
         }
     }
 }

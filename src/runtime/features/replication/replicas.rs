@@ -26,9 +26,8 @@ use crate::runtime::features::snapshots::file_stream::{self, FileStream, Sent};
 use crate::runtime::features::snapshots::sink::Sink;
 use crate::runtime::features::snapshots::stream::{self, StreamSettings};
 use crate::runtime::features::snapshots::target::SnapshotTarget;
-use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
-use crate::runtime::features::{FirstHost, Host, retired};
+use crate::runtime::features::{FirstHost, Host, retired, snapshots};
 use crate::runtime::net::connection::Connection;
 
 /// Why a replica is refused that has only database 0 in cluster mode.
@@ -61,13 +60,8 @@ pub(super) struct Transfers {
 
 // ---- replicas come ---------------------------------------------------------------------------------------------------
 
-/// A client of core 0 asks to be a replica.
-pub(super) fn asks(host: &mut impl FirstHost, target: ReplyTarget, request: &SyncRequest) {
-    asks_with(host, target, request, None);
-}
-
-/// The same, with the answer if the client has been asked for its `modules`.
-pub(super) fn asks_with(
+/// A client of core 0 asks to be a replica. `modules` is its answer, if it has been asked for them.
+pub(super) fn asks(
     host: &mut impl FirstHost,
     target: ReplyTarget,
     request: &SyncRequest,
@@ -239,16 +233,11 @@ fn cancel_snapshot_if_needless(host: &mut impl FirstHost) {
     }
 }
 
-/// Begins the snapshot that is streamed to the waiting replicas.
-pub fn begin_stream(host: &mut impl FirstHost, due: DueSnapshot) {
-    snapshots::begin_stream(host, due, open_stream);
-}
-
 /// Returns the stream that a snapshot for the waiting replicas goes to.
 ///
 /// # Errors
 /// A line for the log.
-fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotTarget, String> {
+pub fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotTarget, String> {
     let (clients, mark) = step(host, |machines, cx| machines.serving.begin_stream(cx));
     if clients.is_empty() {
         return Err("no replica waits for a snapshot any more".to_owned());

@@ -58,10 +58,6 @@ fn on_batch_logged(host: &mut impl Host, source: CoreId, Stamp { log, file }: St
     }
 }
 
-pub(super) fn on_awaited(host: &mut impl FirstHost, number: u64) {
-    host.node_mut().replication.replicas.await_batch(number);
-}
-
 /// Tells all cores what the replicas have, if that has changed in this turn.
 #[inline]
 pub(super) fn after_poll(host: &mut impl Host) {

@@ -93,7 +93,7 @@ impl Feature for ScalingDriver {
         match message {
             ScalingMessage::AskLoad => begin_survey(host),
             ScalingMessage::Load(load) => {
-                let own = state_mut(host);
+                let own = host.state_mut::<Self>();
                 own.loads[from.index()] = load;
                 own.missing_count -= 1;
                 if own.missing_count == 0 {
@@ -107,7 +107,7 @@ impl Feature for ScalingDriver {
             ScalingMessage::Costs(costs) => {
                 let has_orders = relocation::has_orders(host);
                 let first = host.core().layout().cores_with_slots(&host.core().config).start;
-                let homes = state_mut(host).rebalancing.load_came(costs, has_orders, first);
+                let homes = host.state_mut::<Self>().rebalancing.load_came(costs, has_orders, first);
                 if !homes.is_empty() {
                     relocation::order(host, Relocation { homes, ..Relocation::default() }, None);
                 }
@@ -126,31 +126,22 @@ impl Feature for ScalingDriver {
         if own.rebalancing.tick(is_wanted, now_ms, slot_cores) {
             (0..slot_cores).for_each(|core| Self::send(host, CoreId::new(core), ScalingMessage::AskCosts));
         }
-        if now_ms >= state(host).asked_ms + PERIOD_MS {
+        if now_ms >= host.state::<Self>().asked_ms + PERIOD_MS {
             end_period(host);
         }
     }
 
     /// See `collect_memory`. With `activedefrag`, core 0 wakes the core for that when there is waste.
     fn needs_ticks(host: &impl Host) -> bool {
-        state(host).has_had_slots && !host.core().config.activedefrag
+        host.state::<Self>().has_had_slots && !host.core().config.activedefrag
     }
 
     /// Follows CONFIG SET at once.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let (core, own) = (host.core(), state(host));
+        let (core, own) = (host.core(), host.state::<Self>());
         core.node.is_some() && own.setting != core.config.active_cores && end_period(host)
     }
-}
-
-#[inline]
-fn state(host: &impl Host) -> &ScalingDriver {
-    host.state()
-}
-
-fn state_mut(host: &mut impl Host) -> &mut ScalingDriver {
-    host.split().1
 }
 
 /// A core that has given its slots away still owns the pages of their keys. It must release those that have become empty.
@@ -191,7 +182,7 @@ fn begin_survey(host: &mut impl Host) {
 
 #[inline]
 pub fn survey_urgency(host: &impl Host) -> Option<Urgency> {
-    state(host).survey.as_ref().map(|_| Urgency::Normal)
+    host.state::<ScalingDriver>().survey.as_ref().map(|_| Urgency::Normal)
 }
 
 pub fn continue_survey(host: &mut impl Host, slice: TimeSlice) {
@@ -200,7 +191,7 @@ pub fn continue_survey(host: &mut impl Host, slice: TimeSlice) {
 
 /// Returns false when the survey has ended, and core 0 has been sent the load.
 fn survey_step(host: &mut impl Host) -> bool {
-    let Some(mut survey) = state_mut(host).survey.take() else { return false };
+    let Some(mut survey) = host.state_mut::<ScalingDriver>().survey.take() else { return false };
     let keeps_clients = gets_clients(host.core());
     for index in survey.unvisited.by_ref().take(CLIENTS_PER_STEP) {
         let Some(client) = host.core_mut().clients.get_mut(index as usize) else { continue };
@@ -213,7 +204,7 @@ fn survey_step(host: &mut impl Host) -> bool {
     }
     let has_more = survey.unvisited.len() > 0;
     match has_more {
-        true => state_mut(host).survey = Some(survey),
+        true => host.state_mut::<ScalingDriver>().survey = Some(survey),
         false => ScalingDriver::send(host, CoreId::FIRST, ScalingMessage::Load(survey.load)),
     }
     has_more
@@ -262,7 +253,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
 /// Asks the cores that are active or have clients for their load, unless nothing could follow from it now. Returns
 /// false then.
 fn end_period(host: &mut impl Host) -> bool {
-    if state(host).missing_count > 0 || relocation::has_orders(host) {
+    if host.state::<ScalingDriver>().missing_count > 0 || relocation::has_orders(host) {
         return false;
     }
     let fixed = fixed_layout(host);
@@ -274,7 +265,7 @@ fn end_period(host: &mut impl Host) -> bool {
     }
     let is_asked = |core: &CoreId| core.index() < layout.active_cores || host.has_clients(*core);
     let asked: Vec<CoreId> = (0..cores_count).map(CoreId::new).filter(is_asked).collect();
-    let own = state_mut(host);
+    let own = host.state_mut::<ScalingDriver>();
     (own.loads, own.missing_count) = (vec![CoreLoad::default(); cores_count], asked.len());
     asked.into_iter().for_each(|core| ScalingDriver::send(host, core, ScalingMessage::AskLoad));
     true

@@ -31,7 +31,7 @@ impl Feature for CertificatesDriver {
 
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first() else { return };
-        let (config, own) = (&host.core().config, state(host));
+        let (config, own) = (&host.core().config, host.state::<Self>());
         let interval_ms = u64::from(config.tls_auto_reload_interval) * 1000;
         let is_wanted = interval_ms > 0 && tls::is_wanted(config);
         if own.reading.is_some() {
@@ -42,18 +42,8 @@ impl Feature for CertificatesDriver {
     }
 }
 
-#[inline]
-fn state(host: &impl Host) -> &CertificatesDriver {
-    host.state()
-}
-
-#[inline]
-fn state_mut(host: &mut impl Host) -> &mut CertificatesDriver {
-    host.split().1
-}
-
 fn begin(host: &mut impl Host) {
-    state_mut(host).begun_ms = host.now_ms();
+    host.state_mut::<CertificatesDriver>().begun_ms = host.now_ms();
     let ((sender, result), config) = (channel(), host.core().config.clone());
     let read = move || {
         _ = sender.send(Credentials::load(&config));
@@ -64,16 +54,16 @@ fn begin(host: &mut impl Host) {
         Ok(thread) => {
             retired::join_later(host, [thread]);
             let (config, old) = (host.core().config.clone(), host.core().credentials().clone());
-            state_mut(host).reading = Some(Reading { config, old, result });
+            host.state_mut::<CertificatesDriver>().reading = Some(Reading { config, old, result });
         }
         Err(error) => tracing::warn!("Can't start the thread that reloads certificates: {error}"),
     }
 }
 
 fn finish(host: &mut impl FirstHost) {
-    let Some(reading) = state_mut(host).reading.take() else { return };
+    let Some(reading) = host.state_mut::<CertificatesDriver>().reading.take() else { return };
     match reading.result.try_recv() {
-        Err(TryRecvError::Empty) => state_mut(host).reading = Some(reading),
+        Err(TryRecvError::Empty) => host.state_mut::<CertificatesDriver>().reading = Some(reading),
         // CONFIG SET has come in between, and may have read newer files.
         _ if reading.config != host.core().config || !reading.old.has_same_files(host.core().credentials()) => {}
         Ok(Ok(new)) if reading.old.has_same_files(&new) => {}

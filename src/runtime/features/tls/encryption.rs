@@ -43,7 +43,7 @@ impl Feature for EncryptionDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let own = state_mut(host);
+        let own = host.state_mut::<Self>();
         if own.handshakes.is_empty() && own.loans.is_empty() {
             return false;
         }
@@ -52,18 +52,8 @@ impl Feature for EncryptionDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        !state(host).handshakes.is_empty()
+        !host.state::<Self>().handshakes.is_empty()
     }
-}
-
-#[inline]
-fn state(host: &impl Host) -> &EncryptionDriver {
-    host.state()
-}
-
-#[inline]
-fn state_mut(host: &mut impl Host) -> &mut EncryptionDriver {
-    host.split().1
 }
 
 fn encryption(host: &mut impl Host, index: u32) -> Option<&mut Encryption> {
@@ -92,7 +82,7 @@ pub fn input(host: &mut impl Host, index: u32, received: &[u8]) {
         encryption.waiting.extend_from_slice(received);
         if is_first && !is_lent {
             let client = host.core().clients[index as usize].caller(host.core().id).client;
-            state_mut(host).handshakes.push_back(client);
+            host.state_mut::<EncryptionDriver>().handshakes.push_back(client);
         }
     } else if encryption.has_answered && !is_lent {
         encryption.waiting.extend_from_slice(received);
@@ -114,7 +104,7 @@ pub fn peer_ended(host: &mut impl Host, index: u32) -> bool {
 fn go_on_with_handshakes(host: &mut impl Host) -> bool {
     let mut done_count = 0;
     while done_count < host.core().config.max_new_tls_connections_per_cycle
-        && let Some(client) = state_mut(host).handshakes.pop_front()
+        && let Some(client) = host.state_mut::<EncryptionDriver>().handshakes.pop_front()
     {
         if is_served(host, client) {
             open_waiting(host, client.index);
@@ -142,7 +132,7 @@ fn open_waiting(host: &mut impl Host, index: u32) {
 
 /// Decrypts received bytes and runs the requests in them.
 fn open(host: &mut impl Host, index: u32, received: &[u8]) {
-    let mut plain = std::mem::take(&mut state_mut(host).plain);
+    let mut plain = std::mem::take(&mut host.state_mut::<EncryptionDriver>().plain);
     let Some(encryption) = encryption(host, index) else { return };
     let was_ready = encryption.is_ready();
     let flow = encryption.open(received, &mut plain);
@@ -158,7 +148,7 @@ fn open(host: &mut impl Host, index: u32, received: &[u8]) {
         host.handle_input(index, &plain);
     }
     plain.clear();
-    state_mut(host).plain = plain;
+    host.state_mut::<EncryptionDriver>().plain = plain;
     match flow {
         Ok(Flow::Open) => {}
         // From now on the socket reads as ended, as if the peer had closed it.
@@ -181,10 +171,10 @@ fn fail(host: &mut impl Host, index: u32, fault: &Fault, was_established: bool) 
         if was_established { "Error reading from a TLS connection" } else { "Error accepting a client connection" };
     let (now_ms, client) = (host.now_ms(), &host.core().clients[index as usize]);
     let line = format!("{what}: {fault} (addr={} laddr={})", client.peer, client.local);
-    match state_mut(host).warned_ms {
+    match host.state_mut::<EncryptionDriver>().warned_ms {
         Some(warned_ms) if now_ms < warned_ms + SILENCE_MS => tracing::debug!("{line}"),
         _ => {
-            state_mut(host).warned_ms = Some(now_ms);
+            host.state_mut::<EncryptionDriver>().warned_ms = Some(now_ms);
             tracing::warn!("{line}");
         }
     }
@@ -196,13 +186,13 @@ fn fail(host: &mut impl Host, index: u32, fault: &Fault, was_established: bool) 
 pub fn lend(host: &mut impl Host, replica: ClientRef) -> Option<Loan> {
     let session = encryption(host, replica.index)?.lend()?;
     let (give_back, receiver) = Reporter::new(host.waker());
-    state_mut(host).loans.push((replica, receiver));
+    host.state_mut::<EncryptionDriver>().loans.push((replica, receiver));
     Some(Loan::new(session, give_back))
 }
 
 fn take_sessions_back(host: &mut impl Host) -> bool {
     let mut returned = Vec::new();
-    state_mut(host).loans.retain(|(replica, receiver)| match receiver.try_recv() {
+    host.state_mut::<EncryptionDriver>().loans.retain(|(replica, receiver)| match receiver.try_recv() {
         Err(TryRecvError::Empty) => true,
         session => {
             returned.push((*replica, session.ok().flatten()));

@@ -47,7 +47,7 @@ pub(super) struct Dealer {
     /// What follows the bytes of `queue`, after a full synchronisation.
     pub buffer: SyncBuffer,
     /// What follows the bytes of `stream`.
-    queue: Queue,
+    pub queue: Queue,
     stream: Stream,
     /// The next receive in place is for the queue.
     fills_queue: bool,
@@ -62,7 +62,7 @@ pub(super) struct Dealer {
     first_core: usize,
     /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
     /// node's own files, for a slow script of core 0, for the end of CLIENT PAUSE, or for the barrier.
-    aside_bytes: usize,
+    pub aside_bytes: usize,
     /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
     awaits_barrier: bool,
     /// That unit does not wait for the end of CLIENT PAUSE, because this node has been asked to take over.
@@ -78,34 +78,12 @@ impl Dealer {
         if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
     }
 
-    /// Whether queued bytes must be dealt without waiting for any event.
-    #[inline]
-    pub fn has_work(&self) -> bool {
-        self.queue.has_work()
-    }
-
-    /// Whether queued bytes may be waiting for an index, which they do only for a short time.
-    #[inline]
-    pub fn has_queued(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
-    /// Whether few enough blocks wait for their indexes that more may be received.
-    pub fn has_room(&self) -> bool {
-        self.queue.has_room()
-    }
-
     /// Puts all queued bytes aside, so that nothing waits for an index.
     fn empty_queue(&mut self) {
         while let Some((block, _)) = self.queue.pop(false) {
             self.stream.receive(&block);
             self.aside_bytes += block.len();
         }
-    }
-
-    #[inline]
-    pub fn aside_bytes(&self) -> usize {
-        self.aside_bytes
     }
 }
 
@@ -248,11 +226,6 @@ pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
     job.run(&Routes { owners: core.owners.clone(), in_cluster, databases });
     ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Indexed(job));
-}
-
-/// Takes the index of a block. [`poll`] uses it.
-pub(super) fn block_indexed(host: &mut impl Host, job: Job) {
-    dealer(host).queue.finish(job);
 }
 
 /// Deals what has waited for an index, or for more input in this turn or the one before. Returns true if anything is queued.

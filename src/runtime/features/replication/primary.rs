@@ -107,7 +107,7 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
 
 fn poll_now(host: &mut impl FirstHost) -> bool {
     let mut worked = false;
-    while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(PrimaryAttempt::report) {
+    while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(|attempt| attempt.thread.report()) {
         worked = true;
         reported(host, report);
     }
@@ -249,7 +249,7 @@ fn reported(host: &mut impl FirstHost, report: Report) {
         state_mut(host).link.waiting.take_if(|_| !matches!(report, Report::Received(_)));
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
-        retired::join_later(host, attempt.map(PrimaryAttempt::retire));
+        retired::join_later(host, attempt.map(|attempt| attempt.thread.retire()));
     }
     match report {
         Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),
@@ -485,7 +485,7 @@ pub fn resume(host: &mut impl Host) {
 pub fn resume_if_caught_up(host: &mut impl FirstHost) {
     let (applying, dealer) = (&following(host).applying, &state(host).dealer);
     let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
-    if applying.is_paused() && applying.has_room(dealer.aside_bytes()) && dealer.has_room() && !is_held() {
+    if applying.is_paused() && applying.has_room(dealer.aside_bytes) && dealer.queue.has_room() && !is_held() {
         resume(host);
     }
 }

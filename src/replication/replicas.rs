@@ -162,9 +162,9 @@ impl Replica {
         }
     }
 
-    /// Whether it has everything up to `place`. Any replica that is online has everything up to `None`.
-    pub fn has(&self, having: Having, place: Option<u64>) -> bool {
-        self.state.is_online() && place <= if having == Having::Applied { self.acked } else { self.acked_durable }
+    /// Whether it has applied everything up to `place`. Any replica that is online has everything up to `None`.
+    pub fn has(&self, place: Option<u64>) -> bool {
+        self.state.is_online() && place <= self.acked
     }
 
     /// Whether writers are slowed down for it if need be, so that the soft output limit does not apply.
@@ -176,15 +176,6 @@ impl Replica {
     fn is_good(&self, config: &Config, now: MonotonicMillis) -> bool {
         self.state.is_online() && self.lag_s(now) <= i64::from(config.min_replicas_max_lag)
     }
-}
-
-/// How a replica has a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Having {
-    /// It has applied it.
-    Applied,
-    /// It has it on its disk.
-    Durable,
 }
 
 /// The last command of the log at which a replica of some kind was disconnected, because it could not apply it.
@@ -309,7 +300,7 @@ impl Replicas {
 
     /// Those that do not have all up to `place`. Some may still wait for their first copy.
     pub fn behind(&self, place: u64) -> impl Iterator<Item = &Replica> {
-        self.list.iter().filter(move |replica| !replica.has(Having::Applied, Some(place)))
+        self.list.iter().filter(move |replica| !replica.has(Some(place)))
     }
 
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
@@ -329,8 +320,8 @@ impl Replicas {
     }
 
     /// How many replicas have all up to `place`.
-    pub fn count_having(&self, having: Having, place: Option<u64>) -> usize {
-        self.list.iter().filter(|replica| replica.has(having, place)).count()
+    pub fn count_having(&self, place: Option<u64>) -> usize {
+        self.list.iter().filter(|replica| replica.has(place)).count()
     }
 
     /// ROLE's list: address, port and acknowledged place of those that read the log.
@@ -392,10 +383,10 @@ mod tests {
     fn a_replica_has_place_zero_only_when_it_says_so() {
         let mut replicas = Replicas::default();
         replicas.add(replica(1, ReplicaState::HasSnapshot));
-        assert_eq!([None, Some(0)].map(|place| replicas.count_having(Having::Applied, place)), [1, 0]);
+        assert_eq!([None, Some(0)].map(|place| replicas.count_having(place)), [1, 0]);
         assert_eq!(replicas.behind(0).count(), 1);
         replicas.acked(1, 0, None, NOW);
-        assert_eq!([Having::Applied, Having::Durable].map(|having| replicas.count_having(having, Some(0))), [1, 0]);
+        assert_eq!((replicas.count_having(Some(0)), replicas.list[0].acked_durable), (1, None));
     }
 
     #[test]

@@ -6,7 +6,6 @@ use super::{Action, Context};
 use crate::base::hex::HexId;
 use crate::config::Primary;
 use crate::replication::failover::{Failover, Stage};
-use crate::replication::replicas::Having;
 use crate::replication::state::{Hold, HoldStage, Replication};
 
 /// All cores have stopped writing, and the log has what they have written.
@@ -82,7 +81,7 @@ pub(super) fn refused(cx: &mut Context<'_>) {
 /// A replica that may take over, and has everything.
 fn ready_replica(books: &Replication, failover: &Failover) -> Option<Primary> {
     let Stage::Waiting { place } = failover.stage else { return None };
-    let ready = books.replicas.list.iter().filter(|replica| replica.has(Having::Applied, Some(place)));
+    let ready = books.replicas.list.iter().filter(|replica| replica.has(Some(place)));
     ready
         .map(|replica| Primary { host: replica.host.clone(), port: replica.facts.port })
         .find(|replica| failover.target.as_ref().is_none_or(|target| target == replica))

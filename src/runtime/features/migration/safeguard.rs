@@ -30,7 +30,7 @@ use crate::engine::node::{FirstCore, Node};
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
 use crate::replication::machine::common_offset;
-use crate::replication::replicas::{Having, Replica};
+use crate::replication::replicas::Replica;
 use crate::resp::Args;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::replication::feed;
@@ -228,7 +228,7 @@ fn end(host: &mut impl FirstHost, name: HexId, purpose: Purpose, offset: u64, ou
         }
         (Purpose::Job(_), Err(danger)) => step(host, name, Event::Broken(danger.text())),
         (Purpose::Job(word), Ok(())) => {
-            let count = host.node().replication.replicas.count_having(Having::Applied, Some(offset));
+            let count = host.node().replication.replicas.count_having(Some(offset));
             if let Some(job) = job_named(host, name).filter(|job| word == Word::Paused && !job.state.is_over()) {
                 tracing::info!("Slot migration {}: {count} replica(s) have all keys", job.description());
             }
@@ -300,7 +300,7 @@ impl Safeguard {
     /// MIGRATE asks before it sends keys, so an old acknowledgement would not show a replica that has stalled since.
     fn is_confirmed_by(&self, link: &Replica) -> bool {
         let is_fresh = u64::try_from(link.heard.0).is_ok_and(|heard_ms| heard_ms >= self.begun_ms);
-        link.has(Having::Applied, Some(self.offset)) && (is_fresh || matches!(self.purpose, Purpose::Job(_)))
+        link.has(Some(self.offset)) && (is_fresh || matches!(self.purpose, Purpose::Job(_)))
     }
 
     fn limit_ms(&self, node: &Node) -> u64 {

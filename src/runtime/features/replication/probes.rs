@@ -83,6 +83,8 @@ pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Optio
             Ok(kinds) => _ = sender.send(kinds),
             Err(reason) => tracing::warn!("Unable to ask replica {name} for its modules: {reason}"),
         }
+        // The figures must include that these are freed.
+        drop((question, name, sender));
         allocator::figures()
     });
     retired::join_later(host, thread.ok());

@@ -14,7 +14,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::machine::{Event as ClusterEvent, Heir, Machine};
 use crate::engine::node::Node;
-use crate::replication::replicas::{Having, Replica};
+use crate::replication::replicas::Replica;
 use crate::resp::write_request;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, replication};
 
@@ -96,8 +96,7 @@ impl Handover {
             Stage::Choosing { .. } if candidates(node, machine).next().is_none() => "no replica can take over",
             _ if !machine.state().reaches_majority() => "too few voters are up to elect a replica",
             Stage::Choosing { offset, asked, until_ms } => {
-                let is_in_step =
-                    |replica: &Replica| replica.heard >= asked && replica.has(Having::Applied, Some(offset));
+                let is_in_step = |replica: &Replica| replica.heard >= asked && replica.has(Some(offset));
                 let in_step = candidates(node, machine).filter(|(replica, _)| is_in_step(replica));
                 match in_step.max_by_key(|(replica, _)| replica.acked) {
                     Some((replica, heir)) => {

@@ -21,6 +21,7 @@ pub mod index;
 pub mod job;
 mod load;
 mod markup;
+mod metaphone;
 pub mod plan;
 pub mod query;
 pub mod rows;

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use frostem::Stemmer;
-use rphonetic::{DoubleMetaphone, Encoder};
 
 use super::error::{SearchError, SearchResult};
+use super::metaphone;
 use crate::base::hash::HashSet;
 
 /// Longer words have no stem.
@@ -73,10 +73,8 @@ pub fn sound_term(word: &[u8]) -> Option<Vec<u8>> {
         _ => Some(letter).filter(char::is_ascii_alphabetic),
     };
     let letters: String = text.chars().filter_map(plain).collect();
-    let code = Some(letters)
-        .filter(|letters| !letters.is_empty())
-        .map(|letters| DoubleMetaphone::default().encode(&letters))?;
-    (!code.is_empty()).then(|| [&[SOUND_MARK], code.as_bytes()].concat())
+    let code = metaphone::code_of(&letters);
+    (!code.is_empty()).then(|| [&[SOUND_MARK], &code[..]].concat())
 }
 
 /// Whether a term of a text field is a stem or a sound, and no word.

@@ -9,6 +9,7 @@ use zstd::zstd_safe::{self, CCtx, CDict, CParameter, DDict, FrameFormat};
 use super::PackStats;
 use crate::base::immutable::Immutable;
 
+/// `.cargo/config.toml` leaves higher levels out of the build.
 const LEVEL: i32 = 3;
 /// A sample takes only the beginning of a long value. Its rest compresses well enough by itself.
 const SAMPLED_BYTES_MAX: usize = 4096;

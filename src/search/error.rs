@@ -45,9 +45,16 @@ impl SearchError {
     }
 
     /// For a request that exceeds a limit.
+    #[cold]
     pub fn too_many(what: &str, limit: usize) -> SearchError {
         SearchError(format!("ERR too many {what}: the limit is {limit}"))
     }
+}
+
+/// Refuses a `count` of `what` that is greater than `limit`.
+#[inline]
+pub fn check_limit(what: &str, count: usize, limit: usize) -> SearchResult<()> {
+    if count > limit { Err(SearchError::too_many(what, limit)) } else { Ok(()) }
 }
 
 /// Shows the beginning of a client's text.

@@ -31,7 +31,7 @@ use vocabulary::SynonymTable;
 pub use vocabulary::{Vocabulary, WordList};
 
 use super::codec::{Reader, put_bytes, put_list, put_number};
-use super::error::{SearchError, SearchResult, refuse};
+use super::error::{SearchError, SearchResult, check_limit, refuse};
 use super::schema::{Definition, Field, FieldKind};
 use super::words::Words;
 use crate::base::account::Account;
@@ -372,7 +372,7 @@ impl Catalog {
         if new_count > 0 && self.tally.present_counts[kind as usize] + new_count > count_max {
             return Err(SearchError::too_many(plural, count_max));
         }
-        if bytes > bytes_max { Err(SearchError::too_many("bytes in the definition", bytes_max)) } else { Ok(()) }
+        check_limit("bytes in the definition", bytes, bytes_max)
     }
 
     fn put(&mut self, kind: Kind, name: Box<[u8]>, entry: Entry) {

@@ -7,7 +7,7 @@ use memchr::memmem;
 
 use super::calendar;
 use crate::base::geo::Position;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::text::lowercase;
 use crate::search::value::{Value, parse_number};
 
@@ -169,9 +169,7 @@ fn format(arguments: Arguments<'_>) -> SearchResult<Value> {
             },
             Some(_) => refuse!("Unknown format specifier passed"),
         }
-        if out.len() > FORMATTED_BYTES_MAX {
-            return Err(SearchError::too_many("bytes", FORMATTED_BYTES_MAX));
-        }
+        check_limit("bytes", out.len(), FORMATTED_BYTES_MAX)?;
     }
     Ok(Value::Text(out.into()))
 }

@@ -1,7 +1,7 @@
 //! Reads an expression.
 
 use super::{Expression, Operator, functions};
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::text::{is_in_word, read_word};
 use crate::search::value::{Value, parse_number};
 
@@ -75,12 +75,8 @@ impl<'a> Parser<'a, '_> {
     fn operand(&mut self) -> SearchResult<Expression> {
         self.depth += 1;
         self.operands_count += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(SearchError::too_many("levels in the expression", DEPTH_MAX));
-        }
-        if self.operands_count > OPERANDS_MAX {
-            return Err(SearchError::too_many("operands in the expression", OPERANDS_MAX));
-        }
+        check_limit("levels in the expression", self.depth, DEPTH_MAX)?;
+        check_limit("operands in the expression", self.operands_count, OPERANDS_MAX)?;
         let binary = |left, operator, right| Expression::Chain(Box::new(left), vec![(operator, right)]);
         let operand = match self.number() {
             None if self.take("!") => Expression::Not(Box::new(self.operand()?)),

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use matches::{Match, Wanted};
 
-use super::error::{Quoted, SearchError, SearchResult, refuse};
+use super::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use super::query::{Leaf, Pattern, Query};
 use super::schema::{Definition, FieldKind};
 use super::text::{Language, is_in_word};
@@ -99,9 +99,7 @@ impl Markup {
                 }
             });
         }
-        if self.wanted.len() > WORDS_MAX {
-            return Err(SearchError::too_many("words for HIGHLIGHT or SUMMARIZE", WORDS_MAX));
-        }
+        check_limit("words for HIGHLIGHT or SUMMARIZE", self.wanted.len(), WORDS_MAX)?;
         Ok((!self.wanted.is_empty()).then(|| Box::new(self)))
     }
 
@@ -219,13 +217,9 @@ fn read_fields(words: &mut Words<'_>, definition: &Definition, option: &str) -> 
 }
 
 fn read_tag(words: &mut Words<'_>, option: &str) -> SearchResult<Vec<u8>> {
-    match words.next_word() {
-        Some(tag) if tag.len() > TAG_BYTES_MAX => {
-            Err(SearchError::too_many("bytes in a tag or a separator", TAG_BYTES_MAX))
-        }
-        Some(tag) => Ok(tag.to_vec()),
-        None => Err(bad_arguments(option)),
-    }
+    let tag = words.next_word().ok_or_else(|| bad_arguments(option))?;
+    check_limit("bytes in a tag or a separator", tag.len(), TAG_BYTES_MAX)?;
+    Ok(tag.to_vec())
 }
 
 fn bad_arguments(option: &str) -> SearchError {

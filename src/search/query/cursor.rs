@@ -67,14 +67,14 @@ impl<'a> Cursor<'a> {
     }
 
     pub fn expect(&mut self, token: &str) -> SearchResult<()> {
-        if self.take(token) { Ok(()) } else { Err(self.error("Syntax error")) }
+        if self.take(token) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
     /// Reads a word that must be next, and returns it without its escapes.
     pub fn word(&mut self) -> SearchResult<Vec<u8>> {
         let mut word = Vec::new();
         self.at += read_word(self.rest(), &mut word);
-        if word.is_empty() { Err(self.error("Syntax error")) } else { Ok(word) }
+        if word.is_empty() { Err(self.syntax_error()) } else { Ok(word) }
     }
 
     /// Reads up to the first of these bytes that is not escaped, and returns the text before it with its escapes.
@@ -115,18 +115,18 @@ impl<'a> Cursor<'a> {
                 self.skip_blanks();
             }
             if self.until(b" \t\r\n,]").is_empty() || words.len() == WORDS_MAX {
-                return Err(self.error("Syntax error"));
+                return Err(self.syntax_error());
             }
             words.push(&self.text[start..self.at]);
         }
         Ok(words)
     }
 
-    /// An error at this place.
-    pub fn error(&self, what: &str) -> SearchError {
+    /// The error for the token at this place.
+    pub fn syntax_error(&self) -> SearchError {
         let rest = self.rest();
         let near = &rest[..rest.iter().skip(1).position(|byte| !is_in_word(*byte)).map_or(rest.len(), |at| at + 1)];
-        SearchError(format!("{what} at offset {} near {}", self.at, Quoted(near)))
+        SearchError(format!("Syntax error at offset {} near {}", self.at, Quoted(near)))
     }
 }
 

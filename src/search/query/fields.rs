@@ -4,7 +4,7 @@ use super::cursor::{begins_word, unescape, unescape_punctuation};
 use super::parser::Parser;
 use super::{Leaf, Node, Pattern};
 use crate::base::geo::{Outline, Position, Shape};
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::schema::FieldKind;
 use crate::search::text::lowercase;
 use crate::search::value::parse_number;
@@ -84,8 +84,8 @@ impl Parser<'_> {
         }
     }
 
-    fn leaf_of(&mut self, field: Option<usize>, leaf: impl FnOnce(usize) -> SearchResult<Leaf>) -> SearchResult<Node> {
-        field.map_or(Ok(Node::Nothing), |field| self.query.add_leaf(leaf(field)?))
+    fn leaf_of(&mut self, field: Option<usize>, leaf: impl FnOnce(usize) -> Leaf) -> SearchResult<Node> {
+        field.map_or(Ok(Node::Nothing), |field| self.query.add_leaf(leaf(field)))
     }
 
     /// A bound or a coordinate, with the value of its parameter in place of that.
@@ -101,7 +101,7 @@ impl Parser<'_> {
     fn comparison(&mut self, name: &FieldName, operator: &str) -> SearchResult<Node> {
         self.cursor.skip_blanks();
         let word = self.cursor.until(b" \t\r\n)|=");
-        let number = parse_number(&self.operand_text(word)?).ok_or_else(|| self.cursor.error("Syntax error"))?;
+        let number = parse_number(&self.operand_text(word)?).ok_or_else(|| self.cursor.syntax_error())?;
         let (min, max) = match operator {
             ">" => (above(number), f64::INFINITY),
             ">=" => (number, f64::INFINITY),
@@ -109,7 +109,7 @@ impl Parser<'_> {
             "<=" => (f64::NEG_INFINITY, number),
             _ => (number, number),
         };
-        let node = self.leaf_of(self.field_of_kind(name, "NUMERIC")?, |field| Ok(Leaf::Numbers { field, min, max }))?;
+        let node = self.leaf_of(self.field_of_kind(name, "NUMERIC")?, |field| Leaf::Numbers { field, min, max })?;
         Ok(if operator == "!=" { Node::Not(Box::new(node)) } else { node })
     }
 
@@ -133,14 +133,14 @@ impl Parser<'_> {
         let texts = words.iter().map(|word| self.operand_text(word)).collect::<SearchResult<Vec<_>>>()?;
         match &texts[..] {
             [min @ max] | [min, max] => {
-                let (min, max) = read_range(min, max).ok_or_else(|| start.error("Syntax error"))?;
-                self.leaf_of(self.field_of_kind(name, "NUMERIC")?, |field| Ok(Leaf::Numbers { field, min, max }))
+                let (min, max) = read_range(min, max).ok_or_else(|| start.syntax_error())?;
+                self.leaf_of(self.field_of_kind(name, "NUMERIC")?, |field| Leaf::Numbers { field, min, max })
             }
             [longitude, latitude, radius, unit] => {
                 let shape = read_area([longitude, latitude, radius, unit])?;
-                self.leaf_of(self.field_of_kind(name, "GEO")?, |field| Ok(Leaf::Area { field, shape }))
+                self.leaf_of(self.field_of_kind(name, "GEO")?, |field| Leaf::Area { field, shape })
             }
-            _ => Err(start.error("Syntax error")),
+            _ => Err(start.syntax_error()),
         }
     }
 
@@ -156,13 +156,11 @@ impl Parser<'_> {
             self.check_empty(!text.is_empty() || options.is_none_or(|field| field.indexes_empty))?;
             let pattern = make(if keeps_case { text } else { lowercase(&text) });
             self.admit(&pattern)?;
-            if patterns.len() == TAGS_MAX {
-                return Err(SearchError::too_many("tags in a clause", TAGS_MAX));
-            }
+            check_limit("tags in a clause", patterns.len() + 1, TAGS_MAX)?;
             patterns.push(pattern);
             if !self.cursor.take("|") {
                 self.cursor.expect("}")?;
-                return self.leaf_of(field, |field| Ok(Leaf::Tags { field, patterns }));
+                return self.leaf_of(field, |field| Leaf::Tags { field, patterns });
             }
         }
     }
@@ -188,7 +186,7 @@ impl Parser<'_> {
         end += usize::from(end < written.len() && is_escaped(end));
         let has_star_behind = written[..end].ends_with(b"*") && !is_escaped(end - 1);
         let text = match &written[..end - usize::from(has_star_behind)] {
-            [] => return Err(start.error("Syntax error")),
+            [] => return Err(start.syntax_error()),
             [b'$', name @ ..] if !self.is_first_dialect() && begins_word(name) => {
                 unescape_punctuation(self.options.parameter(name)?)
             }

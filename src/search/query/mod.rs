@@ -16,7 +16,7 @@ pub use phrase::Phrase;
 pub use vectors::VectorClause;
 
 use super::catalog::Vocabulary;
-use super::error::{Quoted, SearchError, SearchResult};
+use super::error::{Quoted, SearchError, SearchResult, check_limit};
 use super::text::Language;
 use crate::base::geo::Shape;
 use crate::base::hash::HashSet;
@@ -138,9 +138,7 @@ impl Query {
     /// # Errors
     /// The query has too many.
     pub fn add_leaf(&mut self, leaf: Leaf) -> SearchResult<Node> {
-        if self.leaves.len() == LEAVES_MAX {
-            return Err(SearchError::too_many("clauses in the query", LEAVES_MAX));
-        }
+        check_limit("clauses in the query", self.leaves.len() + 1, LEAVES_MAX)?;
         self.leaves.push(leaf);
         Ok(Node::Leaf(self.leaves.len() - 1))
     }

@@ -10,7 +10,7 @@ use super::cursor::{Cursor, begins_word, unescape, unescape_punctuation};
 use super::fields::with_stars;
 use super::pattern::FUZZY_CHARACTERS_MAX;
 use super::{Leaf, Node, Pattern, Phrase, Proximity, Query, QueryOptions, Word};
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::schema::{Definition, FieldKind};
 use crate::search::text::{for_each_word, lowercase, sound_term};
 use crate::search::value::parse_number;
@@ -36,9 +36,7 @@ const FLAGS: [(&str, bool); 4] = [("true", true), ("1", true), ("false", false),
 /// # Errors
 /// Its syntax is wrong, it names an unknown field or parameter, or it exceeds a limit.
 pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> SearchResult<Query> {
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(SearchError::too_many("bytes in the query", TEXT_BYTES_MAX));
-    }
+    check_limit("bytes in the query", text.len(), TEXT_BYTES_MAX)?;
     let is_searched = |field: &usize| {
         let field = &definition.fields[*field];
         matches!(field.kind, FieldKind::Text { .. })
@@ -66,7 +64,7 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
     if parser.query.root.position_reads().0 > POSITION_READS_MAX {
         return Err(too_many_positions());
     }
-    if parser.peek().is_empty() { Ok(parser.query) } else { Err(parser.cursor.error("Syntax error")) }
+    if parser.peek().is_empty() { Ok(parser.query) } else { Err(parser.cursor.syntax_error()) }
 }
 
 /// Its methods return `None` for a clause that has only bare stop words, which counts as if it were not there. A stop word
@@ -158,7 +156,7 @@ impl<'a> Parser<'a> {
     /// Reads what `@field:` applies to, for text fields.
     pub fn scoped(&mut self) -> SearchResult<Option<Node>> {
         match self.peek() {
-            [b'*', rest @ ..] if !begins_word(rest) => Err(self.cursor.error("Syntax error")),
+            [b'*', rest @ ..] if !begins_word(rest) => Err(self.cursor.syntax_error()),
             _ if self.is_first_dialect() => self.sequence(&|rest| !matches!(rest[0], b'@' | b'(' | b'-' | b'~')),
             _ => self.operand(),
         }
@@ -166,9 +164,7 @@ impl<'a> Parser<'a> {
 
     fn operand(&mut self) -> SearchResult<Option<Node>> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(SearchError::too_many("levels in the query", DEPTH_MAX));
-        }
+        check_limit("levels in the query", self.depth, DEPTH_MAX)?;
         self.peek();
         let node = match () {
             () if self.cursor.take_here("(") => {
@@ -259,9 +255,7 @@ impl<'a> Parser<'a> {
     fn fuzzy(&mut self, edits_max: usize) -> SearchResult<Node> {
         self.cursor.skip_blanks();
         let word: Vec<char> = String::from_utf8_lossy(&self.word()?).chars().collect();
-        if word.len() > FUZZY_CHARACTERS_MAX {
-            return Err(SearchError::too_many("characters in a fuzzy word", FUZZY_CHARACTERS_MAX));
-        }
+        check_limit("characters in a fuzzy word", word.len(), FUZZY_CHARACTERS_MAX)?;
         (0..edits_max).try_for_each(|_| self.cursor.expect("%"))?;
         self.text_leaf(Pattern::Fuzzy(word, edits_max))
     }
@@ -322,15 +316,10 @@ impl<'a> Parser<'a> {
     /// Counts a pattern against the limits.
     pub fn admit(&mut self, pattern: &Pattern) -> SearchResult<()> {
         self.scans_count += usize::from(pattern.needs_scan());
-        match pattern {
-            Pattern::Wildcard(text) if text.len() > SCANNED_PATTERN_BYTES_MAX => {
-                Err(SearchError::too_many("bytes in a wildcard", SCANNED_PATTERN_BYTES_MAX))
-            }
-            _ if self.scans_count > SCANS_MAX => {
-                Err(SearchError::too_many("prefixes, wildcards and fuzzy words", SCANS_MAX))
-            }
-            _ => Ok(()),
+        if let Pattern::Wildcard(text) = pattern {
+            check_limit("bytes in a wildcard", text.len(), SCANNED_PATTERN_BYTES_MAX)?;
         }
+        check_limit("prefixes, wildcards and fuzzy words", self.scans_count, SCANS_MAX)
     }
 
     fn text_leaf(&mut self, pattern: Pattern) -> SearchResult<Node> {

@@ -4,7 +4,7 @@ use super::cursor::unescape;
 use super::fields::FieldName;
 use super::parser::Parser;
 use super::{Leaf, Node};
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::schema::{Definition, FieldKind, VectorField};
 use crate::search::value::parse_number;
 use crate::search::words::{named, parse_unsigned};
@@ -63,14 +63,12 @@ impl VectorClause {
     /// # Errors
     /// The count is invalid.
     pub fn set_count(&mut self, count: &[u8]) -> SearchResult<()> {
-        match parse_unsigned(count) {
-            Some(count) if count > NEIGHBORS_MAX => Err(SearchError::too_many("neighbors", NEIGHBORS_MAX)),
-            Some(count) => {
-                self.count = Some(count);
-                Ok(())
-            }
-            None => refuse!("Invalid numeric value ({}) for the number of neighbors", Quoted(count)),
-        }
+        let Some(count) = parse_unsigned(count) else {
+            refuse!("Invalid numeric value ({}) for the number of neighbors", Quoted(count))
+        };
+        check_limit("neighbors", count, NEIGHBORS_MAX)?;
+        self.count = Some(count);
+        Ok(())
     }
 
     /// Makes this a clause with a radius.
@@ -122,7 +120,7 @@ impl VectorClause {
 impl Parser<'_> {
     /// Reads the rest of `=>[KNN count @field $vector option value ...]`, with its attributes.
     pub(super) fn nearest(&mut self) -> SearchResult<()> {
-        let syntax_error = self.cursor.error("Syntax error");
+        let syntax_error = self.cursor.syntax_error();
         let words = self.cursor.bracketed()?;
         let [keyword, count, [b'@', name @ ..], [b'$', vector @ ..], ref options @ ..] = words[..] else {
             return Err(syntax_error);
@@ -147,12 +145,10 @@ impl Parser<'_> {
     /// Makes the clause `@field:[VECTOR_RANGE radius $vector]`.
     pub(super) fn range_of_vector(&mut self, name: &FieldName, radius: &[u8], vector: &[u8]) -> SearchResult<Node> {
         self.field_of_kind(name, "VECTOR")?;
-        let vector = vector.strip_prefix(b"$").ok_or_else(|| self.cursor.error("Syntax error"))?;
+        let vector = vector.strip_prefix(b"$").ok_or_else(|| self.cursor.syntax_error())?;
         let mut clause = VectorClause::new(self.definition, &name.name, self.options.parameter(vector)?)?;
         clause.set_radius(radius.strip_prefix(b"$").map_or(Ok(radius), |name| self.options.parameter(name))?)?;
-        if self.query.vectors.len() == CLAUSES_MAX {
-            return Err(SearchError::too_many("clauses about vectors", CLAUSES_MAX));
-        }
+        check_limit("clauses about vectors", self.query.vectors.len() + 1, CLAUSES_MAX)?;
         self.query.vectors.push(clause);
         self.query.add_leaf(Leaf::Near(self.query.vectors.len() - 1))
     }

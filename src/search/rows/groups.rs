@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Row;
 use super::reducers::{Reducer, State};
 use crate::search::codec::Reader;
-use crate::search::error::{SearchError, SearchResult};
+use crate::search::error::{SearchResult, check_limit};
 use crate::search::value::Value;
 
 /// The most groups that one row counts for.
@@ -54,9 +54,7 @@ impl Groups {
             value => std::slice::from_ref(value),
         };
         let count = grouping.columns.iter().map(|column| choices(column).len()).fold(1, usize::saturating_mul);
-        if count > GROUPS_PER_ROW_MAX {
-            return Err(SearchError::too_many("groups for one row", GROUPS_PER_ROW_MAX));
-        }
+        check_limit("groups for one row", count, GROUPS_PER_ROW_MAX)?;
         for combination in 0..count {
             let values = grouping.columns.iter().map(choices).scan(combination, |rest, items| {
                 let item = &items[*rest % items.len()];

@@ -17,7 +17,7 @@ use sorter::Sorter;
 pub use sorter::{SortKey, Sorting};
 
 use super::codec::{Reader, put_bytes, put_number};
-use super::error::{SearchError, SearchResult};
+use super::error::{SearchResult, check_limit};
 use super::expression::Expression;
 use super::value::{LIST_DEPTH_MAX, Value};
 
@@ -188,5 +188,5 @@ pub fn run_steps(steps: &[Step], row: &mut Row) -> SearchResult<bool> {
 
 /// Refuses results that take more than [`ROWS_BYTES_MAX`].
 pub fn check_bytes(bytes: usize) -> SearchResult<()> {
-    if bytes > ROWS_BYTES_MAX { Err(SearchError::too_many("bytes in the results", ROWS_BYTES_MAX)) } else { Ok(()) }
+    check_limit("bytes in the results", bytes, ROWS_BYTES_MAX)
 }

@@ -2,7 +2,7 @@
 
 use super::{Definition, Field, FieldKind, Filter, VectorField};
 use crate::search::document::KeyType;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::expression;
 use crate::search::text::{Language, StopWords};
 use crate::search::vectors::{DIMENSIONS_MAX, ElementType, GraphOptions, Metric, VectorFormat};
@@ -63,9 +63,7 @@ impl Definition {
             if self.field_named(&field.name).is_some() {
                 refuse!("Duplicate field in schema - {}", Quoted(&field.name));
             }
-            if self.fields.len() == FIELDS_MAX {
-                return Err(SearchError::too_many("fields", FIELDS_MAX));
-            }
+            check_limit("fields", self.fields.len() + 1, FIELDS_MAX)?;
             self.fields.push(field);
         }
         Ok(())

@@ -23,11 +23,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
             b"ADDSCORES" => has_scores = true,
             b"WITHCURSOR" => cursor = Some(read_cursor(&mut words)?),
             _ if options.read(&option, &mut words)? => {}
-            _ => {
-                let arguments = words;
-                skip_step(&option, &mut words, UNSUPPORTED)?;
-                steps.push((option, arguments));
-            }
+            _ => steps.push((skip_step(&option, &mut words, UNSUPPORTED)?, option)),
         }
     }
     let query = options.parse_query(text, definition)?;
@@ -37,14 +33,13 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         let column = pipeline.add_column(name, Some(Source::Distance(index)), true)?;
         if clause.count.is_some() {
             // The nearest documents are chosen first, among those of all shards.
-            let keys = vec![SortKey { column, is_descending: false }];
-            pipeline.close_stage(Collect::Sort(Sorting { keys, kept_count: clause.count, ..Sorting::default() }));
+            pipeline.close_stage(Collect::Sort(Sorting::by(SortKey { column, is_descending: false }, clause.count)));
         }
     }
     if has_scores {
         pipeline.add_column(b"__score", Some(Source::Score), true)?;
     }
-    for (option, mut arguments) in steps {
+    for (mut arguments, option) in steps {
         pipeline.read(&option, &mut arguments)?;
     }
     let Stages { early, late, shown, mut stages, layout } = pipeline.finish(true);
@@ -66,15 +61,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         ..Plan::new(query, stage)
     };
     keep_replaced_inputs(&mut plan);
-    Ok(Request {
-        plans: vec![plan],
-        fusion: None,
-        stages,
-        output: Output::Aggregate { layout, cursor },
-        timeout_ms: options.timeout_ms,
-        dialect: options.query.dialect,
-        profile: None,
-    })
+    Ok(Request::new(vec![plan], stages, Output::Aggregate { layout, cursor }, &options))
 }
 
 /// The checks take scores and distances from the finished row. One that APPLY replaces gets a copy for them. That comes
@@ -96,20 +83,21 @@ fn keep_replaced_inputs(plan: &mut Plan) {
     }
 }
 
-/// Passes over the arguments of a step of the pipeline.
+/// Passes over the arguments of a step of the pipeline, and returns the words that begin with them.
 ///
 /// # Errors
 /// Some are missing, or the option in upper case is no step.
-pub fn skip_step(option: &[u8], words: &mut Words<'_>, unsupported: &[&str]) -> SearchResult<()> {
+pub fn skip_step<'a>(option: &[u8], words: &mut Words<'a>, unsupported: &[&str]) -> SearchResult<Words<'a>> {
+    let arguments = *words;
     let skip_if =
         |words: &mut Words<'_>, keyword| words.take(keyword).then(|| words.value(keyword)).transpose().map(drop);
     match option {
-        b"LOAD" if words.take("*") => Ok(()),
-        b"LOAD" => words.list("LOAD").map(drop),
-        b"APPLY" => words.value("APPLY").and_then(|_| skip_if(words, "AS")),
-        b"FILTER" => words.value("FILTER").map(drop),
-        b"SORTBY" => words.list("SORTBY").and_then(|_| skip_if(words, "MAX")),
-        b"LIMIT" => words.limit().map(drop),
+        b"LOAD" if words.take("*") => {}
+        b"LOAD" => _ = words.list("LOAD")?,
+        b"APPLY" => words.value("APPLY").and_then(|_| skip_if(words, "AS"))?,
+        b"FILTER" => _ = words.value("FILTER")?,
+        b"SORTBY" => words.list("SORTBY").and_then(|_| skip_if(words, "MAX"))?,
+        b"LIMIT" => _ = words.limit()?,
         b"GROUPBY" => {
             words.list("GROUPBY")?;
             while words.take("REDUCE") {
@@ -117,10 +105,10 @@ pub fn skip_step(option: &[u8], words: &mut Words<'_>, unsupported: &[&str]) -> 
                 words.list("REDUCE")?;
                 skip_if(words, "AS")?;
             }
-            Ok(())
         }
-        _ => Err(unknown_option(option, unsupported)),
+        _ => return Err(unknown_option(option, unsupported)),
     }
+    Ok(arguments)
 }
 
 fn read_cursor(words: &mut Words<'_>) -> SearchResult<CursorOptions> {

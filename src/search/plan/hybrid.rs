@@ -69,11 +69,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
             // The rows are sorted by their score anyway.
             b"NOSORT" => {}
             b"PARAMS" | b"TIMEOUT" => _ = options.read(&option, &mut words)?,
-            _ => {
-                let arguments = words;
-                skip_step(&option, &mut words, UNSUPPORTED)?;
-                steps.push((option, arguments));
-            }
+            _ => steps.push((skip_step(&option, &mut words, UNSUPPORTED)?, option)),
         }
     }
     let text_query = options.parse_query(hybrid.text, definition)?;
@@ -87,14 +83,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         early: early.iter().cloned().chain([(column, source)]).collect(),
         late: late.clone(),
         shown: shown.clone(),
-        ..Plan::new(
-            query,
-            Stage::sorting(Sorting {
-                keys: vec![SortKey { column, is_descending }],
-                kept_count: Some(count),
-                ..Sorting::default()
-            }),
-        )
+        ..Plan::new(query, Stage::sorting(Sorting::by(SortKey { column, is_descending }, Some(count))))
     };
     let plans = vec![
         plan(text_query, Some(options.scorer), (COLUMNS.text_score, Source::Score), true, hybrid.window),
@@ -111,15 +100,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
         stages[0].steps.push(Step::Apply(column, Expression::Column(COLUMNS.score)));
     }
     let fusion = Some(Fusion { method: hybrid.method, metric: clause.options.format.metric });
-    Ok(Request {
-        plans,
-        fusion,
-        stages,
-        output: Output::Hybrid { layout },
-        timeout_ms: options.timeout_ms,
-        dialect: options.query.dialect,
-        profile: None,
-    })
+    Ok(Request { fusion, ..Request::new(plans, stages, Output::Hybrid { layout }, &options) })
 }
 
 impl<'a> Hybrid<'a> {
@@ -246,8 +227,8 @@ impl<'a> Hybrid<'a> {
         Ok((query, clause))
     }
 
-    fn pipeline(&self, definition: &Definition, steps: Vec<(Vec<u8>, Words<'_>)>) -> SearchResult<Stages> {
-        let has_step = |name: &[u8]| steps.iter().any(|(option, _)| option == name);
+    fn pipeline(&self, definition: &Definition, steps: Vec<(Words<'_>, Vec<u8>)>) -> SearchResult<Stages> {
+        let has_step = |name: &[u8]| steps.iter().any(|(_, option)| option == name);
         let (has_load, has_limit) = (has_step(b"LOAD"), has_step(b"LIMIT"));
         let mut pipeline = Pipeline::new(definition, false);
         pipeline.add_column(b"__key", Some(Source::Key), !has_load)?;
@@ -256,9 +237,8 @@ impl<'a> Hybrid<'a> {
             pipeline.add_column(name.unwrap_or_default(), None, name.is_some())?;
         }
         self.combined_name.map(|name| pipeline.add_column(name, None, true)).transpose()?;
-        let keys = vec![SortKey { column: COLUMNS.score, is_descending: true }];
-        pipeline.close_stage(Collect::Sort(Sorting { keys, ..Sorting::default() }));
-        for (option, mut arguments) in steps {
+        pipeline.close_stage(Collect::Sort(Sorting::by(SortKey { column: COLUMNS.score, is_descending: true }, None)));
+        for (mut arguments, option) in steps {
             pipeline.read(&option, &mut arguments)?;
         }
         if !has_limit {

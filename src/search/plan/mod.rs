@@ -98,9 +98,10 @@ pub enum Source {
 }
 
 /// How words give a document its score.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scorer {
     /// Okapi BM25, and its hyperbolic tangent.
+    #[default]
     Bm25,
     Bm25Tanh,
     /// Redis's earlier BM25, which ignores the length of the document.
@@ -161,6 +162,12 @@ pub struct CursorOptions {
 }
 
 impl Request {
+    /// A request without a fusion or a profile.
+    fn new(plans: Vec<Plan>, stages: Vec<Stage>, output: Output, options: &Options<'_>) -> Request {
+        let Options { timeout_ms, ref query, .. } = *options;
+        Request { plans, fusion: None, stages, output, timeout_ms, dialect: query.dialect, profile: None }
+    }
+
     /// Reads the arguments behind the name of the index.
     ///
     /// # Errors

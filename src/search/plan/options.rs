@@ -3,7 +3,7 @@
 use super::Scorer;
 use crate::search::catalog::Vocabulary;
 use crate::search::document::KeyType;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::query::{self, Query, QueryOptions};
 use crate::search::schema::Definition;
 use crate::search::text::Language;
@@ -29,6 +29,7 @@ pub struct Defaults {
 }
 
 /// The options so far.
+#[derive(Default)]
 pub struct Options<'a> {
     pub query: QueryOptions<'a>,
     pub scorer: Scorer,
@@ -39,12 +40,8 @@ pub struct Options<'a> {
 
 impl<'a> Options<'a> {
     pub fn new(defaults: Defaults, vocabulary: Vocabulary<'a>) -> Options<'a> {
-        Options {
-            query: QueryOptions { dialect: defaults.dialect, vocabulary, ..QueryOptions::default() },
-            scorer: Scorer::Bm25,
-            timeout_ms: None,
-            counts_all: false,
-        }
+        let query = QueryOptions { dialect: defaults.dialect, vocabulary, ..QueryOptions::default() };
+        Options { query, ..Options::default() }
     }
 
     /// Reads the arguments of an option in upper case. Returns false if it is none of these.
@@ -98,9 +95,7 @@ impl<'a> Options<'a> {
             refuse!("Parameters must be specified in PARAM VALUE pairs");
         }
         while let Some((name, value)) = list.next_word().zip(list.next_word()) {
-            if self.query.parameters.len() == PARAMETERS_MAX {
-                return Err(SearchError::too_many("parameters", PARAMETERS_MAX));
-            }
+            check_limit("parameters", self.query.parameters.len() + 1, PARAMETERS_MAX)?;
             if self.query.parameters.iter().any(|(known, _)| *known == name) {
                 refuse!("Duplicate parameter `{}`", Quoted(name));
             }

@@ -3,7 +3,7 @@
 use super::{Layout, ShownColumn, Source};
 use crate::base::sorting::CompactSort;
 use crate::search::document::KeyType;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::expression::{self, Expression};
 use crate::search::load::{Content, Load};
 use crate::search::rows::{Collect, Grouping, Reducer, Reduction, SortKey, Sorting, Stage, Step};
@@ -18,6 +18,7 @@ const SAMPLE_MAX: usize = 1000;
 /// The rows of SORTBY without MAX or LIMIT, as in Redis.
 const SORTED_ROWS_DEFAULT: usize = 10;
 
+#[derive(Default)]
 struct Column {
     name: Box<[u8]>,
     is_shown: bool,
@@ -92,18 +93,9 @@ impl<'d> Pipeline<'d> {
     /// Adds a column, and returns its index. Without a source, a step or the caller must fill it.
     pub fn add_column(&mut self, name: &[u8], source: Option<Source>, is_shown: bool) -> SearchResult<usize> {
         let column = self.columns.len();
-        if column == COLUMNS_MAX {
-            return Err(SearchError::too_many("properties", COLUMNS_MAX));
-        }
+        check_limit("properties", column + 1, COLUMNS_MAX)?;
         let is_stored = matches!(source, Some(Source::Number(_) | Source::Field(_)));
-        self.columns.push(Column {
-            name: name.into(),
-            is_shown,
-            array: None,
-            is_computed: false,
-            is_stored,
-            place: column,
-        });
+        self.columns.push(Column { name: name.into(), is_shown, is_stored, place: column, ..Column::default() });
         let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
         self.loaded.extend(source.map(|source| Loaded { column, source, is_early, is_used: false }));
         Ok(column)
@@ -117,9 +109,7 @@ impl<'d> Pipeline<'d> {
     /// Reads the arguments of a step, whose name is in upper case.
     pub fn read(&mut self, option: &[u8], words: &mut Words<'_>) -> SearchResult<()> {
         self.steps_count += 1;
-        if self.steps_count > STEPS_MAX {
-            return Err(SearchError::too_many("steps", STEPS_MAX));
-        }
+        check_limit("steps", self.steps_count, STEPS_MAX)?;
         match option {
             b"LOAD" => self.read_load(words)?,
             b"APPLY" => {
@@ -127,7 +117,7 @@ impl<'d> Pipeline<'d> {
                 let expression = self.expression(text)?;
                 let name = if words.take("AS") { words.value("AS")? } else { text };
                 let column = self.existing(name).map_or_else(|| self.add_column(name, None, true), Ok)?;
-                self.show(column);
+                self.columns[column].is_shown = true;
                 self.columns[column].is_computed = true;
                 self.columns[column].is_stored =
                     matches!(expression, Expression::Column(other) if self.columns[other].is_stored);
@@ -151,11 +141,6 @@ impl<'d> Pipeline<'d> {
     pub fn limit(&mut self, first: usize, count: usize) {
         self.unlimited_sort = None;
         self.open_sorting().limit(first, count);
-    }
-
-    /// Shows the column with this index.
-    fn show(&mut self, column: usize) {
-        self.columns[column].is_shown = true;
     }
 
     /// Completes the last stage. With `limits_sorting`, a SORTBY without any limit gets the default one.
@@ -277,7 +262,7 @@ impl<'d> Pipeline<'d> {
                 Some(column) => self.load_as_stored(column)?,
                 None => self.add_column(shown, Some(source), true)?,
             };
-            self.show(column);
+            self.columns[column].is_shown = true;
             self.columns[column].array = self.columns[column].array.take().or(array);
         }
         Ok(())
@@ -320,9 +305,7 @@ impl<'d> Pipeline<'d> {
     }
 
     fn read_grouping(&mut self, words: &mut Words<'_>) -> SearchResult<()> {
-        if self.groupings_count == GROUPINGS_MAX {
-            return Err(SearchError::too_many("GROUPBY steps", GROUPINGS_MAX));
-        }
+        check_limit("GROUPBY steps", self.groupings_count + 1, GROUPINGS_MAX)?;
         let Words(properties) = words.list("GROUPBY")?;
         let columns: Vec<usize> =
             properties.iter().map(|word| self.property(word, "GROUPBY")).collect::<SearchResult<_>>()?;

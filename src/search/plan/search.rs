@@ -3,7 +3,7 @@
 use super::options::Options;
 use super::{Layout, Output, Plan, Request, ShownColumn, Source};
 use crate::search::document::KeyType;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchError, SearchResult, check_limit, refuse};
 use crate::search::load::{Content, Load};
 use crate::search::markup::Markup;
 use crate::search::query::{Leaf, Query, read_area, read_range};
@@ -77,9 +77,7 @@ impl<'a> Search<'a> {
                 let returned = self.returned.get_or_insert_default();
                 while let Some(name) = list.next_word() {
                     let shown = if list.take("AS") { list.value("RETURN path AS name")? } else { name };
-                    if returned.len() == RETURNED_FIELDS_MAX {
-                        return Err(SearchError::too_many("fields for RETURN", RETURNED_FIELDS_MAX));
-                    }
+                    check_limit("fields for RETURN", returned.len() + 1, RETURNED_FIELDS_MAX)?;
                     returned.extend(returned.iter().all(|(_, known)| *known != shown).then_some((name, shown)));
                 }
             }
@@ -144,22 +142,12 @@ impl<'a> Search<'a> {
         let shown =
             content.map(|content| (columns.content, Source::Content(content))).into_iter().chain(payload).collect();
         // The nearest documents are chosen first, among those of all cores.
-        let nearest = by_distance.map(|key| Sorting {
-            keys: vec![key],
-            kept_count: query.vectors.last().and_then(|clause| clause.count),
-            ..Sorting::default()
-        });
+        let nearest = by_distance.map(|key| Sorting::by(key, query.vectors.last().and_then(|clause| clause.count)));
         let mut stages: Vec<Stage> = nearest.into_iter().chain([sorting]).map(Stage::sorting).collect();
         let Search { with_scores, with_payloads, with_sort_keys, .. } = self;
-        Ok(Request {
-            plans: vec![Plan { scorer, early, shown, ..Plan::new(query, stages.remove(0)) }],
-            fusion: None,
-            stages,
-            output: Output::Search { layout, with_scores, with_payloads, with_sort_keys },
-            timeout_ms: options.timeout_ms,
-            dialect: options.query.dialect,
-            profile: None,
-        })
+        let plan = Plan { scorer, early, shown, ..Plan::new(query, stages.remove(0)) };
+        let output = Output::Search { layout, with_scores, with_payloads, with_sort_keys };
+        Ok(Request::new(vec![plan], stages, output, options))
     }
 
     /// The distances and the fields that the reply shows, if it shows any.

@@ -3,7 +3,7 @@
 use super::options::Options;
 use super::{Output, Plan, Request};
 use crate::search::catalog::WordList;
-use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::error::{Quoted, SearchResult, check_limit, refuse};
 use crate::search::query::{FUZZY_CHARACTERS_MAX, Leaf, Node, Pattern, Query};
 use crate::search::rows::{Collect, Grouping, Reducer, Reduction, Row, SortKey, Sorting, Stage};
 use crate::search::schema::{Definition, FieldKind};
@@ -71,16 +71,12 @@ pub fn parse_spell_check<'a>(
         let Leaf::Text { fields, pattern } = leaf else { continue };
         let Some(word) = pattern.word() else { continue };
         let characters: Vec<char> = String::from_utf8_lossy(word).chars().collect();
-        if characters.len() > FUZZY_CHARACTERS_MAX {
-            return Err(SearchError::too_many("characters in a word", FUZZY_CHARACTERS_MAX));
-        }
+        check_limit("characters in a word", characters.len(), FUZZY_CHARACTERS_MAX)?;
         let near = Pattern::Fuzzy(characters, distance);
         spelling.words.push((word.to_vec(), near.clone()));
         leaves.push(Leaf::Text { fields, pattern: near });
     }
-    if leaves.len() > CHECKED_WORDS_MAX {
-        return Err(SearchError::too_many("words to check", CHECKED_WORDS_MAX));
-    }
+    check_limit("words to check", leaves.len(), CHECKED_WORDS_MAX)?;
     let mut request = request(leaves, Output::Spelling(Box::new(spelling)), &options);
     request.plans[0].query.last_named_text = query.last_named_text;
     Ok(request)
@@ -104,9 +100,7 @@ fn read_dictionary(words: &mut Words<'_>, options: &Options<'_>, spelling: &mut 
         // Redis's text has this typo.
         _ => refuse!("bad format, exlude/include operation was not given"),
     };
-    if dictionaries.len() == DICTIONARIES_MAX {
-        return Err(SearchError::too_many("dictionaries", DICTIONARIES_MAX));
-    }
+    check_limit("dictionaries", dictionaries.len() + 1, DICTIONARIES_MAX)?;
     let Some(dictionary) = options.query.vocabulary.dictionary(name) else {
         refuse!("Dict does not exist: {}", Quoted(name))
     };
@@ -119,13 +113,6 @@ fn request(leaves: Vec<Leaf>, output: Output, options: &Options<'_>) -> Request 
     let reducers = vec![Reducer { reduction: Reduction::Sum, column: docs_count }];
     let stage = Stage { steps: Vec::new(), collect: Collect::Group(Grouping { columns: vec![leaf, term], reducers }) };
     let keys = [leaf, term].map(|column| SortKey { column, is_descending: false }).into();
-    Request {
-        plans: vec![Plan { terms: Some(leaves), ..Plan::new(Query { root: Node::All, ..Query::default() }, stage) }],
-        fusion: None,
-        stages: vec![Stage::sorting(Sorting { keys, ..Sorting::default() })],
-        output,
-        timeout_ms: options.timeout_ms,
-        dialect: options.query.dialect,
-        profile: None,
-    }
+    let plan = Plan { terms: Some(leaves), ..Plan::new(Query { root: Node::All, ..Query::default() }, stage) };
+    Request::new(vec![plan], vec![Stage::sorting(Sorting { keys, ..Sorting::default() })], output, options)
 }

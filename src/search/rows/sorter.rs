@@ -31,6 +31,11 @@ pub struct Sorter {
 }
 
 impl Sorting {
+    /// Keeps at most `kept_count` rows in the order of one key.
+    pub fn by(key: SortKey, kept_count: Option<usize>) -> Sorting {
+        Sorting { keys: vec![key], kept_count, ..Sorting::default() }
+    }
+
     /// Wants `count` rows from the one with the index `first` on.
     pub fn limit(&mut self, first: usize, count: usize) {
         self.skipped_count = first;

@@ -10,6 +10,7 @@ use memchr::memmem;
 
 use super::doc_set::Doc;
 use super::postings::Postings;
+use super::sizes::Sizes;
 use crate::base::hash::SeededState;
 use crate::search::text::Language;
 
@@ -147,24 +148,17 @@ impl Dictionary {
         self.terms.len()
     }
 
-    /// The pairs of a term and a document, removed documents included.
-    pub fn records_count(&self) -> usize {
-        self.records_count
-    }
-
-    /// The occurrences of words, removed documents included.
-    pub fn positions_count(&self) -> usize {
-        self.positions_count
-    }
-
-    /// Allocated bytes.
-    pub fn memory_bytes(&self) -> usize {
-        self.by_text.allocation_size()
+    /// Adds its counts and allocated bytes, removed documents included.
+    pub fn add_sizes_to(&self, sizes: &mut Sizes) {
+        sizes.terms_count += self.terms.len();
+        sizes.records_count += self.records_count;
+        sizes.positions_count += self.positions_count;
+        sizes.columns_bytes += self.by_text.allocation_size()
             + self.terms.capacity() * size_of::<Term>()
             + self.words.capacity() * size_of::<Word>()
             + (self.beginnings.capacity() + self.frequencies.capacity()) * size_of::<u32>()
             + self.texts.capacity()
-            + self.heap_bytes
+            + self.heap_bytes;
     }
 
     /// Gives back the room for more terms.

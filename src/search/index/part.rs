@@ -31,7 +31,7 @@ use crate::search::vectors::Pages;
 const SWEPT_PER_STEP: DocId = if cfg!(test) { 16 } else { 512 };
 
 /// Documents, and the work that is due on them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Part {
     hasher: SeededState,
     by_key: KeyMap,
@@ -54,20 +54,7 @@ pub struct Part {
 
 impl Part {
     pub fn new(definition: &Definition) -> Part {
-        let mut part = Part {
-            hasher: SeededState::default(),
-            by_key: KeyMap::default(),
-            places: Pages::new(1),
-            free_ids: Vec::new(),
-            expiries: Expiries::default(),
-            contents: Immutable::default(),
-            vectors: Vec::new(),
-            snapshots: Snapshots::default(),
-            merge: None,
-            may_merge: false,
-            sparse_bytes: 0,
-            doc_bytes: (0, 0),
-        };
+        let mut part = Part::default();
         part.add_fields(definition);
         part
     }

@@ -237,12 +237,7 @@ impl Segment {
         };
         for (column, _) in &self.columns {
             match column {
-                Column::Terms(dictionary) => {
-                    sizes.terms_count += dictionary.terms_count();
-                    sizes.records_count += dictionary.records_count();
-                    sizes.positions_count += dictionary.positions_count();
-                    sizes.columns_bytes += dictionary.memory_bytes();
-                }
+                Column::Terms(dictionary) => dictionary.add_sizes_to(&mut sizes),
                 Column::Numbers(numbers) => {
                     sizes.records_count += numbers.count();
                     sizes.columns_bytes += numbers.memory_bytes();

@@ -64,7 +64,7 @@ impl Gather<'_> {
             let is_asked = |node: Option<&Member>| {
                 waited_ms >= SLOTLESS_AFTER_MS || node.is_none_or(|node| !node.slots.is_empty())
             };
-            let (answers, mut silent) = self.ask(call, &topology, scope, is_asked).await?;
+            let (answers, mut silent) = self.ask(call, &topology, scope, &is_asked).await?;
             for answer in without_overlaps(answers) {
                 let searched = answer.coverage.searched.clone();
                 let follow_up = answer.coverage.into_follow_up().filter(|_| self.order.needs_moved_keys());
@@ -106,7 +106,7 @@ impl Gather<'_> {
         }
         let open = scope.slots.clone();
         let missed: SlotSet = scope.moved.iter().flat_map(|keys| &keys.missed).map(|key| key_slot(key)).collect();
-        let (answers, missing) = self.ask(call, topology, scope, |node| node.map(|node| node.id) != source).await?;
+        let (answers, missing) = self.ask(call, topology, scope, &|node| node.map(|node| node.id) != source).await?;
         let searched = answers.iter().fold(SlotSet::new(), |all, answer| all.with(&answer.coverage.searched));
         // A slot may be left open without a node that imports it. But a node that has failed may be that node.
         let has_failing = topology.members.iter().any(|member| member.is_failing);
@@ -124,7 +124,7 @@ impl Gather<'_> {
         call: &ClusterCall,
         topology: &Topology,
         scope: Scope,
-        is_asked: impl Fn(Option<&Member>) -> bool,
+        is_asked: &dyn Fn(Option<&Member>) -> bool,
     ) -> Result<(Vec<NodeShares>, Silent), Stop> {
         let is_wanted = |member: &&Member| {
             !(member.is_failing || call.reads_replica && member.is_own_primary) && is_asked(Some(member))

@@ -26,38 +26,27 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Those of one node, which has counted its documents.
-    pub fn of(status: &Status, docs_count: usize) -> Figures {
-        let Status { sizes, unindexed_share, .. } = *status;
-        let mut figures = Figures { docs_count: docs_count as f64, sizes, unindexed_share, failures: Vec::new() };
-        figures.failures.extend(status.failures.iter().map(|failures| FieldFailures {
-            count: failures.count as f64,
-            last_sequence: failures.last_sequence as f64,
-            last_reason: failures.last_reason.clone().into_bytes(),
-            last_key: failures.last_key.to_vec(),
-        }));
-        figures
-    }
-
+    /// The figures of one node, which has counted its documents.
+    ///
     /// Six numbers, four values for each field's failures, and a list of all sizes. Earlier releases lack that list.
-    pub fn to_row(&self) -> Row {
-        let Sizes { terms_count, vectors_bytes, unlinked_count, .. } = self.sizes;
-        let other_bytes = self.sizes.memory_bytes() - vectors_bytes;
-        let counts = [terms_count, other_bytes, vectors_bytes, unlinked_count].map(|count| count as f64);
-        let numbers = [self.docs_count].into_iter().chain(counts).chain([self.unindexed_share]);
-        let sizes = Value::List({ self.sizes }.all_mut().map(|figure| Value::Number(*figure as f64)).into());
-        let failures = self.failures.iter().flat_map(|failures| {
+    pub fn row_of(status: &Status, docs_count: usize) -> Row {
+        let Sizes { terms_count, vectors_bytes, unlinked_count, .. } = status.sizes;
+        let other_bytes = status.sizes.memory_bytes() - vectors_bytes;
+        let counts = [docs_count, terms_count, other_bytes, vectors_bytes, unlinked_count].map(|count| count as f64);
+        let numbers = counts.into_iter().chain([status.unindexed_share]);
+        let sizes = Value::List({ status.sizes }.all_mut().map(|figure| Value::Number(*figure as f64)).into());
+        let failures = status.failures.iter().flat_map(|failures| {
             [
-                Value::Number(failures.count),
-                Value::Number(failures.last_sequence),
-                failures.last_reason[..].into(),
+                Value::Number(failures.count as f64),
+                Value::Number(failures.last_sequence as f64),
+                failures.last_reason.as_bytes().into(),
                 failures.last_key[..].into(),
             ]
         });
         Row { values: numbers.map(Value::Number).chain(failures).chain([sizes]).collect(), ..Row::default() }
     }
 
-    /// Adds what [`Figures::to_row`] has returned elsewhere.
+    /// Adds what [`Figures::row_of`] has returned elsewhere.
     pub fn add_row(&mut self, row: &Row) {
         let number = |value: &Value| value.number().unwrap_or(0.0);
         let text = |value: &Value| value.text().unwrap_or_default().into_owned();

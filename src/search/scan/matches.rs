@@ -44,7 +44,7 @@ struct Current {
 }
 
 /// Goes through the clauses with a radius, then through the segments, and last through KNN.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MatchStream {
     member: usize,
     current: Option<Current>,
@@ -61,15 +61,8 @@ pub struct MatchStream {
 
 impl MatchStream {
     pub fn new(plan: &Plan, view: &View) -> MatchStream {
-        MatchStream {
-            member: view.contents.first_from(plan.first_sequence),
-            current: None,
-            trial: None,
-            texts_count: 16.min(BATCH_KEYS_MAX),
-            kept: VecDeque::new(),
-            nearest: None,
-            distances: Vec::new(),
-        }
+        let member = view.contents.first_from(plan.first_sequence);
+        MatchStream { member, texts_count: 16.min(BATCH_KEYS_MAX), ..MatchStream::default() }
     }
 
     /// Whether the keys that are being fetched are its own. With phrases, no others may be when it takes a step.

@@ -247,7 +247,7 @@ impl Task {
             State::Loading(load) => (load.rows, 0),
             State::Counting(_, census) => ([census.statistics.to_row()].into(), 0),
             State::Describing(listing) => {
-                (self.view.status.iter().map(|status| Figures::of(status, listing.docs_count).to_row()).collect(), 0)
+                (self.view.status.iter().map(|status| Figures::row_of(status, listing.docs_count)).collect(), 0)
             }
             State::Deleting(_) | State::Nothing => (VecDeque::new(), 0),
         };

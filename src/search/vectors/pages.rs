@@ -123,6 +123,13 @@ impl<T: Clone + Default + Send + Sync + 'static> Pages<T> {
     }
 }
 
+impl<T: Clone + Default + Send + Sync + 'static> Default for Pages<T> {
+    /// A table with one item in each row.
+    fn default() -> Pages<T> {
+        Pages::new(1)
+    }
+}
+
 impl<T> Share for Pages<T> {
     fn share(&mut self) -> Self {
         Pages { pages: self.pages.iter_mut().map(Share::share).collect(), trail: Trail::default(), ..*self }

@@ -66,6 +66,13 @@ struct Running {
     tasks_count: usize,
 }
 
+impl Running {
+    /// A job without a command or a time limit.
+    fn new(job: Job, state: State) -> Running {
+        Running { job, requester: None, deadline_ms: None, state, memory_bytes: 0, tasks_count: 0 }
+    }
+}
+
 /// The jobs of a node, by their numbers.
 #[derive(Default)]
 pub struct Jobs {
@@ -119,17 +126,7 @@ impl Jobs {
 
     /// Begins a job without a command.
     pub fn add_own(&mut self, number: u64, job: Job) {
-        self.add(
-            number,
-            Running {
-                job,
-                requester: None,
-                deadline_ms: None,
-                state: State::Ready(Supply::Nothing),
-                memory_bytes: 0,
-                tasks_count: 0,
-            },
-        );
+        self.add(number, Running::new(job, State::Ready(Supply::Nothing)));
         self.ready.push_back(number);
     }
 
@@ -208,7 +205,7 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let number = host.core().ledger.next_job_number();
     let own = state_mut(host);
     own.is_used = true;
-    own.jobs.add(number, Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, tasks_count: 1 });
+    own.jobs.add(number, Running { requester, deadline_ms, tasks_count: 1, ..Running::new(job, in_round) });
     match stand {
         Halt::InTask(task, batches) => {
             tasks::go_on(host, Assigned::new(number, *task, target.client, memory_bytes), batches)

@@ -23,7 +23,7 @@ pub fn create(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::text_static("Cannot create index on db != 0"));
     }
     // The name may be an alias, which the new index hides.
-    change(cx, args, &[&args[1]], |catalog, version| catalog.create(&args[1], args.skip(2), version))
+    change(cx, args, &[&args[1]], &|catalog, version| catalog.create(&args[1], args.skip(2), version))
 }
 
 /// FT.ALTER index SCHEMA ADD field ....
@@ -35,22 +35,22 @@ pub fn alter(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !words.take("ADD") {
         return Err(CommandError::text_static("Unknown action passed to ALTER SCHEMA"));
     }
-    change(cx, args, &[], |catalog, version| catalog.alter(&args[1], words.0, version))
+    change(cx, args, &[], &|catalog, version| catalog.alter(&args[1], words.0, version))
 }
 
 /// FT.ALIASADD alias index.
 pub fn add_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    change(cx, args, &[&args[2]], |catalog, version| catalog.alias(&args[1], &args[2], false, version))
+    change(cx, args, &[&args[2]], &|catalog, version| catalog.alias(&args[1], &args[2], false, version))
 }
 
 /// FT.ALIASUPDATE alias index.
 pub fn update_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    change(cx, args, &[&args[1], &args[2]], |catalog, version| catalog.alias(&args[1], &args[2], true, version))
+    change(cx, args, &[&args[1], &args[2]], &|catalog, version| catalog.alias(&args[1], &args[2], true, version))
 }
 
 /// FT.ALIASDEL alias.
 pub fn drop_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    change(cx, args, &[&args[1]], |catalog, version| catalog.drop_alias(&args[1], version))
+    change(cx, args, &[&args[1]], &|catalog, version| catalog.drop_alias(&args[1], version))
 }
 
 /// FT.DROPINDEX index [DD].
@@ -127,7 +127,7 @@ pub(super) fn change(
     cx: &mut FirstContext<'_>,
     args: &Args<'_>,
     names: &[&[u8]],
-    prepare: impl FnOnce(&Catalog, Version) -> SearchResult<Update>,
+    prepare: &dyn Fn(&Catalog, Version) -> SearchResult<Update>,
 ) -> CommandResult {
     let call = SearchCall::new(cx, args);
     call.exchange_first(cx)?;

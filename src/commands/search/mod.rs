@@ -149,6 +149,36 @@ const SETTING: CommandSpec = CommandSpec { flags: Flags::MODULE, complexity: "O(
 const GROWS: Flags = WRITE.flags.and(Flags::DENYOOM);
 const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_MULTI).and(Flags::SKIP_MONITOR);
 
+const CREATE: CommandSpec = CommandSpec {
+    name: "ft.create",
+    arity: Arity::AtLeast(5),
+    flags: GROWS,
+    summary: "Creates an index. Existing keys are indexed in the background.",
+    syntax: "index [option [option ...]] SCHEMA field [field ...]",
+    run: Run::OnFirstCore(definitions::create),
+    ..WRITE
+};
+
+const ALTER: CommandSpec = CommandSpec {
+    name: "ft.alter",
+    arity: Arity::AtLeast(5),
+    flags: GROWS,
+    summary: "Adds fields to an index.",
+    syntax: "index SCHEMA ADD field [field ...]",
+    run: Run::OnFirstCore(definitions::alter),
+    ..WRITE
+};
+
+const ADD_ALIAS: CommandSpec = CommandSpec {
+    name: "ft.aliasadd",
+    arity: Arity::Exactly(3),
+    flags: GROWS,
+    summary: "Gives an index another name.",
+    syntax: "alias index",
+    run: Run::OnFirstCore(definitions::add_alias),
+    ..WRITE
+};
+
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[
     READ,
@@ -206,24 +236,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(definitions::list_aliases),
         ..READ
     },
-    CommandSpec {
-        name: "ft.create",
-        arity: Arity::AtLeast(5),
-        flags: GROWS,
-        summary: "Creates an index. Existing keys are indexed in the background.",
-        syntax: "index [option [option ...]] SCHEMA field [field ...]",
-        run: Run::OnFirstCore(definitions::create),
-        ..WRITE
-    },
-    CommandSpec {
-        name: "ft.alter",
-        arity: Arity::AtLeast(5),
-        flags: GROWS,
-        summary: "Adds fields to an index.",
-        syntax: "index SCHEMA ADD field [field ...]",
-        run: Run::OnFirstCore(definitions::alter),
-        ..WRITE
-    },
+    CREATE,
+    ALTER,
     CommandSpec {
         name: "ft.dropindex",
         arity: Arity::AtLeast(2),
@@ -234,23 +248,12 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(definitions::drop_index),
         ..WRITE
     },
-    CommandSpec {
-        name: "ft.aliasadd",
-        arity: Arity::Exactly(3),
-        flags: GROWS,
-        summary: "Gives an index another name.",
-        syntax: "alias index",
-        run: Run::OnFirstCore(definitions::add_alias),
-        ..WRITE
-    },
+    ADD_ALIAS,
     CommandSpec {
         name: "ft.aliasupdate",
-        arity: Arity::Exactly(3),
-        flags: GROWS,
         summary: "Gives an index another name, which another index may have had.",
-        syntax: "alias index",
         run: Run::OnFirstCore(definitions::update_alias),
-        ..WRITE
+        ..ADD_ALIAS
     },
     CommandSpec {
         name: "ft.aliasdel",
@@ -262,18 +265,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ft.explain",
-        arity: Arity::AtLeast(3),
         summary: "Returns the tree of a query.",
         complexity: "O(N) in the length of the query",
-        syntax: "index query [option [option ...]]",
         ..READ
     },
     CommandSpec {
         name: "ft.explaincli",
-        arity: Arity::AtLeast(3),
         summary: "Returns the tree of a query as a list of lines.",
         complexity: "O(N) in the length of the query",
-        syntax: "index query [option [option ...]]",
         ..READ
     },
     CommandSpec {
@@ -286,10 +285,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ft.spellcheck",
-        arity: Arity::AtLeast(3),
         summary: "Suggests words for those of a query that the index lacks.",
         complexity: "O(N) in the number of words in the index",
-        syntax: "index query [option [option ...]]",
         ..READ
     },
     CommandSpec {
@@ -376,34 +373,25 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ft._createifnx",
-        arity: Arity::AtLeast(5),
-        flags: GROWS,
         summary: "Internal: FT.CREATE as Redis's files and replicas have it.",
-        syntax: "index [option [option ...]] SCHEMA field [field ...]",
         run: Run::OnFirstCore(|cx, args| {
             definitions::unless_done(cx, args, definitions::create, "Index already exists")
         }),
-        ..WRITE
+        ..CREATE
     },
     CommandSpec {
         name: "ft._alterifnx",
-        arity: Arity::AtLeast(5),
-        flags: GROWS,
         summary: "Internal: FT.ALTER as Redis's files and replicas have it.",
-        syntax: "index SCHEMA ADD field [field ...]",
         run: Run::OnFirstCore(|cx, args| definitions::unless_done(cx, args, definitions::alter, "Duplicate field")),
-        ..WRITE
+        ..ALTER
     },
     CommandSpec {
         name: "ft._aliasaddifnx",
-        arity: Arity::Exactly(3),
-        flags: GROWS,
         summary: "Internal: FT.ALIASADD as Redis's files and replicas have it.",
-        syntax: "alias index",
         run: Run::OnFirstCore(|cx, args| {
             definitions::unless_done(cx, args, definitions::add_alias, "Alias already exists")
         }),
-        ..WRITE
+        ..ADD_ALIAS
     },
     CommandSpec {
         name: "ft._aliasdelifx",

@@ -19,7 +19,7 @@ pub fn add_synonyms(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult
     if words.is_empty() {
         return Err(CommandError::WrongArity("ft.synupdate".into()));
     }
-    change(cx, args, &[&args[1]], |catalog, version| catalog.add_synonyms(&args[1], &args[2], words.0.iter(), version))
+    change(cx, args, &[&args[1]], &|catalog, version| catalog.add_synonyms(&args[1], &args[2], words.0.iter(), version))
 }
 
 /// FT.SYNDUMP index.

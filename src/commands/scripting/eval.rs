@@ -10,18 +10,9 @@ use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Grou
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
 
-/// EVAL script numkeys [key ...] [arg ...].
-fn eval(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    evaluate(cx, args, false)
-}
-
-/// EVAL_RO script numkeys [key ...] [arg ...].
-fn eval_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    evaluate(cx, args, true)
-}
-
+/// EVAL and EVAL_RO: script numkeys [key ...] [arg ...].
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
-    let keys_count = keys_count(args, 2, CommandError::NotAnInteger)?;
+    let keys_count = keys_count(args, CommandError::NotAnInteger)?;
     let digest = match cx.core.scripting.cache.digest_of(&args[1]) {
         Some(digest) => digest,
         None => add(cx.core, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
@@ -29,19 +20,10 @@ fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandR
     run_known(cx, args, digest, keys_count, reads_only)
 }
 
-/// EVALSHA sha1 numkeys [key ...] [arg ...].
-fn evalsha(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    evaluate_known(cx, args, false)
-}
-
-/// EVALSHA_RO sha1 numkeys [key ...] [arg ...].
-fn evalsha_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    evaluate_known(cx, args, true)
-}
-
+/// EVALSHA and EVALSHA_RO: sha1 numkeys [key ...] [arg ...].
 fn evaluate_known(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let digest = Digest::named(&args[1]).ok_or(NO_SCRIPT)?;
-    let keys_count = keys_count(args, 2, CommandError::NotAnInteger)?;
+    let keys_count = keys_count(args, CommandError::NotAnInteger)?;
     run_known(cx, args, digest, keys_count, reads_only)
 }
 
@@ -57,7 +39,7 @@ fn run_known(
     run(cx, args, Order { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }
 
-const EVAL: CommandSpec = CommandSpec {
+pub(super) const EVAL: CommandSpec = CommandSpec {
     name: "eval",
     arity: Arity::AtLeast(3),
     flags: Flags::NOSCRIPT
@@ -72,10 +54,10 @@ const EVAL: CommandSpec = CommandSpec {
     summary: "Runs a script in Lua.",
     complexity: "Depends on the script.",
     syntax: "script numkeys [key ...] [arg ...]",
-    run: Run::OnOwner(eval),
+    run: Run::OnOwner(|cx, args| evaluate(cx, args, false)),
 };
 
-const EVAL_RO: CommandSpec = CommandSpec {
+pub(super) const EVAL_RO: CommandSpec = CommandSpec {
     name: "eval_ro",
     flags: Flags::NOSCRIPT
         .and(Flags::SKIP_MONITOR)
@@ -86,7 +68,7 @@ const EVAL_RO: CommandSpec = CommandSpec {
     keys: Keys::Counted { count_at: 2, access: Access::READ },
     since: "7.0.0",
     summary: "Runs a script in Lua that does not write.",
-    run: Run::OnOwner(eval_ro),
+    run: Run::OnOwner(|cx, args| evaluate(cx, args, true)),
     ..EVAL
 };
 
@@ -97,14 +79,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "evalsha",
         summary: "Runs a script that the node knows, named by its SHA-1.",
         syntax: "sha1 numkeys [key ...] [arg ...]",
-        run: Run::OnOwner(evalsha),
+        run: Run::OnOwner(|cx, args| evaluate_known(cx, args, false)),
         ..EVAL
     },
     CommandSpec {
         name: "evalsha_ro",
         summary: "Runs a script that the node knows and that does not write, named by its SHA-1.",
         syntax: "sha1 numkeys [key ...] [arg ...]",
-        run: Run::OnOwner(evalsha_ro),
+        run: Run::OnOwner(|cx, args| evaluate_known(cx, args, true)),
         ..EVAL_RO
     },
 ];

@@ -1,5 +1,6 @@
 //! FUNCTION and FCALL.
 
+use super::eval::{EVAL, EVAL_RO};
 use super::slow;
 use crate::base::glob::matches;
 use crate::engine::arguments::is_word;
@@ -8,28 +9,19 @@ use crate::engine::error::CommandError;
 use crate::engine::scripting::Running;
 use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
 use crate::script::{Inputs, Job};
 
-/// FCALL function numkeys [key ...] [arg ...].
-fn fcall(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    call(cx, args, false)
-}
-
-/// FCALL_RO function numkeys [key ...] [arg ...].
-fn fcall_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    call(cx, args, true)
-}
-
+/// FCALL and FCALL_RO: function numkeys [key ...] [arg ...].
 fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let Some((library, facts)) = cx.core.scripting.libraries().find(&args[1]) else {
         return Err(CommandError::text_static("ERR Function not found"));
     };
     let (generation, flags, code, name) = (library.generation, facts.flags, library.code.clone(), facts.name.clone());
     let not_a_number = CommandError::text_static("ERR Bad number of keys provided");
-    let keys_count = keys_count(args, 2, not_a_number)?;
+    let keys_count = keys_count(args, not_a_number)?;
     if !cx.core.scripting.has_loaded(generation) {
         compile(cx.core, generation, &code).map_err(failed)?;
     }
@@ -223,20 +215,12 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 const FCALL: CommandSpec = CommandSpec {
     name: "fcall",
-    arity: Arity::AtLeast(3),
-    flags: Flags::NOSCRIPT
-        .and(Flags::SKIP_MONITOR)
-        .and(Flags::MAY_REPLICATE)
-        .and(Flags::NO_MANDATORY_KEYS)
-        .and(Flags::STALE)
-        .and(Flags::MOVABLEKEYS),
-    keys: Keys::Counted { count_at: 2, access: Access::CHANGE_AND_RETURN },
-    group: Group::Scripting,
     since: "7.0.0",
     summary: "Calls a function of a library.",
     complexity: "Depends on the function.",
     syntax: "function numkeys [key ...] [arg ...]",
-    run: Run::OnOwner(fcall),
+    run: Run::OnOwner(|cx, args| call(cx, args, false)),
+    ..EVAL
 };
 
 /// The gate sends FCALL to a core by the code of its function. So no FCALL may be on its way while that code changes.
@@ -259,15 +243,10 @@ pub const COMMANDS: &[CommandSpec] = &[
     FCALL,
     CommandSpec {
         name: "fcall_ro",
-        flags: Flags::NOSCRIPT
-            .and(Flags::SKIP_MONITOR)
-            .and(Flags::NO_MANDATORY_KEYS)
-            .and(Flags::STALE)
-            .and(Flags::READONLY)
-            .and(Flags::MOVABLEKEYS),
-        keys: Keys::Counted { count_at: 2, access: Access::READ },
+        flags: EVAL_RO.flags,
+        keys: EVAL_RO.keys,
         summary: "Calls a function of a library that does not write.",
-        run: Run::OnOwner(fcall_ro),
+        run: Run::OnOwner(|cx, args| call(cx, args, true)),
         ..FCALL
     },
     FUNCTION,
@@ -324,7 +303,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
         summary: "Ends the function that runs.",
         complexity: "O(1)",
-        run: Run::OnEveryCore { part: slow::kill_function_part, merge: slow::kill_merge },
+        run: Run::OnEveryCore { part: |cx, _| slow::kill(cx.core, true), merge: slow::kill_merge },
         ..FUNCTION
     },
     CommandSpec {

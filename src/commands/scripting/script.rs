@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::slow;
+use crate::commands::answer_ok;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -61,11 +62,6 @@ fn flush_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
     }
     cx.core.scripting.flush();
     Ok(Part::done())
-}
-
-fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    cx.reply.ok();
-    Ok(())
 }
 
 /// SCRIPT DEBUG YES | SYNC | NO: there is no debugger to be switched on.
@@ -156,7 +152,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Forgets all scripts.",
         complexity: "O(N) in the number of scripts",
         syntax: "[ASYNC | SYNC]",
-        run: Run::OnEveryCore { part: flush_part, merge: flush_merge },
+        run: Run::OnEveryCore { part: flush_part, merge: answer_ok },
         ..SCRIPT
     },
     CommandSpec {
@@ -165,7 +161,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
         summary: "Ends the script that runs.",
         complexity: "O(1)",
-        run: Run::OnEveryCore { part: slow::kill_script_part, merge: slow::kill_merge },
+        run: Run::OnEveryCore { part: |cx, _| slow::kill(cx.core, false), merge: slow::kill_merge },
         ..SCRIPT
     },
     CommandSpec {

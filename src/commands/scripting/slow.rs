@@ -14,17 +14,8 @@ const UNKILLABLE: CommandError = CommandError::text_static(
      termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
 );
 
-/// SCRIPT KILL on one core: `None` where there is nothing to kill.
-pub(super) fn kill_script_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    kill(cx.core, false)
-}
-
-/// FUNCTION KILL on one core.
-pub(super) fn kill_function_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    kill(cx.core, true)
-}
-
-fn kill(core: &mut Core, of_functions: bool) -> Result<Part, CommandError> {
+/// SCRIPT KILL or FUNCTION KILL on one core: `None` where there is nothing to kill.
+pub(super) fn kill(core: &mut Core, of_functions: bool) -> Result<Part, CommandError> {
     let outcome = match core.scripting.slow_script().map(|running| running.is_function) {
         None => None,
         Some(_) if core.scripting.has_slow_script_written() => Some(Err(UNKILLABLE)),

@@ -219,14 +219,8 @@ impl Script {
 /// Why it may not run, or [`CommandError::Undone`].
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
     // A habit must fade while all slots are on one core too, because it keeps them there.
-    let has_habit = || {
-        cx.core.facts.cores_count > 1
-            && cx
-                .core
-                .scripting
-                .profile_by_name(order.name, order.is_function)
-                .is_some_and(|profile| profile.habit.needs_all_keys)
-    };
+    let profile = || cx.core.scripting.profile_by_name(order.name, order.is_function);
+    let has_habit = || cx.core.facts.cores_count > 1 && profile().is_some_and(|profile| profile.habit.needs_all_keys);
     let unproven = match (cx.core.are_slots_spread() || cx.core.has_all_keys() && has_habit()) && !cx.core.obeys() {
         true => unproven_slot(cx, args, &order)?,
         false => None,
@@ -343,9 +337,9 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
 ///
 /// # Errors
 /// Redis's texts.
-pub fn keys_count(args: &Args<'_>, count_at: usize, not_a_number: CommandError) -> Result<usize, CommandError> {
-    let count = crate::base::number::parse_i64(&args[count_at]).ok_or(not_a_number)?;
-    let most = args.len() - count_at - 1;
+pub fn keys_count(args: &Args<'_>, not_a_number: CommandError) -> Result<usize, CommandError> {
+    let count = crate::base::number::parse_i64(&args[2]).ok_or(not_a_number)?;
+    let most = args.len() - 3;
     match usize::try_from(count) {
         Err(_) => Err(CommandError::text_static("ERR Number of keys can't be negative")),
         Ok(count) if count > most => {

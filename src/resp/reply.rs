@@ -87,6 +87,16 @@ impl<'a> Reply<'a> {
         self.buffer.append(|out| write_header(out, kind, number));
     }
 
+    /// `<kind><text>\r\n`, with a text that `write` appends.
+    #[inline]
+    fn line(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
+        self.buffer.append(|out| {
+            out.push(kind);
+            write(out);
+            out.extend_from_slice(b"\r\n");
+        });
+    }
+
     #[inline]
     pub fn ok(&mut self) {
         self.buffer.extend(b"+OK\r\n");
@@ -95,19 +105,13 @@ impl<'a> Reply<'a> {
     /// `+text`. The text is ours and has no line ends.
     pub fn simple(&mut self, text: &str) {
         test_assert!(!text.contains(['\r', '\n']));
-        self.buffer.append(|out| {
-            out.push(b'+');
-            out.extend_from_slice(text.as_bytes());
-            out.extend_from_slice(b"\r\n");
-        });
+        self.line(b'+', |out| out.extend_from_slice(text.as_bytes()));
     }
 
     /// `+text` of bytes that are not ours. Line ends become spaces.
     pub fn status(&mut self, line: &[u8]) {
-        self.buffer.append(|out| {
-            out.push(b'+');
-            out.extend(line.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
-            out.extend_from_slice(b"\r\n");
+        self.line(b'+', |out| {
+            out.extend(line.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }))
         });
     }
 
@@ -116,11 +120,7 @@ impl<'a> Reply<'a> {
         let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
         let line = line.as_ref();
         let line = &line[..line.iter().rposition(|byte| !is_end(byte)).map_or(0, |last| last + 1)];
-        self.buffer.append(|out| {
-            out.push(b'-');
-            out.extend(line.iter().map(|byte| if is_end(byte) { b' ' } else { *byte }));
-            out.extend_from_slice(b"\r\n");
-        });
+        self.line(b'-', |out| out.extend(line.iter().map(|byte| if is_end(byte) { b' ' } else { *byte })));
     }
 
     #[inline]
@@ -221,11 +221,7 @@ impl<'a> Reply<'a> {
     /// A double; a bulk string in version 2.
     pub fn double(&mut self, value: f64) {
         if self.is_v3() {
-            self.buffer.append(|out| {
-                out.push(b',');
-                format_double_resp3(value, out);
-                out.extend_from_slice(b"\r\n");
-            });
+            self.line(b',', |out| format_double_resp3(value, out));
         } else {
             self.buffer.append(|out| {
                 // The text has fewer than 100 bytes, and is written behind a header with room for two digits.
@@ -247,11 +243,7 @@ impl<'a> Reply<'a> {
         if !self.is_v3() {
             return self.bulk(digits.as_bytes());
         }
-        self.buffer.append(|out| {
-            out.push(b'(');
-            out.extend_from_slice(digits.as_bytes());
-            out.extend_from_slice(b"\r\n");
-        });
+        self.line(b'(', |out| out.extend_from_slice(digits.as_bytes()));
     }
 
     /// Text with a three-letter format (`txt`, `mkd`); a bulk string in version 2.
@@ -321,7 +313,7 @@ impl<'a> Reply<'a> {
 }
 
 #[inline(always)]
-fn write_header(out: &mut Vec<u8>, kind: u8, number: i64) {
+pub(super) fn write_header(out: &mut Vec<u8>, kind: u8, number: i64) {
     if (0..10).contains(&number) {
         out.extend_from_slice(&[kind, b'0' + number as u8, b'\r', b'\n']);
     } else if (10..100).contains(&number) {

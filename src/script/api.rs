@@ -1,20 +1,18 @@
 //! What scripts find under `redis`, and the functions of ours that `prelude.lua` makes it of.
 
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::rc::Rc;
 
-use mlua::{Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Function, IntoLuaMulti, Lua, LuaString, Table, Value};
 
-use super::calls::{self, OnError};
 use super::digest::Digest;
-use super::engine::{Command, Demand, Edge, Replication, Supply};
+use super::engine::{Command, Demand, Edge, Supply};
 use super::entry::Checked;
 use super::library::Registry;
 use super::memory::STRING_BYTES_MAX;
-use super::native::until_nul;
+use super::native::{Raised, until_nul};
 use super::words::Words;
-use super::{bits, json, msgpack, native, packing, values, watchdog};
+use super::{bits, calls, json, msgpack, native, packing, values, watchdog};
 use crate::base::clock::thread_cpu_ns;
 use crate::base::version::{REDIS_VERSION, redis_version_number};
 use crate::resp::RespVersion;
@@ -49,13 +47,11 @@ const REPL_AOF: i64 = 1;
 const REPL_REPLICA: i64 = 2;
 
 /// What the functions share while a script runs.
-#[derive(Clone)]
-pub(super) struct Context(Rc<State>);
-
-pub(super) struct State {
+pub(super) struct Context {
     pub edge: Edge,
     pub version: Cell<RespVersion>,
-    pub replication: Cell<Replication>,
+    /// The script has chosen `REPL_NONE`. Any other choice acts as `REPL_ALL`.
+    pub is_muted: Cell<bool>,
     /// The buffers of the last command.
     pub spare_command: Cell<Option<Box<Command>>>,
     random: RefCell<Random>,
@@ -65,40 +61,28 @@ pub(super) struct State {
 
 impl Context {
     pub fn new(edge: Edge, seed: u32) -> Context {
-        Context(Rc::new(State {
+        Context {
             edge,
             version: Cell::new(RespVersion::V2),
-            replication: Cell::new(Replication::ALL),
+            is_muted: Cell::new(false),
             spare_command: Cell::new(None),
             random: RefCell::new(Random::new(seed)),
             is_loading: Cell::new(false),
-        }))
+        }
     }
 
     /// Scripts begin with version 2 of the protocol, and all they change goes everywhere.
     pub fn begin_run(&self) {
-        self.0.version.set(RespVersion::V2);
-        self.0.replication.set(Replication::ALL);
-    }
-
-    pub fn version(&self) -> RespVersion {
-        self.0.version.get()
+        self.version.set(RespVersion::V2);
+        self.is_muted.set(false);
     }
 
     /// Asks the core how many bytes the script's reply may take.
     pub fn reply_budget_bytes(&self) -> usize {
-        match self.0.edge.ask(Demand::ReplyBudget) {
+        match self.edge.ask(Demand::ReplyBudget) {
             Supply::Bytes(bytes) => bytes,
             _ => usize::MAX,
         }
-    }
-
-    pub fn begin_loading(&self) {
-        self.0.is_loading.set(true);
-    }
-
-    pub fn end_loading(&self) {
-        self.0.is_loading.set(false);
     }
 }
 
@@ -120,56 +104,26 @@ impl Random {
     }
 }
 
-/// An error that a script can catch: a line with its code.
-#[derive(Debug)]
-struct ScriptError {
-    line: Vec<u8>,
-}
-
-impl fmt::Display for ScriptError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&String::from_utf8_lossy(&self.line))
-    }
-}
-
-impl std::error::Error for ScriptError {}
-
 /// What a function of ours comes to.
 type Answer<T = Value> = mlua::Result<T>;
 
 /// An error with the common code.
 fn bad<T>(text: &str) -> Answer<T> {
-    let line = [b"ERR ", text.as_bytes()].concat();
-    Err(mlua::Error::external(ScriptError { line }))
+    Err(mlua::Error::external(Raised { text: [b"ERR ", text.as_bytes()].concat(), has_code: true }))
 }
 
 /// An error text as Lua's own functions raise it: with the position of whoever has called.
 fn bad_text<T>(lua: &Lua, text: &str) -> Answer<T> {
-    Err(mlua::Error::runtime(format!("{}{text}", caller_position(lua))))
-}
-
-/// As Lua's `luaL_where`: nothing where the caller is no Lua code.
-fn caller_position(lua: &Lua) -> String {
-    let position = lua.inspect_stack(1, |frame| {
-        let line = frame.current_line().filter(|line| *line > 0)?;
-        let source = frame.source();
-        Some(format!("{}:{line}: ", source.short_src.unwrap_or_default()))
-    });
-    position.flatten().unwrap_or_default()
+    Err(mlua::Error::runtime(format!("{}{text}", native::place(lua))))
 }
 
 /// The table that `prelude.lua` is given.
-pub(super) fn functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
+pub(super) fn functions(lua: &Lua, context: &Rc<Context>) -> mlua::Result<Table> {
     let raw = lua.create_table()?;
     raw.set("describe", lua.create_function(|lua, Checked(mut values)| described(lua, values.pop_front()))?)?;
     raw.set("where", lua.create_function(|lua, Checked(_)| position(lua))?)?;
-    let state = context.clone();
-    raw.set("random", lua.create_function(move |lua, Checked(limits)| state.random(lua, &limits))?)?;
-    let state = context.clone();
-    raw.set(
-        "randomseed",
-        lua.create_function(move |lua, Checked(values)| state.seed(lua, values.front().unwrap_or(&Value::Nil)))?,
-    )?;
+    raw.set("random", function(lua, context, Context::random)?)?;
+    raw.set("randomseed", function(lua, context, Context::seed)?)?;
     raw.set("globals", lua.globals())?;
     raw.set("builtins", lua.create_sequence_from(BUILTINS.iter().copied())?)?;
     raw.set("redis", redis_functions(lua, context)?)?;
@@ -216,18 +170,18 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
 
 type Body<T> = fn(&Context, &Lua, &[Value]) -> Answer<T>;
 
-fn function<T: IntoLuaMulti + 'static>(lua: &Lua, context: &Context, body: Body<T>) -> mlua::Result<Function> {
+fn function<T: IntoLuaMulti + 'static>(lua: &Lua, context: &Rc<Context>, body: Body<T>) -> mlua::Result<Function> {
     let state = context.clone();
     lua.create_function(move |lua, Checked(values)| body(&state, lua, &values.into_vec()))
 }
 
 /// `redis.call` and its like.
-fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
+fn redis_functions(lua: &Lua, context: &Rc<Context>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let add = |name: &str, body: Body<Value>| table.set(name, function(lua, context, body)?);
     let add_without_result = |name: &str, body: Body<()>| table.set(name, function(lua, context, body)?);
-    table.set("call", calls::function(lua, context.0.clone(), OnError::Raise)?)?;
-    table.set("pcall", calls::function(lua, context.0.clone(), OnError::Return)?)?;
+    table.set("call", calls::function::<true>(lua, context.clone())?)?;
+    table.set("pcall", calls::function::<false>(lua, context.clone())?)?;
     let state = context.clone();
     table.set("acl_check_cmd", lua.create_function(move |_, words: Words| state.check(words))?)?;
     add_without_result("log", Context::log)?;
@@ -271,22 +225,16 @@ pub(super) fn for_libraries(lua: &Lua, registry: &Registry) -> mlua::Result<Func
     let registry = registry.clone();
     lua.create_function(move |lua, redis: Table| {
         let registry = registry.clone();
-        let function = lua.create_function(move |_, Checked(values)| match registry.register(&values.into_vec()) {
-            Ok(()) => Ok(()),
-            Err(text) => bad(&text),
-        })?;
-        redis.set("register_function", function)
+        let register = move |_: &Lua, Checked(values)| registry.register(&values.into_vec()).or_else(|text| bad(&text));
+        redis.set("register_function", lua.create_function(register)?)
     })
 }
 
 impl Context {
     fn log(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
-        let [level, parts @ ..] = values else {
+        let Some((level, parts @ [_, ..])) = values.split_first() else {
             return bad("redis.log() requires two arguments or more.");
         };
-        if parts.is_empty() {
-            return bad("redis.log() requires two arguments or more.");
-        }
         let Some(level) = number_of(lua, level) else {
             return bad("First argument must be a number (log level).");
         };
@@ -298,12 +246,12 @@ impl Context {
             return bad("not enough memory");
         }
         let parts: Vec<Vec<u8>> = parts().map(|part| part.as_bytes().to_vec()).collect();
-        self.0.edge.ask(Demand::Log { level: level as u8, line: parts.join(&b' ') });
+        self.edge.ask(Demand::Log { level: level as u8, line: parts.join(&b' ') });
         Ok(())
     }
 
     fn set_repl(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
-        if self.0.is_loading.get() {
+        if self.is_loading.get() {
             return bad("redis.set_repl can only be called inside a script invocation");
         }
         let [flags] = values else { return bad("redis.set_repl() requires one argument.") };
@@ -311,16 +259,16 @@ impl Context {
         if flags & !(REPL_AOF | REPL_REPLICA) != 0 {
             return bad("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
         }
-        self.0.replication.set(Replication { to_file: flags & REPL_AOF != 0, to_replicas: flags & REPL_REPLICA != 0 });
+        self.is_muted.set(flags == 0);
         Ok(())
     }
 
     fn set_version(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
-        if self.0.is_loading.get() {
+        if self.is_loading.get() {
             return bad("redis.setresp can only be called inside a script invocation");
         }
         let [version] = values else { return bad("redis.setresp() requires one argument.") };
-        self.0.version.set(match number_of(lua, version).unwrap_or(0.0) as i64 {
+        self.version.set(match number_of(lua, version).unwrap_or(0.0) as i64 {
             2 => RespVersion::V2,
             3 => RespVersion::V3,
             _ => return bad("RESP version must be 2 or 3."),
@@ -329,14 +277,11 @@ impl Context {
     }
 
     fn check(&self, words: Words) -> Answer {
-        if self.0.is_loading.get() {
+        if self.is_loading.get() {
             return bad("redis.acl_check_cmd can only be called inside a script invocation");
         }
-        let args = match words.0 {
-            Ok(args) => args,
-            Err(text) => return bad(text),
-        };
-        match self.0.edge.ask(Demand::Check(args)) {
+        let args = words.0.or_else(bad)?;
+        match self.edge.ask(Demand::Check(args)) {
             Supply::Flag(may) => Ok(Value::Boolean(may)),
             Supply::Refused(text) => bad(&String::from_utf8_lossy(&text)),
             _ => bad("Invalid command passed to redis.acl_check_cmd()"),
@@ -344,8 +289,8 @@ impl Context {
     }
 
     /// `math.random`, as Lua's own but for where the numbers come from.
-    fn random(&self, lua: &Lua, limits: &MultiValue) -> Answer {
-        let drawn = self.0.random.borrow_mut().next();
+    fn random(&self, lua: &Lua, limits: &[Value]) -> Answer {
+        let drawn = self.random.borrow_mut().next();
         let mut numbers = Vec::new();
         for (place, limit) in limits.iter().enumerate() {
             let Some(number) = number_of(lua, limit) else {
@@ -366,12 +311,13 @@ impl Context {
         Ok(Value::Number(number))
     }
 
-    fn seed(&self, lua: &Lua, seed: &Value) -> Answer<()> {
+    fn seed(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
+        let seed = values.first().unwrap_or(&Value::Nil);
         let Some(seed) = number_of(lua, seed) else {
             let text = format!("bad argument #1 to 'randomseed' (number expected, got {})", seed.type_name());
             return bad_text(lua, &text);
         };
-        *self.0.random.borrow_mut() = Random::new(seed as i64 as u32);
+        *self.random.borrow_mut() = Random::new(seed as i64 as u32);
         Ok(())
     }
 }
@@ -397,18 +343,13 @@ fn error_line_of(text: &[u8]) -> Vec<u8> {
     if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
 }
 
-/// The text of an error, without what the crate adds.
-pub(super) fn message(error: &mlua::Error) -> Vec<u8> {
-    error.downcast_ref::<ScriptError>().map_or_else(|| native::text_of(error), |error| error.line.clone())
-}
-
 /// Any value that was raised: errors of ours as a table with their line, Lua's own as their text.
 fn described(lua: &Lua, value: Option<Value>) -> mlua::Result<Value> {
     let Some(Value::Error(error)) = &value else { return Ok(value.unwrap_or(Value::Nil)) };
-    if let Some(error) = error.downcast_ref::<ScriptError>() {
-        return values::error_table(lua, &error.line).map(Value::Table);
+    if let Some(Raised { text, has_code: true }) = error.downcast_ref() {
+        return values::error_table(lua, text).map(Value::Table);
     }
-    lua.create_string(message(error)).map(Value::String)
+    lua.create_string(native::text_of(error)).map(Value::String)
 }
 
 /// The name of the chunk and the line of the script that runs now, or two nils.

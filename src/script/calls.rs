@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, ffi};
 
-use super::api::State;
+use super::api::Context;
 use super::engine::{Command, Demand, Supply};
 use super::values::{self, Incoming};
 use super::{entry, memory, words};
@@ -13,27 +13,16 @@ use super::{entry, memory, words};
 /// The memory of a command's words that is kept for the next one.
 const KEPT_BYTES: usize = 16 << 10;
 
-/// What a function does if its command fails.
-#[derive(Clone, Copy)]
-pub(super) enum OnError {
-    Raise,
-    Return,
-}
-
-/// Makes a function that has a command run, and returns its reply.
-pub(super) fn function(lua: &Lua, state: Rc<State>, on_error: OnError) -> mlua::Result<Function> {
+/// Makes a function that has a command run, and returns its reply. With `RAISES` it raises an error reply instead.
+pub(super) fn function<const RAISES: bool>(lua: &Lua, state: Rc<Context>) -> mlua::Result<Function> {
     let pointer = Rc::as_ptr(&state);
     // The closure has this as an upvalue, too. So the state lives as long as the closure.
     let owner = lua.create_any_userdata(state)?;
-    let body = match on_error {
-        OnError::Raise => call::<true>,
-        OnError::Return => call::<false>,
-    };
     // SAFETY: the closure takes the owner and the pointer off the stack, and stands there instead.
     unsafe {
         lua.exec_raw(owner, |machine| {
             ffi::lua_pushlightuserdata(machine, pointer.cast_mut().cast());
-            ffi::lua_pushcclosure(machine, body, 2);
+            ffi::lua_pushcclosure(machine, call::<RAISES>, 2);
         })
     }
 }
@@ -42,7 +31,7 @@ unsafe extern "C-unwind" fn call<const RAISES: bool>(machine: *mut ffi::lua_Stat
     // SAFETY: Lua calls this with the upvalues that `function` has given it, which scripts cannot change. The error
     // leaves without unwinding, and nothing here is to be dropped.
     unsafe {
-        let state = &*ffi::lua_touserdata(machine, ffi::lua_upvalueindex(2)).cast::<State>();
+        let state = &*ffi::lua_touserdata(machine, ffi::lua_upvalueindex(2)).cast::<Context>();
         if !run(state, machine) && RAISES {
             ffi::lua_error(machine);
         }
@@ -54,7 +43,7 @@ unsafe extern "C-unwind" fn call<const RAISES: bool>(machine: *mut ffi::lua_Stat
 ///
 /// # Safety
 /// `machine` runs a function in C. Its whole stack is the words.
-unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
+unsafe fn run(state: &Context, machine: *mut ffi::lua_State) -> bool {
     let mut command = state.spare_command.take().unwrap_or_default();
     // SAFETY: as above. Without the words, the stack has room for 20 values.
     unsafe {
@@ -73,7 +62,8 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
         if let Err(text) = words {
             return fail(text);
         }
-        (command.version, command.replication) = (state.version.get(), state.replication.get());
+        command.version = state.version.get();
+        command.is_muted = state.is_muted.get();
         let mut command: Box<Command> = match state.edge.ask(Demand::Call(command)) {
             Supply::Reply(command) => command,
             Supply::Refused(text) => {
@@ -87,7 +77,7 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
         if command.was_slow {
             memory::watchdog_of(machine).tick_soon();
         }
-        let push = |bytes: &[u8]| match Incoming::new(bytes).push(machine) {
+        let push = |bytes: &[u8]| match Incoming(bytes).push(machine) {
             Some(()) => !bytes.starts_with(b"-"),
             None => {
                 ffi::lua_settop(machine, 0);

@@ -1,8 +1,6 @@
 //! The stack on which a Lua machine runs, and the two ways over its edge: demands out, supplies in.
 
-use std::cell::Cell;
 use std::ptr;
-use std::rc::Rc;
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -37,22 +35,12 @@ pub struct Command {
     pub args: ArgsBuf,
     /// The version of the protocol for the reply.
     pub version: RespVersion,
-    pub replication: Replication,
+    /// Its changes go neither to files nor to replicas (`redis.set_repl`).
+    pub is_muted: bool,
     /// Empty until the command has run.
     pub reply: ReplyBuffer,
     /// The command has taken so long that a tick is due.
     pub was_slow: bool,
-}
-
-/// Where the changes of a command go (`redis.set_repl`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Replication {
-    pub to_file: bool,
-    pub to_replicas: bool,
-}
-
-impl Replication {
-    pub const ALL: Replication = Replication { to_file: true, to_replicas: true };
 }
 
 /// What the machine is given.
@@ -85,8 +73,8 @@ impl Engine {
     pub fn new(seed: u32, counter: Counter) -> std::io::Result<Engine> {
         let stack = DefaultStack::new(STACK_BYTES)?;
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<Supply, Demand>, first| {
-            let edge = Edge(Rc::new(Cell::new(ptr::from_ref(yielder))));
-            let mut machine = LuaState::new(&edge, seed, counter);
+            let edge = Edge(ptr::from_ref(yielder));
+            let mut machine = LuaState::new(edge, seed, counter).expect("the machine is built of parts that are there");
             let mut supply = first;
             while let Supply::Start(job) = supply {
                 let outcome = machine.run(*job);
@@ -134,8 +122,8 @@ impl Drop for Engine {
 }
 
 /// The way out of the machine, for the functions that Lua calls.
-#[derive(Clone)]
-pub(super) struct Edge(Rc<Cell<*const Yielder<Supply, Demand>>>);
+#[derive(Clone, Copy)]
+pub(super) struct Edge(*const Yielder<Supply, Demand>);
 
 impl Edge {
     /// Stands still until whoever drives the engine supplies what is wanted.
@@ -143,6 +131,6 @@ impl Edge {
         // SAFETY: the pointer is of the yielder that the coroutine's body has borrowed for as long as it runs. Every copy of an `Edge`
         // belongs to the machine, which the body owns and drops before it returns, and is used by nothing but functions that the machine
         // calls, on the coroutine's stack.
-        unsafe { (*self.0.get()).suspend(demand) }
+        unsafe { (*self.0).suspend(demand) }
     }
 }

@@ -143,39 +143,31 @@ fn integer(
 
 /// A setting that is on or off, by a boolean or by these words.
 fn switch(arguments: &Arguments<'_>, position: usize, setting: &mut bool) -> Result<Value, Failure> {
-    match arguments.value(position) {
-        None | Some(Value::Nil) => {}
-        Some(Value::Boolean(value)) => *setting = *value,
-        Some(_) => *setting = choice(arguments, position, &["off", "on"])? == 1,
-    }
+    *setting = choice(arguments, position, &["off", "on"])?.map_or(*setting, |index| index == 1);
     Ok(Value::Boolean(*setting))
 }
 
 fn encode_invalid_numbers(arguments: &Arguments<'_>, settings: &mut Settings) -> Result<MultiValue, Failure> {
     const CHOICES: [InvalidNumbers; 3] = [InvalidNumbers::Refuse, InvalidNumbers::Write, InvalidNumbers::Null];
     let setting = &mut settings.encode_invalid_numbers;
-    match arguments.value(1) {
-        None | Some(Value::Nil) => {}
-        Some(Value::Boolean(value)) => *setting = CHOICES[usize::from(*value)],
-        Some(_) => *setting = CHOICES[choice(arguments, 1, &["off", "on", "null"])?],
-    }
+    *setting = choice(arguments, 1, &["off", "on", "null"])?.map_or(*setting, |index| CHOICES[index]);
     match *setting {
         InvalidNumbers::Null => one(Ok(Value::String(arguments.lua.create_string("null")?))),
         other => one(Ok(Value::Boolean(other == InvalidNumbers::Write))),
     }
 }
 
-/// Which of `words` an argument is (`luaL_checkoption`).
-fn choice(arguments: &Arguments<'_>, position: usize, words: &[&str]) -> Result<usize, Failure> {
-    let word = arguments.string(position)?;
+/// Which of `words` an argument is (`luaL_checkoption`). False and true stand for the first two, and nil for none.
+fn choice(arguments: &Arguments<'_>, position: usize, words: &[&str]) -> Result<Option<usize>, Failure> {
+    let word = match arguments.value(position) {
+        None | Some(Value::Nil) => return Ok(None),
+        Some(Value::Boolean(value)) => return Ok(Some(usize::from(*value))),
+        Some(_) => arguments.string(position)?,
+    };
     let word = word.as_bytes();
     let word = until_nul(&word);
-    words.iter().position(|choice| choice.as_bytes() == word).ok_or_else(|| {
-        let mut text = b"invalid option '".to_vec();
-        text.extend_from_slice(word);
-        text.push(b'\'');
-        Failure::argument(position, text)
-    })
+    let invalid = || Failure::argument(position, [b"invalid option '", word, b"'"].concat());
+    words.iter().position(|choice| choice.as_bytes() == word).map(Some).ok_or_else(invalid)
 }
 
 fn only_argument<'a>(arguments: &'a Arguments<'_>) -> Result<&'a Value, Failure> {

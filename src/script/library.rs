@@ -89,10 +89,8 @@ impl Shebang {
         if !code.starts_with(b"#!") {
             return failed("Missing library metadata");
         }
-        let Some(end) = memchr::memchr(b'\n', code) else { return failed("Invalid library metadata") };
-        let Some(words) = split_words(&code[..end]).filter(|words| !words.is_empty()) else {
-            return failed("Invalid library metadata");
-        };
+        let end = memchr::memchr(b'\n', code).ok_or("Invalid library metadata")?;
+        let words = split_words(&code[..end]).filter(|words| !words.is_empty()).ok_or("Invalid library metadata")?;
         let mut name = None;
         for word in &words[1..] {
             let given = word.split_at_checked(5).filter(|(key, _)| key.eq_ignore_ascii_case(b"name="));
@@ -165,9 +163,8 @@ impl Registry {
     /// Redis's text.
     pub fn register(&self, values: &[Value]) -> Result<(), String> {
         let mut registered = self.0.borrow_mut();
-        let Some(registered) = registered.as_mut() else {
-            return Err("redis.register_function can only be called on FUNCTION LOAD command".to_owned());
-        };
+        let registered =
+            registered.as_mut().ok_or("redis.register_function can only be called on FUNCTION LOAD command")?;
         let (facts, function) = match values {
             [named] => from_table(named)?,
             [name, function] => from_two(name, function)?,
@@ -197,25 +194,20 @@ fn text(value: &Value) -> Option<Vec<u8>> {
 
 fn from_two(name: &Value, function: &Value) -> Result<(FunctionFacts, Function), String> {
     let name = text(name).ok_or("first argument to redis.register_function must be a string")?;
-    let Value::Function(function) = function else {
-        return Err("second argument to redis.register_function must be a function".to_owned());
-    };
+    let function = function.as_function().ok_or("second argument to redis.register_function must be a function")?;
     let facts = FunctionFacts { name, description: None, flags: FunctionFlags::default() };
     Ok((facts, function.clone()))
 }
 
 fn from_table(named: &Value) -> Result<(FunctionFacts, Function), String> {
-    let Value::Table(named) = named else {
-        return Err("calling redis.register_function with a single argument is only applicable to Lua table \
-                    (representing named arguments)."
-            .to_owned());
-    };
+    let named = named.as_table().ok_or(
+        "calling redis.register_function with a single argument is only applicable to Lua table \
+         (representing named arguments).",
+    )?;
     let (mut name, mut description, mut callback, mut flags) = (None, None, None, FunctionFlags::default());
     for pair in named.pairs::<Value, Value>() {
         let (key, value) = pair.map_err(|error| error.to_string())?;
-        let Some(key) = text(&key) else {
-            return Err("named argument key given to redis.register_function is not a string".to_owned());
-        };
+        let key = text(&key).ok_or("named argument key given to redis.register_function is not a string")?;
         let string = |what: &str| {
             text(&value).ok_or_else(|| format!("{what} argument given to redis.register_function must be a string"))
         };
@@ -226,14 +218,10 @@ fn from_table(named: &Value) -> Result<(FunctionFacts, Function), String> {
                 Value::Function(function) => callback = Some(function),
                 _ => return Err("callback argument given to redis.register_function must be a function".to_owned()),
             },
-            b"flags" => match &value {
-                Value::Table(names) => flags = read_flags(names)?,
-                _ => {
-                    return Err("flags argument to redis.register_function must be a table representing function \
-                                flags"
-                        .to_owned());
-                }
-            },
+            b"flags" => {
+                let refusal = "flags argument to redis.register_function must be a table representing function flags";
+                flags = read_flags(value.as_table().ok_or(refusal)?)?;
+            }
             _ => return Err("unknown argument given to redis.register_function".to_owned()),
         }
     }
@@ -244,12 +232,8 @@ fn from_table(named: &Value) -> Result<(FunctionFacts, Function), String> {
 
 fn read_flags(names: &Table) -> Result<FunctionFlags, String> {
     let mut flags = FunctionFlags::default();
-    for place in 1.. {
-        let name: Value = names.raw_get(place).map_err(|error| error.to_string())?;
-        if name == Value::Nil {
-            break;
-        }
-        let name = text(&name).map(|name| name.to_ascii_lowercase());
+    for name in names.sequence_values::<Value>() {
+        let name = text(&name.map_err(|error| error.to_string())?).map(|name| name.to_ascii_lowercase());
         if !name.is_some_and(|name| flags.add(&name)) {
             return Err("unknown flag given".to_owned());
         }

@@ -16,7 +16,7 @@ use super::memory::{self, Apart};
 use super::reply::{ReplyFormat, Stopped};
 use super::running::{Callee, Inputs, Runner};
 use super::watchdog::{Kill, Watchdog};
-use super::{compiler, stdlib, values};
+use super::{compiler, native, stdlib, values};
 use crate::base::block_size::Counter;
 use crate::resp::ReplyBuffer;
 
@@ -65,7 +65,7 @@ pub enum Outcome {
 pub(super) struct LuaState {
     lua: Lua,
     apart: Apart,
-    context: Context,
+    context: Rc<Context>,
     /// Compiled scripts by their digests.
     scripts: HashMap<Digest, RegistryKey>,
     /// By generation a table with the functions of the library, by their names.
@@ -81,14 +81,9 @@ pub(super) struct LuaState {
 }
 
 impl LuaState {
-    pub fn new(edge: &Edge, seed: u32, counter: Counter) -> LuaState {
-        LuaState::build(edge, seed, counter).expect("the machine is built of parts that are there")
-    }
-
-    fn build(edge: &Edge, seed: u32, counter: Counter) -> mlua::Result<LuaState> {
+    pub fn new(edge: Edge, seed: u32, counter: Counter) -> mlua::Result<LuaState> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
-        let tick_edge = edge.clone();
-        let watchdog = Rc::new(Watchdog::new(move |grown_bytes| match tick_edge.ask(Demand::Tick { grown_bytes }) {
+        let watchdog = Rc::new(Watchdog::new(move |grown_bytes| match edge.ask(Demand::Tick { grown_bytes }) {
             Supply::Kill(text) => Some(text),
             _ => None,
         }));
@@ -96,7 +91,7 @@ impl LuaState {
         let apart = Apart::new(&lua, counter, watchdog)?;
         let read_only = lua.create_table()?;
         stdlib::install(&apart, &read_only)?;
-        let context = Context::new(edge.clone(), seed);
+        let context = Rc::new(Context::new(edge, seed));
         let registry = Registry::default();
         let raw = api::functions(&lua, &context)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude").set_mode(ChunkMode::Text);
@@ -140,18 +135,14 @@ impl LuaState {
             Job::Collect => self.lua.gc_collect().map(|()| Outcome::Done),
             Job::Call { generation, function, inputs, format } => self.call(generation, &function, &inputs, format),
         };
-        // Out of memory, at most.
-        outcome.unwrap_or_else(|error| Outcome::Failed(api::message(&error)))
+        // A script that does not compile, or a lack of memory.
+        outcome.unwrap_or_else(|error| Outcome::Failed(native::text_of(&error)))
     }
 
     fn compile(&mut self, digest: Digest, code: &[u8]) -> mlua::Result<Outcome> {
-        match self.chunk(code, c"@user_script", &self.script_env) {
-            Ok(function) => {
-                self.scripts.insert(digest, self.lua.create_registry_value(function)?);
-                Ok(Outcome::Done)
-            }
-            Err(error) => Ok(Outcome::Failed(api::message(&error))),
-        }
+        let function = self.chunk(code, c"@user_script", &self.script_env)?;
+        self.scripts.insert(digest, self.lua.create_registry_value(function)?);
+        Ok(Outcome::Done)
     }
 
     fn forget(&mut self, digest: Digest) -> mlua::Result<Outcome> {
@@ -188,34 +179,24 @@ impl LuaState {
     }
 
     fn load(&mut self, generation: u64, code: &[u8]) -> mlua::Result<Outcome> {
+        let failed = |prefix: &[u8], text: &[u8]| Ok(Outcome::Failed([prefix, text].concat()));
         let function = match self.chunk(code, c"@user_function", &self.library_env) {
             Ok(function) => function,
-            Err(error) => {
-                return Ok(Outcome::Failed([b"Error compiling function: ", &*api::message(&error)].concat()));
-            }
+            Err(error) => return failed(b"Error compiling function: ", &native::text_of(&error)),
         };
         self.registry.begin(self.lua.create_table()?);
-        self.context.begin_loading();
+        self.context.is_loading.set(true);
         self.switch_library.call::<()>(true)?;
         let (ended, kill) = self.apart.watch(|| self.runner.run(&self.lua, Callee::Library(&function)));
         let result = ended.and_then(|ended| Ok((ended.has_returned, ended.value()?)));
-        self.context.end_loading();
+        self.context.is_loading.set(false);
         self.switch_library.call::<()>(false)?;
         let Registered { facts, functions } = self.registry.end();
-        let result = match kill.map_or_else(|| result.map_err(|error| api::message(&error)), |kill| Err(kill.text)) {
-            Ok(result) => result,
-            Err(text) => return Ok(Outcome::Failed([b"Error registering functions: ERR ", &*text].concat())),
-        };
-        match result {
-            (true, _) if facts.is_empty() => Ok(Outcome::Failed(b"No functions registered".to_vec())),
-            (true, _) => {
-                self.libraries.raw_set(generation, functions)?;
-                Ok(Outcome::Loaded(facts))
-            }
-            (false, problem) => {
-                let (line, _) = api::error_line(&self.lua, &problem)?;
-                Ok(Outcome::Failed([b"Error registering functions: ", &*line].concat()))
-            }
+        match kill.map_or_else(|| result.map_err(|error| native::text_of(&error)), |kill| Err(kill.text)) {
+            Err(text) => failed(b"Error registering functions: ERR ", &text),
+            Ok((false, problem)) => failed(b"Error registering functions: ", &api::error_line(&self.lua, &problem)?.0),
+            Ok(_) if facts.is_empty() => Ok(Outcome::Failed(b"No functions registered".to_vec())),
+            Ok(_) => self.libraries.raw_set(generation, functions).map(|()| Outcome::Loaded(facts)),
         }
     }
 

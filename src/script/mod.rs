@@ -44,9 +44,9 @@ mod watchdog;
 mod words;
 
 pub use digest::Digest;
-pub use engine::Replication;
 pub use engine::{Command, Demand, Engine, Supply};
 pub use library::{FunctionFacts, FunctionFlags, Shebang};
 pub use machine::{Job, Outcome};
 pub use reply::ReplyFormat;
 pub use running::Inputs;
+pub use values::error_reply;

@@ -89,7 +89,7 @@ impl Packer<'_> {
         self.visits.table()?;
         if let Some(len) = self.array_len()? {
             self.visits.elements(len)?;
-            self.packed.extend_from_slice(Header::of(len, 0x90, 0xdc)?.as_bytes());
+            put_header(len, 0x90, 0xdc, &mut self.packed)?;
             for index in 1..=len {
                 self.visits.progress.step()?;
                 self.stack.push_element(index);
@@ -109,7 +109,9 @@ impl Packer<'_> {
             self.stack.pop(1);
             len += 1;
         }
-        self.packed.splice(start..start, Header::of(len, 0x80, 0xde)?.as_bytes().iter().copied());
+        let pairs_bytes = self.packed.len() - start;
+        put_header(len, 0x80, 0xde, &mut self.packed)?;
+        self.packed[start..].rotate_left(pairs_bytes);
         Ok(())
     }
 
@@ -134,34 +136,14 @@ impl Packer<'_> {
     }
 }
 
-/// The bytes before the elements of something.
-struct Header {
-    bytes: [u8; 5],
-    len: usize,
-}
-
-impl Header {
-    /// For `len` elements or pairs: `short` for up to 15 of them, `long` with 16 bits, `long + 1` with 32.
-    fn of(len: usize, short: u8, long: u8) -> Result<Header, Failure> {
-        let mut bytes = [0; 5];
-        if len <= 15 {
-            bytes[0] = short | len as u8;
-            return Ok(Header { bytes, len: 1 });
-        }
-        if let Ok(len) = u16::try_from(len) {
-            bytes[0] = long;
-            bytes[1..3].copy_from_slice(&len.to_be_bytes());
-            return Ok(Header { bytes, len: 3 });
-        }
-        let len = u32::try_from(len).map_err(|_| Failure::memory())?;
-        bytes[0] = long + 1;
-        bytes[1..].copy_from_slice(&len.to_be_bytes());
-        Ok(Header { bytes, len: 5 })
+/// Appends the bytes before `len` elements or pairs: `short` for up to 15 of them, `long` with 16 bits, `long + 1` with 32.
+fn put_header(len: usize, short: u8, long: u8, packed: &mut Vec<u8>) -> Result<(), Failure> {
+    match u32::try_from(len).map_err(|_| Failure::memory())?.to_be_bytes() {
+        [0, 0, 0, low @ 0..=15] => packed.push(short | low),
+        [0, 0, high, low] => packed.extend([long, high, low]),
+        [a, b, c, d] => packed.extend([long + 1, a, b, c, d]),
     }
-
-    fn as_bytes(&self) -> &[u8] {
-        &self.bytes[..self.len]
-    }
+    Ok(())
 }
 
 fn put_string(bytes: &[u8], packed: &mut Vec<u8>) -> Result<(), Failure> {
@@ -172,7 +154,7 @@ fn put_string(bytes: &[u8], packed: &mut Vec<u8>) -> Result<(), Failure> {
         len @ 0..32 => packed.push(0xa0 | len as u8),
         len @ 32..0x100 => packed.extend([0xd9, len as u8]),
         // More than a short header counts to: 0xda with 16 bits or 0xdb with 32.
-        len => packed.extend_from_slice(Header::of(len, 0, 0xda)?.as_bytes()),
+        len => put_header(len, 0, 0xda, packed)?,
     }
     packed.extend_from_slice(bytes);
     Ok(())
@@ -364,18 +346,9 @@ impl<'a> Unpacker<'a> {
             0xd0 => integer(i64::from(i8::from_be_bytes(self.take()?))),
             0xd1 => integer(i64::from(i16::from_be_bytes(self.take()?))),
             0xd2 => integer(i64::from(i32::from_be_bytes(self.take()?))),
-            0xd9 => {
-                let len = u8::from_be_bytes(self.take()?);
-                self.string(u32::from(len))?
-            }
-            0xda => {
-                let len = u16::from_be_bytes(self.take()?);
-                self.string(u32::from(len))?
-            }
-            0xdb => {
-                let len = u32::from_be_bytes(self.take()?);
-                self.string(len)?
-            }
+            0xd9 => self.take().and_then(|len| self.string(u8::from_be_bytes(len).into()))?,
+            0xda => self.take().and_then(|len| self.string(u16::from_be_bytes(len).into()))?,
+            0xdb => self.take().and_then(|len| self.string(u32::from_be_bytes(len)))?,
             0xdc => return Ok(Front::Array(u32::from(u16::from_be_bytes(self.take()?)))),
             0xdd => return Ok(Front::Array(u32::from_be_bytes(self.take()?))),
             0xde => return Ok(Front::Map(u32::from(u16::from_be_bytes(self.take()?)))),

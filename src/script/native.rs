@@ -10,7 +10,7 @@
 
 use std::rc::Rc;
 
-use mlua::{Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
 
 use super::entry::Checked;
 use super::watchdog::Watchdog;
@@ -109,7 +109,7 @@ impl Failure {
     /// The error to return to mlua from the function that failed: the place and the function's name are those of the
     /// call that runs now.
     fn raise(self, lua: &Lua) -> mlua::Error {
-        let mut text = place(lua);
+        let mut text = place(lua).into_bytes();
         match self {
             Failure::Lua(error) => return error,
             Failure::Message(message) => text.extend(message),
@@ -120,7 +120,7 @@ impl Failure {
                 text.push(b')');
             }
         }
-        mlua::Error::external(Raised { text })
+        mlua::Error::external(Raised { text, has_code: false })
     }
 }
 
@@ -133,7 +133,9 @@ impl From<mlua::Error> for Failure {
 /// The text of a raised error: bytes, as it may quote the script's.
 #[derive(Clone, Debug)]
 pub struct Raised {
-    text: Vec<u8>,
+    pub text: Vec<u8>,
+    /// The text is the line of an error reply. Scripts catch it as a table.
+    pub has_code: bool,
 }
 
 impl std::fmt::Display for Raised {
@@ -162,13 +164,13 @@ pub fn text_of(error: &mlua::Error) -> Vec<u8> {
 }
 
 /// Where the caller of the running function stands, `user_script:1: `; nothing when the caller is not Lua code.
-fn place(lua: &Lua) -> Vec<u8> {
+pub fn place(lua: &Lua) -> String {
     let place = lua.inspect_stack(1, |caller| {
         let line = caller.current_line().filter(|&line| line > 0)?;
         let source = caller.source().short_src?;
         Some(format!("{source}:{line}: "))
     });
-    place.flatten().unwrap_or_default().into_bytes()
+    place.flatten().unwrap_or_default()
 }
 
 /// `bad argument #1 to 'decode'`; a method's own object does not count.
@@ -205,10 +207,7 @@ impl Arguments<'_> {
 
     /// A number, or a string that reads as one.
     pub fn number(&self, position: usize) -> Result<f64, Failure> {
-        let number = match self.value(position) {
-            None => None,
-            Some(value) => as_number(self.lua, value)?,
-        };
+        let number = as_number(self.lua, self.value(position).unwrap_or(&Value::Nil))?;
         number.ok_or_else(|| self.type_error(position, "number"))
     }
 
@@ -279,30 +278,19 @@ pub fn to_i32(number: f64) -> i32 {
 
 /// The bytes of a string up to its first NUL, where C would see its end.
 pub fn until_nul(bytes: &[u8]) -> &[u8] {
-    match memchr::memchr(0, bytes) {
-        Some(end) => &bytes[..end],
-        None => bytes,
-    }
+    &bytes[..memchr::memchr(0, bytes).unwrap_or(bytes.len())]
 }
 
-/// A function that scripts call; what `body` fails with is raised in the script.
-pub fn function<R, F>(lua: &Lua, body: F) -> mlua::Result<Function>
-where
-    R: IntoLuaMulti,
-    F: Fn(&Arguments<'_>) -> Result<R, Failure> + 'static,
-{
-    lua.create_function(move |lua, Checked(values)| {
-        body(&Arguments { lua, values }).map_err(|failure| failure.raise(lua))
-    })
-}
-
-/// Puts `body` into a library's table under `name`.
+/// Puts `body` into a library's table under `name`. What it fails with is raised in the script.
 pub fn add<R, F>(lua: &Lua, library: &Table, name: &str, body: F) -> mlua::Result<()>
 where
     R: IntoLuaMulti,
     F: Fn(&Arguments<'_>) -> Result<R, Failure> + 'static,
 {
-    library.raw_set(name, function(lua, body)?)
+    let function = lua.create_function(move |lua, Checked(values)| {
+        body(&Arguments { lua, values }).map_err(|failure| failure.raise(lua))
+    });
+    library.raw_set(name, function?)
 }
 
 /// Snippets run in a bare Lua, for the tests of the libraries.

@@ -104,11 +104,7 @@ impl<'a> Format<'a> {
                 }
                 self.align = align as usize;
             }
-            unknown => {
-                let mut text = b"invalid format option '".to_vec();
-                text.extend([unknown, b'\'']);
-                return Err(Failure::argument(1, text));
-            }
+            _ => return Err(Failure::argument(1, [b"invalid format option '".as_slice(), &[option], b"'"].concat())),
         }
         Ok(())
     }
@@ -267,20 +263,13 @@ fn part(data: &[u8], place: usize, size: usize) -> Result<&[u8], Failure> {
 
 /// The bytes of a float, whose option gave `part` this size.
 fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
-    let mut array = [0; N];
-    array.copy_from_slice(bytes);
-    array
+    bytes.try_into().expect("the part has the size of the float")
 }
 
 /// The length that `c0` takes off the results.
 fn previous_size(lua: &Lua, results: &mut Vec<Value>) -> Result<usize, Failure> {
-    let size = match results.last() {
-        None => None,
-        Some(value) => as_number(lua, value)?,
-    };
-    let size = size.ok_or_else(|| Failure::message("format 'c0' needs a previous size"))?;
-    results.pop();
-    Ok(to_u64(size) as usize)
+    let size = as_number(lua, &results.pop().unwrap_or(Value::Nil))?;
+    Ok(to_u64(size.ok_or_else(|| Failure::message("format 'c0' needs a previous size"))?) as usize)
 }
 
 /// An integer of 0 to 32 bytes, of which the last 64 bits count. The sign bit is that of the size modulo 64, as the

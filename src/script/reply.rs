@@ -138,7 +138,7 @@ impl Writer<'_> {
                     self.reply_for(text.len())?.bulk(text);
                 }
                 LUA_TNUMBER => self.reply_for(0)?.integer(to_i64(ffi::lua_tonumber(state, -1))),
-                ffi::LUA_TBOOLEAN if self.context.version() == RespVersion::V3 => {
+                ffi::LUA_TBOOLEAN if self.context.version.get() == RespVersion::V3 => {
                     self.reply_for(0)?.boolean(ffi::lua_toboolean(state, -1) != 0);
                 }
                 ffi::LUA_TBOOLEAN if ffi::lua_toboolean(state, -1) != 0 => self.reply_for(0)?.integer(1),

@@ -78,6 +78,7 @@ fn is_of_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-fn count_while(bytes: &[u8], holds: impl Fn(u8) -> bool) -> usize {
+/// How many bytes at the start `holds` is true for.
+pub(super) fn count_while(bytes: &[u8], holds: impl Fn(u8) -> bool) -> usize {
     bytes.iter().take_while(|byte| holds(**byte)).count()
 }

@@ -87,27 +87,21 @@ unsafe fn wrap(machine: *mut lua_State, field: &std::ffi::CStr) {
 }
 
 /// The bytes of one reply, read from the front.
-pub struct Incoming<'b> {
-    bytes: &'b [u8],
-}
+pub struct Incoming<'b>(pub &'b [u8]);
 
 impl<'b> Incoming<'b> {
-    pub fn new(bytes: &'b [u8]) -> Incoming<'b> {
-        Incoming { bytes }
-    }
-
     fn line(&mut self) -> Option<(u8, &'b [u8])> {
         // Lines are short: a call of `memchr` costs more.
-        let end = self.bytes.iter().position(|byte| *byte == b'\n')?;
-        let line = self.bytes[..end].strip_suffix(b"\r")?;
-        self.bytes = &self.bytes[end + 1..];
+        let end = self.0.iter().position(|byte| *byte == b'\n')?;
+        let line = self.0[..end].strip_suffix(b"\r")?;
+        self.0 = &self.0[end + 1..];
         line.split_first().map(|(kind, rest)| (*kind, rest))
     }
 
     /// The bytes of a string whose length is in `line`.
     fn take(&mut self, line: &[u8]) -> Option<&'b [u8]> {
-        let (taken, rest) = self.bytes.split_at_checked(usize::try_from(parse_i64(line)?).ok()?)?;
-        self.bytes = rest.strip_prefix(b"\r\n")?;
+        let (taken, rest) = self.0.split_at_checked(usize::try_from(parse_i64(line)?).ok()?)?;
+        self.0 = rest.strip_prefix(b"\r\n")?;
         (taken.len() <= PUSHED_BYTES_MAX).then_some(taken)
     }
 
@@ -149,7 +143,7 @@ impl<'b> Incoming<'b> {
     /// As for [`Incoming::push`].
     unsafe fn push_aggregate(&mut self, machine: *mut lua_State, kind: u8, count: i64) -> Option<()> {
         // An element takes three bytes at least.
-        let count_max = PUSHED_ELEMENTS_MAX.min(self.bytes.len() / 3);
+        let count_max = PUSHED_ELEMENTS_MAX.min(self.0.len() / 3);
         let count = c_int::try_from(count).ok().filter(|count| *count as usize <= count_max)?;
         let is_array = matches!(kind, b'*' | b'>');
         // SAFETY: there is room for the table, a key, and the next level. No key is nil, and a number that is a key is

@@ -6,7 +6,7 @@
 use std::ffi::c_int;
 
 use mlua::state::RawLua;
-use mlua::{FromLuaMulti, Lua, MultiValue, Value, ffi};
+use mlua::{FromLuaMulti, Lua, MultiValue, ffi};
 
 use super::values;
 use crate::base::number::format_double;
@@ -18,13 +18,6 @@ const BYTES_MAX: usize = 1 << 30;
 /// A request, or what is wrong with the arguments.
 pub struct Words(pub Result<ArgsBuf, &'static str>);
 
-/// One argument.
-enum Word<'a> {
-    Text(&'a [u8]),
-    Number(f64),
-    Other,
-}
-
 /// Appends the `count` values on top of the stack to `args`.
 ///
 /// # Errors
@@ -34,37 +27,27 @@ enum Word<'a> {
 /// The stack of `machine` has so many values.
 #[inline]
 pub unsafe fn read(machine: *mut ffi::lua_State, count: c_int, args: &mut ArgsBuf) -> Result<(), &'static str> {
-    // SAFETY: as above. Strings and numbers are read as what they are, which changes nothing and raises no errors.
-    let word = |place| unsafe {
-        match ffi::lua_type(machine, place) {
-            ffi::LUA_TSTRING => Word::Text(values::text_at(machine, place)),
-            ffi::LUA_TNUMBER => Word::Number(ffi::lua_tonumber(machine, place)),
-            _ => Word::Other,
-        }
-    };
-    // SAFETY: as above.
-    let end = unsafe { ffi::lua_gettop(machine) } + 1;
-    // From the bottom: negative places from -10,000 on have another meaning.
-    append((end - count..end).map(word), args)
-}
-
-#[inline]
-fn append<'a>(words: impl ExactSizeIterator<Item = Word<'a>>, args: &mut ArgsBuf) -> Result<(), &'static str> {
-    if words.len() == 0 {
+    if count == 0 {
         return Err("Please specify at least one argument for this redis lib call");
     }
     let mut total_bytes = 0usize;
-    for word in words {
-        match word {
-            Word::Text(bytes) => {
-                total_bytes += bytes.len();
-                if total_bytes > BYTES_MAX {
-                    return Err("Lua redis lib command arguments are too long");
+    // SAFETY: as above. Strings and numbers are read as what they are, which changes nothing and raises no errors.
+    unsafe {
+        let end = ffi::lua_gettop(machine) + 1;
+        // From the bottom: negative places from -10,000 on have another meaning.
+        for place in end - count..end {
+            match ffi::lua_type(machine, place) {
+                ffi::LUA_TSTRING => {
+                    let bytes = values::text_at(machine, place);
+                    total_bytes += bytes.len();
+                    if total_bytes > BYTES_MAX {
+                        return Err("Lua redis lib command arguments are too long");
+                    }
+                    args.push(bytes);
                 }
-                args.push(bytes);
+                ffi::LUA_TNUMBER => push_number(ffi::lua_tonumber(machine, place), args),
+                _ => return Err("Lua redis lib command arguments must be strings or integers"),
             }
-            Word::Number(number) => push_number(number, args),
-            Word::Other => return Err("Lua redis lib command arguments must be strings or integers"),
         }
     }
     Ok(())
@@ -84,16 +67,9 @@ fn push_number(number: f64, args: &mut ArgsBuf) {
 }
 
 impl FromLuaMulti for Words {
-    fn from_lua_multi(values: MultiValue, _: &Lua) -> mlua::Result<Words> {
-        let texts: Vec<_> = values.iter().map(|value| value.as_string().map(mlua::LuaString::as_bytes)).collect();
-        let words = values.iter().zip(&texts).map(|(value, text)| match (value, text) {
-            (_, Some(text)) => Word::Text(text),
-            (Value::Integer(number), _) => Word::Number(*number as f64),
-            (Value::Number(number), _) => Word::Number(*number),
-            _ => Word::Other,
-        });
-        let mut args = ArgsBuf::default();
-        Ok(Words(append(words, &mut args).map(|()| args)))
+    fn from_lua_multi(values: MultiValue, lua: &Lua) -> mlua::Result<Words> {
+        // SAFETY: the function leaves the values on the stack, where `from_stack_multi` reads them.
+        unsafe { lua.exec_raw(values, |_| ()) }
     }
 
     unsafe fn from_stack_multi(count: c_int, lua: &RawLua) -> mlua::Result<Words> {

@@ -23,7 +23,7 @@ use crate::engine::routing::{self, Standing};
 use crate::engine::spec::{CommandSpec, Flags, Group, Run as Where};
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf};
-use crate::script::{Command, FunctionFlags, Replication, Supply};
+use crate::script::{Command, FunctionFlags, Supply};
 
 /// After a command that has taken so long, the script ticks at once.
 const SLOW_COMMAND_NS: u64 = 100_000;
@@ -255,7 +255,7 @@ impl Run {
     /// # Errors
     /// The command needs other cores.
     pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Result<Supply, Interruption> {
-        let Command { ref args, version, replication, ref mut reply, ref mut was_slow } = *called;
+        let Command { ref args, version, is_muted, ref mut reply, ref mut was_slow } = *called;
         let begun_ns = core.stats.last_instant_ns;
         let args = args.as_args();
         let Some(command) = table().find_request(&args) else {
@@ -266,7 +266,6 @@ impl Run {
             Ok(slot) => slot,
             Err(halt) => return self.halt(core, command, called, halt),
         };
-        let is_muted = replication == Replication { to_file: false, to_replicas: false };
         core.scripting.has_muted_calls |= is_muted;
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
@@ -325,9 +324,8 @@ impl Run {
         if rules::is_stale(core) && !core.obeys() && !spec.flags.has(Flags::STALE) {
             return refused("Can not execute the command on a stale replica".to_owned());
         }
-        if let Err(text) = self.judge_rights(core, command, args).and_then(|()| self.judge_write(core, spec)) {
-            return refused(text);
-        }
+        self.judge_rights(core, command, args).map_err(Halt::Refused)?;
+        self.judge_write(core, spec).map_err(Halt::Refused)?;
         let is_full = self.lacks_memory && !self.allows_oom && !self.has_written() && !core.obeys();
         if is_full && spec.flags.has(Flags::DENYOOM) {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
@@ -497,12 +495,7 @@ const ELSEWHERE: &str = "This Redis command is not allowed from script: it conce
 fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
     let is_stale = rules::is_stale(core) && !core.obeys();
-    let Some(flags) = order.flags else {
-        return match is_stale {
-            true => Err(rules::STALE),
-            false => Ok(()),
-        };
-    };
+    let Some(flags) = order.flags else { return if is_stale { Err(rules::STALE) } else { Ok(()) } };
     if flags.has(FunctionFlags::NO_CLUSTER) && core.cluster.enabled {
         return text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }

@@ -1,7 +1,6 @@
 //! A command of a script that reports of all cores, as INFO does. The script has all keys, and runs on core 0. It is `parked`
 //! in the middle of that call until the other cores have answered.
 
-use crate::base::core_id::CoreId;
 use crate::engine::arguments::is_word;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
@@ -42,7 +41,7 @@ impl Question {
 pub(super) struct Detour {
     pub called: Box<Command>,
     pub question: Question,
-    shares: Vec<Option<Share>>,
+    pub shares: Vec<Option<Share>>,
 }
 
 impl Detour {
@@ -52,18 +51,6 @@ impl Detour {
         let caller = Caller { needs_all_keys: false, ..caller };
         let question = Question { number: core.scripting.questions_count, command, caller, args: called.args.clone() };
         Detour { called, question, shares: Vec::from([None]) }
-    }
-
-    /// The question goes to the first `count` cores.
-    pub fn expect_answers(&mut self, count: usize) {
-        self.shares.resize_with(count, || None);
-    }
-
-    /// Takes an answer, if it is to this question.
-    pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
-        if number == self.question.number {
-            self.shares[from.index()] = Some(share);
-        }
     }
 
     pub fn has_all_answers(&self) -> bool {

@@ -143,11 +143,9 @@ impl Scripting {
 
     /// What a script or function says of itself. `None`: nothing, or it is not known.
     fn said(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<FunctionFlags> {
-        let named = args.get(1).unwrap_or_default();
         match spec.name {
-            "eval" | "eval_ro" => Shebang::of_script(named).ok().and_then(|shebang| shebang.flags),
-            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?)?.profile.flags,
-            _ => self.libraries.find(named).map(|(_, facts)| facts.flags),
+            "eval" | "eval_ro" => Shebang::of_script(args.get(1)?).ok()?.flags,
+            _ => self.profile_of(spec, args)?.flags,
         }
     }
 

@@ -25,8 +25,7 @@ use crate::engine::loans;
 use crate::engine::spanning_units;
 use crate::engine::stalls::Stall;
 use crate::engine::table::table;
-use crate::resp::{Reply, ReplyBuffer, RespVersion};
-use crate::script::{Outcome, Supply};
+use crate::script::{Outcome, Supply, error_reply};
 
 /// How long the script goes on before the core looks after its clients.
 pub(super) const SLICE_US: u64 = 2_000;
@@ -90,11 +89,11 @@ impl Parked {
             return;
         }
         self.patience = Patience::Over;
-        let Running { name, is_function, begun_us, .. } = &self.running;
+        let Running { name, is_function, .. } = &self.running;
         tracing::warn!(
             "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} \
          command. Script name is: {}.",
-            now_us().saturating_sub(*begun_us) / 1000,
+            self.running.duration_ms(),
             if *is_function { "FUNCTION KILL" } else { "SCRIPT KILL" },
             String::from_utf8_lossy(name)
         );
@@ -195,15 +194,17 @@ impl Scripting {
 
     /// Takes a core's answer to the question with this number, if a script still waits for it.
     pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
-        if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()) {
-            detour.add_answer(from, number, share);
+        if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut())
+            && detour.question.number == number
+        {
+            detour.shares[from.index()] = Some(share);
         }
     }
 
     /// The question of this core's script goes to the first `count` cores.
     pub fn expect_answers(&mut self, count: usize) {
         if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()) {
-            detour.expect_answers(count);
+            detour.shares.resize_with(count, || None);
         }
     }
 
@@ -428,9 +429,7 @@ impl Core {
                     if !is_counted {
                         self.stats.error(&line);
                     }
-                    let mut reply = ReplyBuffer::new();
-                    Reply::new(&mut reply, RespVersion::V2).error(&line);
-                    reply
+                    error_reply(&line)
                 });
                 self.effects.push(Effect::Answer {
                     to: caller.client,

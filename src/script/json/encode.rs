@@ -179,7 +179,7 @@ fn put_key(key: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), 
 fn put_scalar(value: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
     match value {
         Item::String(bytes) => put_string(bytes, out)?,
-        Item::Number(number) => put_number(number, value, settings, out)?,
+        Item::Number(number) => put_number(number, settings, out)?,
         Item::Boolean(true) => out.extend_from_slice(b"true"),
         Item::Boolean(false) => out.extend_from_slice(b"false"),
         Item::Nil | Item::Null => out.extend_from_slice(b"null"),
@@ -188,22 +188,16 @@ fn put_scalar(value: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result
     if out.len() > RESULT_BYTES_MAX { Err(Failure::memory()) } else { Ok(()) }
 }
 
-fn put_number(number: f64, value: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
+fn put_number(number: f64, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
     match settings.encode_invalid_numbers {
-        _ if number.is_finite() => {}
-        InvalidNumbers::Refuse => return Err(cannot(value, "must not be NaN or Inf")),
-        InvalidNumbers::Null => {
-            out.extend_from_slice(b"null");
-            return Ok(());
+        InvalidNumbers::Refuse if !number.is_finite() => {
+            return Err(cannot(Item::Number(number), "must not be NaN or Inf"));
         }
+        InvalidNumbers::Null if !number.is_finite() => out.extend_from_slice(b"null"),
         // Its sign is not for a reader of JSON.
-        InvalidNumbers::Write if number.is_nan() => {
-            out.extend_from_slice(b"nan");
-            return Ok(());
-        }
-        InvalidNumbers::Write => {}
+        _ if number.is_nan() => out.extend_from_slice(b"nan"),
+        _ => number::write(number, settings.number_precision as usize, out),
     }
-    number::write(number, settings.number_precision as usize, out);
     Ok(())
 }
 

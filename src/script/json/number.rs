@@ -4,6 +4,9 @@
 
 use std::io::Write;
 
+use crate::base::number::split_sign;
+use crate::script::tokens::count_while;
+
 /// Appends a number as `%.{precision}g` does; `precision` is 1 to 14.
 pub fn write(number: f64, precision: usize, out: &mut Vec<u8>) {
     let exact = number as i64;
@@ -20,8 +23,7 @@ pub fn write(number: f64, precision: usize, out: &mut Vec<u8>) {
     } else if number.is_finite() {
         write_digits(number, precision, out);
     } else {
-        let sign: &[u8] = if number.is_sign_negative() { b"-" } else { b"" };
-        out.extend_from_slice(sign);
+        out.extend(number.is_sign_negative().then_some(b'-'));
         out.extend_from_slice(if number.is_nan() { b"nan" } else { b"inf" });
     }
 }
@@ -92,9 +94,7 @@ fn place_point(digits: &[u8], exponent: i32, precision: usize, out: &mut Vec<u8>
 
 /// The number at the start of `text` and how many bytes it takes, as `strtod` reads it; nothing where none stands.
 pub fn read(text: &[u8]) -> Option<(f64, usize)> {
-    let negative = text.first() == Some(&b'-');
-    let signed = usize::from(matches!(text.first(), Some(b'-' | b'+')));
-    let rest = &text[signed..];
+    let (negative, rest) = split_sign(text);
     let (number, len) = if starts_with_word(rest, b"inf") {
         (f64::INFINITY, if starts_with_word(rest, b"infinity") { 8 } else { 3 })
     } else if starts_with_word(rest, b"nan") {
@@ -104,7 +104,7 @@ pub fn read(text: &[u8]) -> Option<(f64, usize)> {
     } else {
         read_decimal(rest)?
     };
-    Some((if negative { -number } else { number }, signed + len))
+    Some((if negative { -number } else { number }, text.len() - rest.len() + len))
 }
 
 pub fn starts_with_word(text: &[u8], word: &[u8]) -> bool {
@@ -116,21 +116,17 @@ fn nan_payload(text: &[u8]) -> usize {
     if text.first() != Some(&b'(') {
         return 0;
     }
-    let len = 1 + count(&text[1..], |byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let len = 1 + count_while(&text[1..], |byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if text.get(len) == Some(&b')') { len + 1 } else { 0 }
-}
-
-fn count(text: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
-    text.iter().take_while(|&&byte| belongs(byte)).count()
 }
 
 /// Digits, perhaps with a point and an exponent; of an exponent without digits nothing is taken.
 fn read_decimal(text: &[u8]) -> Option<(f64, usize)> {
-    let whole = count(text, |byte| byte.is_ascii_digit());
+    let whole = count_while(text, |byte| byte.is_ascii_digit());
     let mut len = whole;
     let mut digits = whole;
     if text.get(len) == Some(&b'.') {
-        let fraction = count(&text[len + 1..], |byte| byte.is_ascii_digit());
+        let fraction = count_while(&text[len + 1..], |byte| byte.is_ascii_digit());
         digits += fraction;
         len += 1 + fraction;
     }
@@ -152,19 +148,11 @@ const EXPONENT_MAX: i64 = 1 << 50;
 
 /// The exponent that `mark` begins and its length.
 fn exponent(text: &[u8], mark: u8) -> Option<(i64, usize)> {
-    if text.first()?.to_ascii_lowercase() != mark {
-        return None;
-    }
-    let negative = text.get(1) == Some(&b'-');
-    let start = if matches!(text.get(1), Some(b'-' | b'+')) { 2 } else { 1 };
-    let len = count(&text[start..], |byte| byte.is_ascii_digit());
-    if len == 0 {
-        return None;
-    }
-    let value = text[start..start + len]
-        .iter()
-        .fold(0_i64, |value, digit| (value * 10 + i64::from(digit - b'0')).min(EXPONENT_MAX));
-    Some((if negative { -value } else { value }, start + len))
+    let (_, signed) = text.split_first().filter(|(first, _)| first.to_ascii_lowercase() == mark)?;
+    let (negative, rest) = split_sign(signed);
+    let digits = &rest[..count_while(rest, |byte| byte.is_ascii_digit())];
+    let value = digits.iter().fold(0_i64, |value, digit| (value * 10 + i64::from(digit - b'0')).min(EXPONENT_MAX));
+    (!digits.is_empty()).then_some((if negative { -value } else { value }, text.len() - rest.len() + digits.len()))
 }
 
 /// `0x`, digits with perhaps a point, perhaps `p` and a binary exponent. Nothing when no digit follows: then the zero

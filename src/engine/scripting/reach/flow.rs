@@ -20,8 +20,9 @@ const STEPS_MAX: usize = 1 << 22;
 const MAIN: usize = 0;
 
 /// What kind of source is read.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Source {
+    #[default]
     Script,
     Library,
 }
@@ -95,6 +96,7 @@ struct Function {
 }
 
 /// What the passes through one source have found. Variables and functions are numbered in the order of the source.
+#[derive(Default)]
 pub(super) struct Flow<'s> {
     source: Source,
     variables: Vec<Variable<'s>>,
@@ -119,20 +121,7 @@ pub(super) struct Flow<'s> {
 /// Passes and their result.
 impl<'s> Flow<'s> {
     pub fn new(source: Source) -> Flow<'s> {
-        Flow {
-            source,
-            variables: Vec::new(),
-            functions: vec![Function::default()],
-            variables_count: 0,
-            functions_count: 1,
-            current: MAIN,
-            registered: Vec::new(),
-            have_keys_escaped: false,
-            has_redis_escaped: false,
-            has_metatables: false,
-            has_changed: false,
-            steps_count: 0,
-        }
+        Flow { source, functions: vec![Function::default()], functions_count: 1, current: MAIN, ..Flow::default() }
     }
 
     pub fn begin_pass(&mut self) {

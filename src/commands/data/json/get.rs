@@ -1,6 +1,7 @@
 //! JSON.GET, JSON.MGET and JSON.RESP: values of a document as text, or as nested replies.
 
-use super::{PathText, REPLY_TOO_LARGE, bytes_max, check_reply_size, read, select, select_within, wrong_arity};
+use super::inspect::{Selected, null_or};
+use super::{PathText, REPLY_TOO_LARGE, bytes_max, check_reply_size, read, select, wrong_arity};
 use crate::base::hash::HashSet;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -11,16 +12,14 @@ use crate::keyspace::modules::json::{Json, Layout, Step};
 use crate::resp::{Args, Reply, RespVersion};
 
 /// How JSON.GET replies. Only RESP3 has a choice.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
-    #[default]
     Text,
     /// Scalars are replies of their types, and arrays and objects are text.
     ExpandScalars,
     Expand,
 }
 
-#[derive(Default)]
 struct Options<'a> {
     layout: Layout<'a>,
     format: Format,
@@ -29,7 +28,8 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(args: &Args<'a>, version: RespVersion) -> Result<Options<'a>, CommandError> {
-        let (mut options, mut words) = (Options::default(), args.iter().skip(2));
+        let mut options = Options { layout: Layout::COMPACT, format: Format::Text, paths: Vec::new() };
+        let mut words = args.iter().skip(2);
         while let Some(word) = words.next() {
             let mut value = || words.next().ok_or_else(|| wrong_arity(args));
             match word {
@@ -61,17 +61,10 @@ fn reply_bytes_max(bytes_max: usize, root: Json<'_>) -> usize {
 }
 
 /// Appends the one value of a legacy path, or else the array of all values.
-fn write_values(
-    layout: &Layout<'_>,
-    values: &[Json<'_>],
-    is_legacy: bool,
-    level: usize,
-    bytes_max: usize,
-    out: &mut Vec<u8>,
-) {
+fn write_values(layout: &Layout<'_>, values: &[Json<'_>], is_legacy: bool, level: usize, out: &mut Vec<u8>) {
     match values {
-        [value] if is_legacy => layout.write(*value, level, bytes_max, out),
-        _ => layout.write_array(values, level, bytes_max, out),
+        [value] if is_legacy => layout.write(*value, level, out),
+        _ => layout.write_array(values, level, out),
     }
 }
 
@@ -80,25 +73,24 @@ fn text_of(
     path: &Path<'_>,
     root: Json<'_>,
     layout: &Layout<'_>,
-    bytes_max: usize,
     budget: &mut Budget,
 ) -> Result<Option<Vec<u8>>, CommandError> {
     let selected;
     let values = if path.is_root() {
         &[root]
     } else {
-        selected = select_within(budget, path, root)?;
+        selected = select(budget, path, root)?;
         &selected[..]
     };
     if path.is_legacy && values.is_empty() {
         return Ok(None);
     }
-    check_reply_size(values, bytes_max)?;
+    check_reply_size(values, layout.bytes_max)?;
     let size_bytes: usize = values.iter().map(|value| value.size_bytes() + 1).sum();
     // The text of a packed value is longer than its size.
     let mut text = Vec::with_capacity(size_bytes + (size_bytes / 2).min(4096) + 2);
-    write_values(layout, values, path.is_legacy, 0, bytes_max, &mut text);
-    if text.len() > bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(Some(text)) }
+    write_values(layout, values, path.is_legacy, 0, &mut text);
+    if text.len() > layout.bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(Some(text)) }
 }
 
 /// JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]].
@@ -106,23 +98,20 @@ pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (options, limit) = (Options::parse(args, cx.reply.version())?, bytes_max(cx));
     let work_budget = cx.work_budget();
     let (root, reply) = read(cx, &args[1])?;
-    let Some(root) = root else {
-        reply.null();
-        return Ok(());
-    };
-    let bytes_max = reply_bytes_max(limit, root);
+    let Some(root) = root else { return null_or(reply, None) };
+    let layout = Layout { bytes_max: reply_bytes_max(limit, root), ..options.layout };
     let paths = if options.paths.is_empty() { &[PathText(b".")] } else { &options.paths[..] };
     if let Some(budget) = work_budget.filter(|_| paths.iter().any(|path| matches!(path.0, b"." | b"$"))) {
         budget.check(root.size_bytes())?;
     }
     match (paths, options.format) {
         ([path], Format::Text) => {
-            let text = text_of(&path.parse()?, root, &options.layout, bytes_max, &mut { Budget::BASE })?;
+            let text = text_of(&path.parse()?, root, &layout, &mut { Budget::BASE })?;
             reply.bulk_owned(text.ok_or_else(|| path.missing(""))?);
         }
-        (_, Format::Text) => reply.bulk_owned(text_of_several(paths, root, &options.layout, bytes_max)?),
+        (_, Format::Text) => reply.bulk_owned(text_of_several(paths, root, &layout)?),
         (_, format) => {
-            let lists = select_for_each(paths, root, usize::MAX, bytes_max)?;
+            let lists = select_for_each(paths, root, usize::MAX, layout.bytes_max)?;
             reply.array(lists.len());
             for (_, values) in lists {
                 reply.array(values.len());
@@ -152,24 +141,17 @@ fn select_for_each<'a, 'd>(
 }
 
 /// An object with a member for each path. Its values are arrays, unless all paths have the legacy syntax.
-fn text_of_several(
-    paths: &[PathText<'_>],
-    root: Json<'_>,
-    layout: &Layout<'_>,
-    bytes_max: usize,
-) -> Result<Vec<u8>, CommandError> {
+fn text_of_several(paths: &[PathText<'_>], root: Json<'_>, layout: &Layout<'_>) -> Result<Vec<u8>, CommandError> {
     let mut seen = HashSet::default();
     let paths: Vec<_> = paths.iter().copied().filter(|path| seen.insert(path.0)).collect();
     let is_legacy = paths.iter().all(|path| path.is_legacy());
-    let members = select_for_each(&paths, root, if is_legacy { 1 } else { usize::MAX }, bytes_max)?;
+    let members = select_for_each(&paths, root, if is_legacy { 1 } else { usize::MAX }, layout.bytes_max)?;
     if let Some((path, _)) = members.iter().find(|(_, values)| is_legacy && values.is_empty()) {
         return Err(PathText(path).missing_as_given(""));
     }
     let mut text = Vec::new();
-    layout.write_object(&members, bytes_max, &mut text, |values, out| {
-        write_values(layout, values, is_legacy, 1, bytes_max, out)
-    });
-    if text.len() > bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(text) }
+    layout.write_object(&members, &mut text, |values, out| write_values(layout, values, is_legacy, 1, out));
+    if text.len() > layout.bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(text) }
 }
 
 /// JSON.MGET key [key ...] path. A key without a document or without the value gives a null.
@@ -179,7 +161,8 @@ pub fn get_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     cx.reply.array(keys_count);
     for key in args.iter().skip(1).take(keys_count) {
         let root = read(cx, key).ok().and_then(|(root, _)| root);
-        let text = root.map(|root| text_of(&path, root, &Layout::default(), reply_bytes_max(limit, root), &mut budget));
+        let layout = |root| Layout { bytes_max: reply_bytes_max(limit, root), ..Layout::COMPACT };
+        let text = root.map(|root| text_of(&path, root, &layout(root), &mut budget));
         match text.transpose()?.flatten() {
             Some(text) => cx.reply.bulk_owned(text),
             None => cx.reply.null(),
@@ -243,18 +226,12 @@ fn reply_nested(reply: &mut Reply<'_>, value: Json<'_>) {
 pub fn resp(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (text, limit) = (PathText::at(args, 2), bytes_max(cx));
     let (root, reply) = read(cx, &args[1])?;
-    let Some(root) = root else {
-        reply.null();
-        return Ok(());
+    let Some(root) = root else { return null_or(reply, None) };
+    let selected = Selected::of(text, root)?;
+    check_reply_size(&selected.values, reply_bytes_max(limit, root))?;
+    let describe = |reply: &mut Reply<'_>, value: Json<'_>| {
+        reply_nested(reply, value);
+        Ok(true)
     };
-    let path = text.parse()?;
-    let values = select(&path, root)?;
-    check_reply_size(&values, reply_bytes_max(limit, root))?;
-    match path.is_legacy {
-        true if values.is_empty() => return Err(text.missing("")),
-        true => {}
-        false => reply.array(values.len()),
-    }
-    values.into_iter().for_each(|value| reply_nested(reply, value));
-    Ok(())
+    selected.reply_each(reply, describe, |_| Some(text.missing("")))
 }

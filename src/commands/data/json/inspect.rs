@@ -13,20 +13,20 @@ use crate::keyspace::modules::json::{Entries, Json};
 use crate::resp::{Args, Reply, RespVersion};
 
 /// The values that a path selects in a document.
-struct Selected<'d> {
-    values: Vec<Json<'d>>,
+pub struct Selected<'d> {
+    pub values: Vec<Json<'d>>,
     is_legacy: bool,
 }
 
 impl<'d> Selected<'d> {
-    fn of(text: PathText<'_>, root: Json<'d>) -> Result<Selected<'d>, CommandError> {
+    pub fn of(text: PathText<'_>, root: Json<'d>) -> Result<Selected<'d>, CommandError> {
         let path = text.parse()?;
-        Ok(Selected { values: select(&path, root)?, is_legacy: path.is_legacy })
+        Ok(Selected { values: select(&mut { Budget::BASE }, &path, root)?, is_legacy: path.is_legacy })
     }
 
     /// Replies for each value. `describe` does that, or returns false if the value has the wrong type. For a legacy path,
     /// `refusal` gives the error for such a value, or for none. Without an error, the reply is null.
-    fn reply_each(
+    pub fn reply_each(
         self,
         reply: &mut Reply<'_>,
         mut describe: impl FnMut(&mut Reply<'_>, Json<'d>) -> Result<bool, CommandError>,
@@ -59,7 +59,7 @@ impl<'d> Selected<'d> {
 }
 
 /// Replies with null, unless there is an error.
-fn null_or(reply: &mut Reply<'_>, error: Option<CommandError>) -> CommandResult {
+pub fn null_or(reply: &mut Reply<'_>, error: Option<CommandError>) -> CommandResult {
     error.map_or(Ok(()), Err)?;
     reply.null();
     Ok(())
@@ -175,18 +175,15 @@ pub fn array_index(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// JSON.DEBUG MEMORY key [path].
 pub fn memory(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (text, (root, reply)) = (PathText::at(args, 3), read(cx, &args[2])?);
-    match root {
-        Some(root) => {
-            return Selected::of(text, root)?.reply_numbers(
-                reply,
-                |value| Some(value.memory_bytes()),
-                |_| Some(text.missing("")),
-            );
+    let Some(root) = root else {
+        if text.is_legacy() {
+            reply.integer(0)
+        } else {
+            reply.array(0)
         }
-        None if text.is_legacy() => reply.integer(0),
-        None => reply.array(0),
-    }
-    Ok(())
+        return Ok(());
+    };
+    Selected::of(text, root)?.reply_numbers(reply, |value| Some(value.memory_bytes()), |_| Some(text.missing("")))
 }
 
 /// JSON.DEBUG HELP.

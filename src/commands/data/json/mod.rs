@@ -129,14 +129,8 @@ fn read<'c, 'r>(
     Ok((document.map(Document::view), &mut cx.reply))
 }
 
-/// The values that a path selects for a command that reads one document.
-fn select<'d>(path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
-    let mut budget = Budget::BASE;
-    select_within(&mut budget, path, root)
-}
-
-/// The same for one of several documents, which share a budget.
-fn select_within<'d>(budget: &mut Budget, path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
+/// The values that a path selects for a command that reads. Its documents share the budget.
+fn select<'d>(budget: &mut Budget, path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
     budget.allow_for(root);
     Ok(path.values(root, budget)?)
 }

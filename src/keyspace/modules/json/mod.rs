@@ -203,10 +203,6 @@ impl ModuleType for Document {
         printer::write_part(self, place, 0, end, out)
     }
 
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
-    }
-
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
         let mut fields = Fields(fields.iter());
         let text_bytes = fields.blob()?;

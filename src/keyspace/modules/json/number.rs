@@ -19,11 +19,6 @@ impl Number {
         Number::Integer(if digits.len() < text.len() { -magnitude } else { magnitude })
     }
 
-    /// The result is infinite for a text that is out of range.
-    pub(super) fn of_float_text(text: &[u8]) -> Number {
-        Number::Float(parse_float(text))
-    }
-
     pub fn to_f64(self) -> f64 {
         match self {
             Number::Integer(integer) => integer as f64,
@@ -59,7 +54,7 @@ impl From<Number> for Document {
     }
 }
 
-/// Reads a number in the syntax of JSON.
+/// Reads a number in the syntax of JSON. The result is infinite for a text that is out of range.
 pub(super) fn parse_float(text: &[u8]) -> f64 {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::INFINITY)
 }

@@ -16,7 +16,7 @@ impl Json<'_> {
     pub fn write(self, out: &mut Vec<u8>) {
         match self {
             Json::Array(Entries::Large(_)) | Json::Object(Entries::Large(_)) => {
-                Layout::default().write(self, 0, usize::MAX, out);
+                Layout::COMPACT.write(self, 0, out);
             }
             value => write_packed(value, out),
         }
@@ -126,23 +126,28 @@ fn brackets(is_object: bool) -> [u8; 2] {
     if is_object { *b"{}" } else { *b"[]" }
 }
 
-/// The white space of JSON.GET. The default has none.
-#[derive(Clone, Copy, Debug, Default)]
+/// The white space of JSON.GET, and the limit of its text.
+#[derive(Clone, Copy, Debug)]
 pub struct Layout<'a> {
     /// Once for each level, at the beginning of a line.
     pub indent: &'a [u8],
     pub newline: &'a [u8],
     /// Behind a colon.
     pub space: &'a [u8],
+    /// Writing stops somewhere once the output has more bytes.
+    pub bytes_max: usize,
 }
 
 impl Layout<'_> {
+    /// No white space and no limit.
+    pub const COMPACT: Self = Layout { indent: &[], newline: &[], space: &[], bytes_max: usize::MAX };
+
     fn is_compact(&self) -> bool {
         self.indent.is_empty() && self.newline.is_empty() && self.space.is_empty()
     }
 
     /// Appends a value that `level` others enclose. Stops somewhere once `out` has more than `bytes_max`.
-    pub fn write(&self, value: Json<'_>, level: usize, bytes_max: usize, out: &mut Vec<u8>) {
+    pub fn write(&self, value: Json<'_>, level: usize, out: &mut Vec<u8>) {
         let is_object = match value {
             Json::Array(Entries::Packed { .. }) | Json::Object(Entries::Packed { .. }) if self.is_compact() => {
                 return write_packed(value, out);
@@ -155,33 +160,23 @@ impl Layout<'_> {
             Step::Name(name) => (name.0, child),
             Step::Index(_) => (&[][..], child),
         });
-        self.write_list(is_object, entries, level, bytes_max, out, |child, out| {
-            self.write(child, level + 1, bytes_max, out)
-        });
+        self.write_list(is_object, entries, level, out, |child, out| self.write(child, level + 1, out));
     }
 
     /// Appends an array of values, like [`Layout::write`].
-    pub fn write_array(&self, values: &[Json<'_>], level: usize, bytes_max: usize, out: &mut Vec<u8>) {
+    pub fn write_array(&self, values: &[Json<'_>], level: usize, out: &mut Vec<u8>) {
         let entries = values.iter().map(|value| (&[][..], *value));
-        self.write_list(false, entries, level, bytes_max, out, |value, out| {
-            self.write(value, level + 1, bytes_max, out)
-        });
+        self.write_list(false, entries, level, out, |value, out| self.write(value, level + 1, out));
     }
 
     /// Appends an object from unescaped names, and from what `write` makes of the item beside each.
-    pub fn write_object<T>(
-        &self,
-        members: &[(&[u8], T)],
-        bytes_max: usize,
-        out: &mut Vec<u8>,
-        write: impl FnMut(&T, &mut Vec<u8>),
-    ) {
+    pub fn write_object<T>(&self, members: &[(&[u8], T)], out: &mut Vec<u8>, write: impl FnMut(&T, &mut Vec<u8>)) {
         let escaped = |name: &[u8]| {
             let mut escaped = Vec::new();
             super::strings::push_escaped(name, &mut escaped);
             escaped
         };
-        self.write_list(true, members.iter().map(|(name, item)| (escaped(name), item)), 0, bytes_max, out, write);
+        self.write_list(true, members.iter().map(|(name, item)| (escaped(name), item)), 0, out, write);
     }
 
     fn write_list<T>(
@@ -189,18 +184,17 @@ impl Layout<'_> {
         is_object: bool,
         entries: impl Iterator<Item = (impl AsRef<[u8]>, T)>,
         level: usize,
-        bytes_max: usize,
         out: &mut Vec<u8>,
         mut write: impl FnMut(T, &mut Vec<u8>),
     ) {
         let ([open, close], mut is_empty) = (brackets(is_object), true);
         out.push(open);
         for (name, item) in entries {
-            if out.len() > bytes_max {
+            if out.len() > self.bytes_max {
                 return;
             }
             out.extend((!std::mem::take(&mut is_empty)).then_some(b','));
-            self.begin_line(level + 1, bytes_max, out);
+            self.begin_line(level + 1, out);
             if is_object {
                 write_string(name.as_ref(), out);
                 out.push(b':');
@@ -209,18 +203,16 @@ impl Layout<'_> {
             write(item, out);
         }
         if !is_empty {
-            self.begin_line(level, bytes_max, out);
+            self.begin_line(level, out);
         }
         out.push(close);
     }
 
     #[inline]
-    fn begin_line(&self, level: usize, bytes_max: usize, out: &mut Vec<u8>) {
-        for piece in [self.newline]
-            .into_iter()
-            .chain(std::iter::repeat_n(self.indent, if self.indent.is_empty() { 0 } else { level }))
-        {
-            if !piece.is_empty() && out.len() <= bytes_max {
+    fn begin_line(&self, level: usize, out: &mut Vec<u8>) {
+        let indents = std::iter::repeat_n(self.indent, if self.indent.is_empty() { 0 } else { level });
+        for piece in [self.newline].into_iter().chain(indents) {
+            if !piece.is_empty() && out.len() <= self.bytes_max {
                 out.extend_from_slice(piece);
             }
         }

@@ -1,6 +1,7 @@
 //! Borrowed values, the same for both forms of a document.
 
 use super::container::{Container, Content, Run};
+use super::number::parse_float;
 use super::{Number, Step, Text, packed};
 
 /// A JSON value where it lies.
@@ -41,7 +42,7 @@ impl<'a> Json<'a> {
     pub fn number(self) -> Option<Number> {
         match self {
             Json::Integer(text) => Some(Number::of_integer_text(text)),
-            Json::Float(text) => Some(Number::of_float_text(text)),
+            Json::Float(text) => Some(Number::Float(parse_float(text))),
             _ => None,
         }
     }

@@ -40,7 +40,7 @@ pub(super) enum Flavor {
 }
 
 #[derive(Debug)]
-struct Compiled {
+pub(super) struct Compiled {
     /// Takes a few instructions for each byte, but gives up on some patterns and texts.
     fast: Option<(DFA, dfa::Cache)>,
     /// Always gets through. A search is charged with its cost.
@@ -59,12 +59,7 @@ impl Compiled {
 }
 
 /// The patterns that were used last. `None` stands for an invalid one.
-#[derive(Debug)]
-pub(super) struct Patterns(Vec<(Vec<u8>, Flavor, Option<Compiled>)>);
-
-impl Patterns {
-    pub const NONE: Patterns = Patterns(Vec::new());
-}
+pub(super) type Patterns = Vec<(Vec<u8>, Flavor, Option<Compiled>)>;
 
 /// Whether a text matches a pattern.
 ///
@@ -77,16 +72,16 @@ pub(super) fn is_match(
     budget: &mut Budget,
 ) -> Result<bool, Exhausted> {
     budget.spend(pattern.0.len() / 32)?;
-    let known = budget.patterns.0.iter().position(|(text, own, _)| text == pattern.0 && *own == flavor);
+    let known = budget.patterns.iter().position(|(text, own, _)| text == pattern.0 && *own == flavor);
     if known.is_none() {
         let compiled = compile(&pattern.unescaped(), flavor, budget)?;
-        budget.patterns.0.truncate(KEPT_MAX - 1);
-        budget.patterns.0.push((pattern.0.to_vec(), flavor, compiled));
+        budget.patterns.truncate(KEPT_MAX - 1);
+        budget.patterns.push((pattern.0.to_vec(), flavor, compiled));
     }
-    let index = known.unwrap_or(budget.patterns.0.len() - 1);
-    let steps_per_byte = budget.patterns.0[index].2.as_ref().map_or(0, |compiled| compiled.steps_per_byte);
+    let index = known.unwrap_or(budget.patterns.len() - 1);
+    let steps_per_byte = budget.patterns[index].2.as_ref().map_or(0, |compiled| compiled.steps_per_byte);
     budget.spend((subject.0.len() + 1).saturating_mul(steps_per_byte))?;
-    Ok(budget.patterns.0[index].2.as_mut().is_some_and(|compiled| compiled.is_match(&subject.unescaped())))
+    Ok(budget.patterns[index].2.as_mut().is_some_and(|compiled| compiled.is_match(&subject.unescaped())))
 }
 
 fn compile(pattern: &[u8], flavor: Flavor, budget: &mut Budget) -> Result<Option<Compiled>, Exhausted> {

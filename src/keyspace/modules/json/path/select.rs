@@ -18,10 +18,10 @@ pub struct Exhausted;
 
 impl Budget {
     /// For commands that have passed the limit before, in a file or on a primary.
-    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, patterns: Patterns::NONE };
+    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, patterns: Vec::new() };
 
     /// The budget before any document is known.
-    pub const BASE: Budget = Budget { steps: 4_000_000, patterns: Patterns::NONE };
+    pub const BASE: Budget = Budget { steps: 4_000_000, patterns: Vec::new() };
 
     /// Adds what a document is worth, so that a path can go through all of it several times.
     pub fn allow_for(&mut self, document: Json<'_>) {
@@ -113,12 +113,7 @@ impl Path<'_> {
     ///
     /// # Errors
     /// That takes more work than `budget` has.
-    pub fn locate<'d>(
-        &self,
-        root: Json<'d>,
-        budget: &mut Budget,
-        visit: &mut dyn FnMut(Json<'d>, Location<'_>) -> bool,
-    ) -> Result<(), Exhausted> {
+    pub fn locate<'d>(&self, root: Json<'d>, budget: &mut Budget, visit: Visitor<'_, 'd>) -> Result<(), Exhausted> {
         self.walk(&self.segments, root, budget, Some(Vec::new()), visit)
     }
 
@@ -130,7 +125,7 @@ impl Path<'_> {
         &self,
         root: Json<'d>,
         budget: &mut Budget,
-        visit: &mut dyn FnMut(Json<'d>, Location<'_>) -> bool,
+        visit: Visitor<'_, 'd>,
     ) -> Result<(), Exhausted> {
         self.walk(&self.segments[..self.segments.len().saturating_sub(1)], root, budget, Some(Vec::new()), visit)
     }

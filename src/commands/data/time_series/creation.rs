@@ -38,15 +38,13 @@ pub fn alter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (settings, labels) = parse_options(cx, "ts.alter", &args.skip(2), old.clone().unwrap_or(defaults(cx.config)))?;
     if is_only_on_primary(cx, key) {
         store(cx, key, settings, labels.unwrap_or_default());
-        notify(cx, "ts.alter", key.bytes);
-        cx.reply.ok();
-        return Ok(());
+    } else {
+        let settings = Settings { encoding: old?.encoding, ..settings };
+        let mut entry = cx.keyspace.write(cx.db(), key);
+        entry.collection_mut::<TimeSeries>().ok().flatten().ok_or(OTHER_TYPE)?.set_settings(settings);
+        labels.into_iter().for_each(|labels| entry.set_labels(labels));
+        entry.commit(1);
     }
-    let settings = Settings { encoding: old?.encoding, ..settings };
-    let mut entry = cx.keyspace.write(cx.db(), key);
-    entry.collection_mut::<TimeSeries>().ok().flatten().ok_or(OTHER_TYPE)?.set_settings(settings);
-    labels.into_iter().for_each(|labels| entry.set_labels(labels));
-    entry.commit(1);
     notify(cx, "ts.alter", key.bytes);
     cx.reply.ok();
     Ok(())
@@ -82,8 +80,7 @@ pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, 
 
 /// Creates an empty series with the default options, and records that. The key must be free.
 pub fn create_default(cx: &mut DataContext<'_>, key: Key<'_>) {
-    let settings = defaults(cx.config);
-    store(cx, key, settings, Labels::default());
+    store(cx, key, defaults(cx.config), Labels::default());
 }
 
 /// Reads the policy behind the word `option`, if that is among the words.

@@ -71,10 +71,7 @@ pub fn delete_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     for (own, other, event) in [(source, destination, "ts.deleterule:src"), (destination, source, "ts.deleterule:dest")]
     {
-        edit(cx, own, &mut |series| {
-            series.unlink(other.bytes);
-            true
-        });
+        edit_always(cx, own, &mut |series| series.unlink(other.bytes));
         notify(cx, event, own.bytes);
     }
     cx.reply.ok();
@@ -89,14 +86,8 @@ pub fn link(cx: &mut DataContext<'_>, source: Key<'_>, rule: Rule) {
     words.extend(aggregation.split(' ').map(str::as_bytes));
     cx.journal_as(&words);
     cx.keyspace.note_link(source.slot, &rule.destination);
-    edit(cx, Key::new(&rule.destination), &mut |series| {
-        series.set_source(source.bytes);
-        true
-    });
-    edit(cx, source, &mut |series| {
-        series.add_rule(rule.clone());
-        true
-    });
+    edit_always(cx, Key::new(&rule.destination), &mut |series| series.set_source(source.bytes));
+    edit_always(cx, source, &mut |series| series.add_rule(rule.clone()));
 }
 
 /// Applies what the rules of `source` have computed to those destinations whose rules are in force.
@@ -110,10 +101,7 @@ pub fn deliver(cx: &mut DataContext<'_>, source: Key<'_>, updates: Vec<Update>) 
         if let Change::Reopen(time) = change
             && let Some(value) = existing(cx, destination).ok().and_then(|series| series.value_at(time))
         {
-            edit(cx, source, &mut |series| {
-                series.resume_rule(destination.bytes, value);
-                true
-            });
+            edit_always(cx, source, &mut |series| series.resume_rule(destination.bytes, value));
         }
         if edit(cx, destination, &mut |series| series.apply(change))
             && matches!(change, Change::Put(_) | Change::Amend(..))
@@ -167,10 +155,9 @@ pub fn follow_rename(cx: &mut DataContext<'_>, from: Key<'_>, to: Key<'_>) {
         let is_at_hand = from.slot == other.slot || from.slot != to.slot;
         if is_at_hand && other.bytes != to.bytes && existing(cx, other).is_ok_and(points_back) {
             cx.keyspace.note_link(to.slot, &name);
-            edit(cx, other, &mut |series| {
+            edit_always(cx, other, &mut |series| {
                 series.unlink(to.bytes);
                 series.follow_rename(from.bytes, to.bytes);
-                true
             });
         } else {
             unlink_quietly(cx, to, &name);
@@ -204,6 +191,14 @@ fn forget_ended_links(cx: &mut DataContext<'_>, key: Key<'_>) {
             unlink_quietly(cx, key, &name);
         }
     }
+}
+
+/// Like [`edit`], for a change that always counts.
+fn edit_always(cx: &mut DataContext<'_>, key: Key<'_>, change: &mut dyn FnMut(&mut TimeSeries)) {
+    edit(cx, key, &mut |series| {
+        change(series);
+        true
+    });
 }
 
 /// For a series whose change the running command counts anyway.

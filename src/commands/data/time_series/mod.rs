@@ -16,7 +16,7 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::modules::time_series::{Limits, Refusal, TimeSeries};
+use crate::keyspace::modules::time_series::{Direction, Limits, Refusal, TimeSeries};
 use crate::keyspace::{Key, Lookup, Value};
 
 const NO_KEY: CommandError = CommandError::text_static("ERR TSDB: the key does not exist");
@@ -88,7 +88,7 @@ const RANGE: CommandSpec = CommandSpec {
     complexity: "O(N) in the number of samples between the times",
     syntax: "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE <lowest highest>] \
         [COUNT count] [ALIGN alignment] [AGGREGATION <aggregators bucket>] [BUCKETTIMESTAMP edge] [EMPTY]",
-    run: Run::OnKeys(reads::range),
+    run: Run::OnKeys(|cx, args| reads::range(cx, args, "ts.range", Direction::Forward)),
     ..GET
 };
 
@@ -123,7 +123,7 @@ const INCRBY: CommandSpec = CommandSpec {
     summary: "Adds a sample whose value is higher than the newest by a number.",
     syntax: "key value [TIMESTAMP timestamp] [RETENTION milliseconds] [ENCODING encoding] [CHUNK_SIZE size] \
         [DUPLICATE_POLICY policy] [IGNORE <duration difference>] [LABELS <label value> [<label value> ...]]",
-    run: Run::OnKeys(writes::increment),
+    run: Run::OnKeys(|cx, args| writes::add_to_newest(cx, args, "ts.incrby", 1.0)),
     ..ADD
 };
 
@@ -162,7 +162,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "ts.revrange",
         summary: "Returns a range of a time series, the newest sample first.",
-        run: Run::OnKeys(reads::reverse_range),
+        run: Run::OnKeys(|cx, args| reads::range(cx, args, "ts.revrange", Direction::Backward)),
         ..RANGE
     },
     CommandSpec {
@@ -185,7 +185,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "ts.decrby",
         summary: "Adds a sample whose value is lower than the newest by a number.",
-        run: Run::OnKeys(writes::decrement),
+        run: Run::OnKeys(|cx, args| writes::add_to_newest(cx, args, "ts.decrby", -1.0)),
         ..INCRBY
     },
     CommandSpec {

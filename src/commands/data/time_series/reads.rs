@@ -7,9 +7,10 @@ use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::Key;
 use crate::keyspace::modules::time_series::{
-    Direction, Rule, Sample, TimeSeries, parse_range, write_labels, write_newest, write_range, wrong_arity,
+    Direction, Rule, Sample, TimeSeries, begin_entries, begin_entry, parse_range, write_labels, write_newest,
+    write_range, wrong_arity,
 };
-use crate::resp::{Args, Reply, RespVersion};
+use crate::resp::{Args, Reply};
 
 /// TS.GET key [LATEST].
 pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -25,16 +26,6 @@ pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     write_newest(latest.or(newest), &mut cx.reply);
     Ok(())
-}
-
-/// TS.RANGE key from to [option ...].
-pub fn range(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    read_range(cx, args, "ts.range", Direction::Forward)
-}
-
-/// TS.REVRANGE key from to [option ...].
-pub fn reverse_range(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    read_range(cx, args, "ts.revrange", Direction::Backward)
 }
 
 /// TS.INFO key [DEBUG].
@@ -80,7 +71,8 @@ pub fn info(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-fn read_range(cx: &mut DataContext<'_>, args: &Args<'_>, command: &str, direction: Direction) -> CommandResult {
+/// TS.RANGE key from to [option ...], and TS.REVRANGE.
+pub fn range(cx: &mut DataContext<'_>, args: &Args<'_>, command: &str, direction: Direction) -> CommandResult {
     let key = cx.key(&args[1]);
     // A wrong key is reported before wrong options.
     let query = parse_range(command, &args.skip(2), direction)
@@ -108,20 +100,9 @@ fn named<'r, 'b>(reply: &'r mut Reply<'b>, name: &str) -> &'r mut Reply<'b> {
 }
 
 fn write_rules(rules: &[Rule], reply: &mut Reply<'_>) {
-    let is_map = reply.version() != RespVersion::V2;
-    if is_map {
-        reply.map(rules.len())
-    } else {
-        reply.array(rules.len())
-    }
+    begin_entries(rules.len(), reply);
     for rule in rules {
-        if is_map {
-            reply.bulk(&rule.destination);
-            reply.array(3);
-        } else {
-            reply.array(4);
-            reply.bulk(&rule.destination);
-        }
+        begin_entry(&rule.destination, 3, 0, reply);
         reply.integer(rule.grid.bucket_ms);
         reply.simple(&rule.aggregator.name().to_uppercase());
         reply.integer(rule.grid.alignment_ms);

@@ -78,16 +78,6 @@ pub fn add_many(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// TS.INCRBY key number [TIMESTAMP time] [option ...].
-pub fn increment(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    add_to_newest(cx, args, "ts.incrby", 1.0)
-}
-
-/// TS.DECRBY key number [TIMESTAMP time] [option ...].
-pub fn decrement(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    add_to_newest(cx, args, "ts.decrby", -1.0)
-}
-
 /// TS.DEL key from to. Replies how many samples it has removed.
 pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     const UNKNOWN_BUCKET: CommandError = CommandError::text_static(
@@ -113,7 +103,8 @@ pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-fn add_to_newest(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str, sign: f64) -> CommandResult {
+/// TS.INCRBY key number [TIMESTAMP time] [option ...], and TS.DECRBY, whose `sign` is -1.
+pub fn add_to_newest(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str, sign: f64) -> CommandResult {
     const BAD_NUMBER: CommandError = CommandError::text_static("ERR TSDB: invalid increase/decrease value");
     const TOO_EARLY: CommandError =
         CommandError::text_static("TSDB: timestamp must be equal to or higher than the maximum existing timestamp");

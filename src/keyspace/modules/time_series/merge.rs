@@ -5,9 +5,10 @@ use std::collections::BinaryHeap;
 
 use super::aggregation::Summary;
 use super::labels::Pairs;
+use super::packing::plain_samples;
 use super::query::ShownLabels;
 use super::range::put_row;
-use super::replies::{write_labels, write_newest, write_rows};
+use super::replies::{begin_entries, begin_entry, write_labels, write_newest, write_rows};
 use super::{Direction, Query, QueryKind, RangeQuery, Refusal, Sample};
 use crate::base::steps::pause;
 use crate::config::time_series::Aggregator;
@@ -168,21 +169,6 @@ async fn groups_of<'a>(records: &'a [&'a Record<'a>], pace: &mut Pace) -> Vec<&'
     groups
 }
 
-fn begin_entries(count: usize, reply: &mut Reply<'_>) {
-    if reply.version() == RespVersion::V2 { reply.array(count) } else { reply.map(count) }
-}
-
-/// Writes the name of an entry. In RESP2, labels and samples follow. In RESP3, `facts_count` maps stand between those.
-fn begin_entry(name: &[u8], facts_count: usize, reply: &mut Reply<'_>) {
-    if reply.version() == RespVersion::V2 {
-        reply.array(3);
-        reply.bulk(name);
-    } else {
-        reply.bulk(name);
-        reply.array(2 + facts_count);
-    }
-}
-
 /// Writes a map with one list, which only RESP3 has.
 fn write_fact(name: &str, words: &[&[u8]], reply: &mut Reply<'_>) {
     if reply.version() != RespVersion::V2 {
@@ -211,7 +197,7 @@ async fn write_series(query: &Query, record: &Record<'_>, reply: &mut Reply<'_>)
     if query.kind == QueryKind::Keys {
         return reply.bulk(record.key);
     }
-    begin_entry(record.key, (query.kind != QueryKind::Newest).into(), reply);
+    begin_entry(record.key, 2, (query.kind != QueryKind::Newest).into(), reply);
     write_shown_labels(&query.shown_labels, &record.labels.collect::<Vec<_>>(), reply);
     if query.kind == QueryKind::Newest {
         return write_newest(first_row(record.rows), reply);
@@ -244,7 +230,7 @@ async fn write_group(
         sources.pop();
     }
     let labels = [(label, value), (b"__reducer__", reducer.name().as_bytes()), (b"__source__", &sources)];
-    begin_entry(&[label, value].join(&b'='), 2, reply);
+    begin_entry(&[label, value].join(&b'='), 2, 2, reply);
     write_shown_labels(&query.shown_labels, if shows_only_own { &labels[..1] } else { &labels }, reply);
     write_fact("reducers", &[reducer.name().as_bytes()], reply);
     if has_facts {
@@ -292,6 +278,5 @@ async fn reduce(range: &RangeQuery, reducer: Aggregator, members: &[&Record<'_>]
 }
 
 fn first_row(rows: &[u8]) -> Option<Sample> {
-    let [time, value] = rows.as_chunks().0.first_chunk()?;
-    Some(Sample { time: i64::from_le_bytes(*time), value: f64::from_le_bytes(*value) })
+    plain_samples(rows).next()
 }

@@ -40,8 +40,8 @@ pub use merge::write_merged;
 pub use query::{
     Query, QueryKind, accepted_value, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity,
 };
-pub use range::{EMPTY_BUCKETS_MAX, RangeQuery};
-pub use replies::{write_labels, write_newest, write_range};
+pub use range::RangeQuery;
+pub use replies::{begin_entries, begin_entry, write_labels, write_newest, write_range};
 pub use rules::{Change, Rule, Update};
 pub use samples::{Direction, PartInfo, Sample};
 pub use selection::Selection;
@@ -412,10 +412,6 @@ impl ModuleType for Box<TimeSeries> {
 
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
         stored::write_blob(self, number, place, end, out)
-    }
-
-    fn next_chunk(&self, _: usize) -> Option<(usize, Vec<u8>)> {
-        None
     }
 
     fn record_loader(version: u16) -> Option<Box<dyn RecordLoader>> {

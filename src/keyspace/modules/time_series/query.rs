@@ -47,10 +47,6 @@ impl QueryKind {
     pub fn command(self) -> &'static str {
         QueryKind::NAMES[self as usize].1
     }
-
-    fn wrong_arity(self) -> Refusal {
-        wrong_arity(self.command())
-    }
 }
 
 /// A request for the series with certain labels.
@@ -92,7 +88,7 @@ impl Query {
         let (range, shown_labels, filters, grouping) = match kind {
             QueryKind::Keys => (newest_only(false), ShownLabels::None, parse_filters(&args.skip(1))?, None),
             QueryKind::Newest => {
-                let at = find_word(args, 1, "FILTER").ok_or_else(|| kind.wrong_arity())?;
+                let at = find_word(args, 1, "FILTER").ok_or_else(|| wrong_arity(kind.command()))?;
                 let options = args.range(0..at);
                 let range = newest_only(find_word(&options, 1, "LATEST").is_some());
                 (range, parse_shown_labels(&options)?, parse_filters(&args.skip(at + 1))?, None)
@@ -104,7 +100,7 @@ impl Query {
 
     fn parse_ranges(kind: QueryKind, args: &Args<'_>) -> Result<Query, Refusal> {
         if args.len() < 4 {
-            return Err(kind.wrong_arity());
+            return Err(wrong_arity(kind.command()));
         }
         let filter_at = find_word(args, 3, "FILTER");
         let options = args.range(0..filter_at.unwrap_or(args.len()));
@@ -352,7 +348,7 @@ fn parse_filters(words: &Args<'_>) -> Result<Vec<Filter>, Refusal> {
 /// Reads `GROUPBY label REDUCE reducer`, which must end the request.
 fn parse_grouping(kind: QueryKind, words: &Args<'_>) -> Result<(Vec<u8>, Aggregator), Refusal> {
     if words.len() != 4 || find_word(words, 2, "REDUCE") != Some(2) {
-        return Err(kind.wrong_arity());
+        return Err(wrong_arity(kind.command()));
     }
     match Aggregator::named(&words[3]) {
         None | Some(Aggregator::First | Aggregator::Last | Aggregator::TimeWeightedAverage) => {

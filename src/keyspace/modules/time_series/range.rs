@@ -7,7 +7,7 @@ use super::{Direction, Refusal, Sample, TimeSeries};
 use crate::config::time_series::Aggregator;
 
 /// The most empty buckets that EMPTY may add to the range of one series.
-pub const EMPTY_BUCKETS_MAX: u64 = 1_000_000;
+const EMPTY_BUCKETS_MAX: u64 = 1_000_000;
 
 /// The options of TS.RANGE.
 #[derive(Clone, Debug)]

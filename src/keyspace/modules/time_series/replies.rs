@@ -1,6 +1,7 @@
 //! Writes samples and labels as Redis does. A value is a double in RESP3, and a simple string in RESP2.
 
-use super::range::{RangeReader, put_row};
+use super::packing::plain_bytes;
+use super::range::RangeReader;
 use super::{RangeQuery, Refusal, Sample, TimeSeries};
 use crate::base::number::{format_double_resp3, format_i64};
 use crate::base::steps::pause;
@@ -42,21 +43,31 @@ pub async fn write_range(
 /// Writes one sample, or an empty array.
 pub fn write_newest(sample: Option<Sample>, reply: &mut Reply<'_>) {
     let Some(sample) = sample else { return reply.array(0) };
-    let mut row = Vec::with_capacity(size_of::<Sample>());
-    put_row(sample, &mut row);
+    let row = plain_bytes(&[sample]);
     write_some_rows(&row, row.len(), reply);
+}
+
+/// Begins named entries: a map in RESP3, and an array of arrays in RESP2.
+pub fn begin_entries(count: usize, reply: &mut Reply<'_>) {
+    if reply.version() == RespVersion::V2 { reply.array(count) } else { reply.map(count) }
+}
+
+/// Writes the name of an entry. `fields_count` fields follow. In RESP3, `facts_count` maps stand between those.
+pub fn begin_entry(name: &[u8], fields_count: usize, facts_count: usize, reply: &mut Reply<'_>) {
+    if reply.version() == RespVersion::V2 {
+        reply.array(1 + fields_count);
+        reply.bulk(name);
+    } else {
+        reply.bulk(name);
+        reply.array(fields_count + facts_count);
+    }
 }
 
 /// Writes names with their values: a map in RESP3, and an array of pairs in RESP2.
 pub fn write_labels(labels: &[(&[u8], Option<&[u8]>)], reply: &mut Reply<'_>) {
-    let is_map = reply.version() != RespVersion::V2;
-    if is_map {
-        reply.map(labels.len())
-    } else {
-        reply.array(labels.len())
-    }
+    begin_entries(labels.len(), reply);
     for (name, value) in labels {
-        if !is_map {
+        if reply.version() == RespVersion::V2 {
             reply.array(2);
         }
         reply.bulk(name);

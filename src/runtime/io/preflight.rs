@@ -21,17 +21,13 @@ const FORBIDDEN: &str = "io_uring is forbidden here: allow io_uring_setup, io_ur
 /// # Errors
 /// One line: what is missing and how to mend it.
 pub fn check() -> Result<(), String> {
-    check_kernel()?;
+    let system = nix::sys::utsname::uname().map_err(|error| format!("uname: {error}"))?;
+    judge_kernel(&system.release().to_string_lossy())?;
     if forbidden::is_fatal(ring::make_empty_calls) {
         return Err(FORBIDDEN.to_owned());
     }
     raise_lockable_memory();
     Ok(())
-}
-
-fn check_kernel() -> Result<(), String> {
-    let system = nix::sys::utsname::uname().map_err(|error| format!("uname: {error}"))?;
-    judge_kernel(&system.release().to_string_lossy())
 }
 
 /// `release` as uname tells it: `6.1.0-18-amd64`.

@@ -143,10 +143,8 @@ fn open_tcp_at(
         return Ok(listeners);
     }
     for name in addresses {
-        let (optional, address) = match name.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, name.as_str()),
-        };
+        let optional = name.starts_with('-');
+        let address = name.strip_prefix('-').unwrap_or(name);
         match listen_patiently(address, port, config.tcp_backlog, patience) {
             Ok(listener) => listeners.push(listener),
             Err(error) if optional && error.kind() == io::ErrorKind::AddrNotAvailable => {}
@@ -265,29 +263,17 @@ impl Accepted {
     pub fn new(descriptor: RawFd, listener: &Listener, id: u64, keepalive_s: u32) -> io::Result<Accepted> {
         // SAFETY: the kernel has just handed this descriptor to us; nobody else knows it.
         let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
-        if let Some(path) = &listener.unix_path {
-            return Ok(Accepted {
-                descriptor: descriptor.into(),
-                peer: Endpoint::Unix(path.clone()),
-                local: Endpoint::Unix(path.clone()),
-                id,
-                port_of: None,
-                is_tls: false,
-                refusal: None,
-            });
-        }
-        let socket = SockRef::from(&descriptor);
-        let (peer, local) = (endpoint(&socket.peer_addr()?)?, endpoint(&socket.local_addr()?)?);
-        tcp::set_options(&descriptor, keepalive_s)?;
-        Ok(Accepted {
-            descriptor: descriptor.into(),
-            peer,
-            local,
-            id,
-            port_of: listener.core,
-            is_tls: listener.is_tls,
-            refusal: None,
-        })
+        let (peer, local) = match &listener.unix_path {
+            Some(path) => (Endpoint::Unix(path.clone()), Endpoint::Unix(path.clone())),
+            None => {
+                let socket = SockRef::from(&descriptor);
+                let ends = (endpoint(&socket.peer_addr()?)?, endpoint(&socket.local_addr()?)?);
+                tcp::set_options(&descriptor, keepalive_s)?;
+                ends
+            }
+        };
+        let Listener { core: port_of, is_tls, .. } = *listener;
+        Ok(Accepted { descriptor: descriptor.into(), peer, local, id, port_of, is_tls, refusal: None })
     }
 }
 

@@ -134,7 +134,7 @@ fn keep_ring_threads_on(cpus: &CpuSet) {
 fn read_list(list: &str) -> Result<Vec<usize>, String> {
     let mut cpus = Vec::new();
     for part in list.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let (range, step) = part.split_once(':').map_or((part, "1"), |(range, step)| (range, step));
+        let (range, step) = part.split_once(':').unwrap_or((part, "1"));
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let number = |text: &str| {
             text.trim().parse::<usize>().map_err(|_| format!("server-cpulist: '{part}' is no list of CPUs"))

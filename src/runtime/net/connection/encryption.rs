@@ -10,6 +10,7 @@ use crate::tls::{Fault, Flow, Session};
 const PIECES_MAX: usize = 32;
 
 /// What a connection with TLS has in addition.
+#[derive(Default)]
 pub struct Encryption {
     /// `None` while a thread sends a snapshot with it, and for good if that thread has left a record unfinished.
     session: Option<Session>,
@@ -29,15 +30,8 @@ pub struct Encryption {
 impl Encryption {
     /// `unsent` has records of the session that must leave first.
     pub fn new(session: Session, unsent: Vec<u8>) -> Encryption {
-        Encryption {
-            has_answered: session.is_established(),
-            session: Some(session),
-            waiting: Vec::new(),
-            queued: unsent,
-            flight: Vec::new(),
-            flight_sent_bytes: 0,
-            flight_plain_bytes: 0,
-        }
+        let has_answered = session.is_established();
+        Encryption { session: Some(session), queued: unsent, has_answered, ..Encryption::default() }
     }
 
     /// `None` while it is lent.

@@ -124,7 +124,7 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
 }
 
 /// `mantissa * 2^exponent` (a little more when `sticky`) rounded to the nearest double, ties to even.
-fn hexadecimal_f64(mantissa: u128, exponent: i64, sticky: bool) -> f64 {
+pub fn hexadecimal_f64(mantissa: u128, exponent: i64, sticky: bool) -> f64 {
     if mantissa == 0 {
         return 0.0;
     }

@@ -4,7 +4,7 @@
 
 use std::io::Write;
 
-use crate::base::number::split_sign;
+use crate::base::number::{hexadecimal_f64, split_sign};
 use crate::script::tokens::count_while;
 
 /// Appends a number as `%.{precision}g` does; `precision` is 1 to 14.
@@ -188,36 +188,7 @@ fn read_hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
         scale += power;
         len += taken;
     }
-    Some((scaled(bits << 1 | u64::from(more), scale - 1), len))
-}
-
-/// `bits * 2^scale`, rounded once: to even at the precision that the result's magnitude leaves.
-fn scaled(bits: u64, scale: i64) -> f64 {
-    if bits == 0 {
-        return 0.0;
-    }
-    let len = 64 - i64::from(bits.leading_zeros());
-    let top = scale + len - 1;
-    if top > 1023 {
-        return f64::INFINITY;
-    }
-    // The place of the last bit that the result has: 52 below the top one, or the smallest that there is.
-    let last = (top - 52).max(-1074);
-    let drop = last - scale;
-    let significand = match drop {
-        ..=0 => (bits << -drop) as f64,
-        1..=63 => {
-            let (kept, half) = (bits >> drop, 1_u64 << (drop - 1));
-            let dropped = bits & ((1 << drop) - 1);
-            let up = dropped > half || (dropped == half && kept & 1 == 1);
-            (kept + u64::from(up)) as f64
-        }
-        64 if bits > 1 << 63 => 1.0,
-        _ => 0.0,
-    };
-    // Two exact steps, as a power of two below the normal ones has no reciprocal.
-    let half = (last / 2) as i32;
-    significand * 2_f64.powi(half) * 2_f64.powi(last as i32 - half)
+    Some((hexadecimal_f64(bits.into(), scale, more), len))
 }
 
 #[cfg(test)]

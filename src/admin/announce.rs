@@ -236,6 +236,7 @@ fn get(socket: &Path, path: &str) -> io::Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::arguments::{Words, grammar};
 
     fn container(ports: &str) -> Value {
         let text = format!(

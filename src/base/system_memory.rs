@@ -147,4 +147,12 @@ mod tests {
             [true, false, false, true, true]
         );
     }
+
+    #[test]
+    fn the_kernel_s_tables_are_read() {
+        assert!(kib_line("/proc/self/status", "VmRSS:").unwrap_or(0) > 1 << 20);
+        assert!(kib_line("/proc/meminfo", "MemTotal:").unwrap_or(0) > 1 << 24);
+        assert_eq!(kib_line("/proc/self/status", "Nothing:").unwrap_or(0), 0);
+        assert_eq!(kib_line("/proc/nothing", "VmRSS:").unwrap_or(0), 0);
+    }
 }

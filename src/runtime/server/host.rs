@@ -9,7 +9,7 @@ use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
 use crate::base::clock::monotonic_us;
-use crate::base::system_memory::{self, kib_line};
+use crate::base::system_memory;
 use crate::config::Config;
 use crate::engine::host::{AppendOnlyJob, CpuTime, CpuTimes, Host, ProcessMemory};
 use crate::runtime::cores::census::Census;
@@ -116,17 +116,4 @@ fn cpu_time(who: UsageWho) -> CpuTime {
     let micros = |time: TimeVal| time.tv_sec().max(0).unsigned_abs() * 1_000_000 + time.tv_usec().max(0).unsigned_abs();
     let usage = |usage: Usage| CpuTime { user_us: micros(usage.user_time()), system_us: micros(usage.system_time()) };
     getrusage(who).map_or_else(|_| CpuTime::default(), usage)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_kernel_s_tables_are_read() {
-        assert!(kib_line("/proc/self/status", "VmRSS:").unwrap_or(0) > 1 << 20);
-        assert!(kib_line("/proc/meminfo", "MemTotal:").unwrap_or(0) > 1 << 24);
-        assert_eq!(kib_line("/proc/self/status", "Nothing:").unwrap_or(0), 0);
-        assert_eq!(kib_line("/proc/nothing", "VmRSS:").unwrap_or(0), 0);
-    }
 }

@@ -223,13 +223,16 @@ fn check_types(kinds: &[Reply]) -> Result<usize, Error> {
     Ok(errors.filter(|kind| kind.bytes().starts_with(b"NOPERM ")).count())
 }
 
+/// Gets the name of each key, its type, and its bytes.
+pub(super) type MeasuredKeys<'a> = &'a mut dyn FnMut(&[u8], &[u8], u64);
+
 /// Asks for the types and sizes of keys, and hands each name to `each` with them. Keys that have moved or expired are
 /// left out. So are those that the user may not read, which are added to `hidden`.
 pub(super) fn measure_keys(
     client: &mut Client,
     names: &[&[u8]],
     hidden: &mut usize,
-    each: &mut dyn FnMut(&[u8], &[u8], u64),
+    each: MeasuredKeys<'_>,
 ) -> Result<(), Error> {
     let kinds = ask_holder(client, &names.iter().map(|name| vec![b"TYPE".as_slice(), name]).collect::<Vec<_>>())?;
     *hidden += check_types(&kinds)?;

@@ -20,8 +20,10 @@ use crate::keyspace::modules::json::{Document, Json, Strictness, parse};
 const SEGMENTS_MAX: usize = 512;
 /// The most selectors and operands of a client's path.
 const TERMS_MAX: usize = 1 << 16;
-/// How deeply filters, parentheses and functions may enclose each other. A primary's may nest as deeply as its documents.
+/// How deeply filters, parentheses and functions may enclose each other.
 const NESTING_MAX: usize = 32;
+/// The same for a primary's path. The stack must hold its reading and its evaluation.
+const PRIMARY_NESTING_MAX: usize = 256;
 /// The largest integer of the RFC.
 const RFC_INTEGER_MAX: u64 = (1 << 53) - 1;
 
@@ -158,8 +160,11 @@ impl<'t> Reader<'t> {
     }
 
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
-        if self.nesting == if self.is_limited { NESTING_MAX } else { Strictness::Stored.depth_max() } {
+        if self.is_limited && self.nesting == NESTING_MAX {
             return self.fail("at most 32 levels of filters and parentheses");
+        }
+        if self.nesting == PRIMARY_NESTING_MAX {
+            return self.fail("at most 256 levels of filters and parentheses");
         }
         self.nesting += 1;
         self.skip_blanks();

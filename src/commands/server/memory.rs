@@ -3,7 +3,7 @@
 use super::info::{Figures, Share, Wanted, human};
 use crate::commands::answer_ok;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::{Context, DataContext};
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
@@ -87,7 +87,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Arity::AtLeast(3),
             Flags::READONLY,
             "Tells how many bytes a key and its value take.",
-            Run::OnOwner(usage),
+            Run::OnKeys(usage),
         )
     },
 ];
@@ -96,7 +96,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 const USAGE_SAMPLES: usize = 5;
 
 /// MEMORY USAGE key [SAMPLES count]: judged by the parts that hold so many elements, exact with 0.
-fn usage(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn usage(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (mut at, mut samples) = (3, USAGE_SAMPLES);
     while at < args.len() {
         let Some(count) = args.get(at + 1).filter(|_| is_word(&args[at], "SAMPLES")) else {
@@ -110,7 +110,7 @@ fn usage(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         at += 2;
     }
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    match cx.core.keyspace.memory_usage(db, key, samples) {
+    match cx.keyspace.memory_usage(db, key, samples) {
         Some(bytes) => cx.reply.integer(bytes as i64),
         None => cx.reply.null(),
     }

@@ -28,6 +28,8 @@ fn a_script_that_keeps_to_its_slot_stops_no_core() {
         let call = format!("{} {c} 0 INCR {{{c}}}x", script());
         node.expect(client, &call, &[":1"]);
         node.expect(client, &format!("MULTI\n{call}\nGET {c}\nEXEC"), &["+OK", "+QUEUED", "+QUEUED", "[:2, '2']"]);
+        let measure = format!("EVAL \"return redis.call('MEMORY', 'USAGE', ARGV[1])\" 1 {c} {{{c}}}x");
+        assert!(node.call(client, &measure).integer() > 0);
     }
 }
 

@@ -192,21 +192,24 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
     view
 }
 
-/// Applies a change, or else has a delta at hand deliver some. Returns false if none can.
+/// Has a delta at hand deliver some changes, or else applies one. Returns false if neither is possible. In this order, the
+/// deliveries of all these deltas are merged.
 fn apply_some(core: &mut FirstCore<'_>) -> bool {
-    let now = core.clock.unix();
     let here = loans::here(core).common(core.slot_cores());
+    let is_ready = |(owner, keyspace): &(CoreId, &Keyspace)| {
+        here.contains(*owner) && delta(keyspace).is_some_and(|it| it.can_deliver())
+    };
+    let ready = loans::keyspaces(core).find(is_ready).map(|(owner, _)| owner);
+    if let Some(owner) = ready
+        && let Some(delivery) = deliver(core, owner)
+    {
+        core.node_mut().search.indexes.inbox.receive(owner, delivery);
+        return true;
+    }
+    let now = core.clock.unix();
     let has_applied = with_indexes(core, |indexes| indexes.apply_next(now));
     while let Some((owner, receipt)) = core.node_mut().search.indexes.receipts.pop_if(|(to, _)| here.contains(*to)) {
         with_delta(core.keyspace.keyspace_of(owner), |delta, _| delta.confirm(receipt));
     }
-    if has_applied {
-        return true;
-    }
-    let is_ready = |(owner, keyspace): &(CoreId, &Keyspace)| {
-        here.contains(*owner) && delta(keyspace).is_some_and(|it| it.can_deliver())
-    };
-    let Some((owner, _)) = loans::keyspaces(core).find(is_ready) else { return false };
-    deliver(core, owner).into_iter().for_each(|delivery| core.node_mut().search.indexes.inbox.receive(owner, delivery));
-    true
+    has_applied || ready.is_some()
 }

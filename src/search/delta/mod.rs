@@ -268,7 +268,7 @@ impl Delta {
             self.walk_some(documents, (self.queue.count() / 4).clamp(DELIVERED_CHANGES_MAX, BEHIND_CHANGES / 4));
         }
         let (mut news, mut weight) = (Vec::new(), Weight::default());
-        let mut may_wait = self.cores_count > 1 && self.pending.is_none();
+        let mut may_wait = self.cores_count > 1;
         while weight.changes_count < DELIVERED_CHANGES_MAX
             && weight.bytes < DELIVERED_BYTES_MAX
             && self.pending.as_ref().is_none_or(|pending| pending.left_count > 0)

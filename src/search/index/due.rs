@@ -1,7 +1,8 @@
 //! The deliveries that the indexes must apply, merged by the places of their writes.
 //!
 //! Documents with equal scores come in the order in which the indexes have got them. The parts of a pipeline or a transaction
-//! arrive core by core, so a few small deliveries wait for each other: until more come, the writes pause, or a query needs them.
+//! arrive core by core, so a few small deliveries wait for each other: until more come, the writes pause, or all cores
+//! have answered the cut of a query.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -76,9 +76,6 @@ impl Inbox {
             }
         }
         self.due.push(from, delivery);
-        if self.is_cutting() {
-            self.due.hurry();
-        }
     }
 
     /// Repeats the last receipt for a core, which may be on its way.
@@ -136,6 +133,9 @@ impl Inbox {
 
     /// The index in `due` of the delivery whose next news must be applied now.
     pub(super) fn choose(&mut self) -> Option<usize> {
+        if self.is_answered() {
+            self.due.hurry();
+        }
         self.due.choose().inspect(|_| self.is_at_cut = false)
     }
 
@@ -164,7 +164,6 @@ impl Inbox {
     /// Begins a cut, and returns the pins of the earlier ones. Each of the `asked` cores must get a [seal](Inbox::seal).
     pub(super) fn begin_cut(&mut self, asked: CoreSet, unasked: CoreSet) -> Pins {
         assert!(self.running.is_none(), "one cut is under way at a time");
-        self.due.hurry();
         self.last_cut += 1;
         self.is_at_cut = false;
         self.running = Some(Running { awaited: asked, unasked, is_settled: unasked.is_empty(), is_exact: true });

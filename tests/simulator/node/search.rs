@@ -154,7 +154,7 @@ fn a_load_behind_a_sorting_gives_the_stored_value() {
 #[test]
 fn documents_with_equal_scores_come_in_the_order_of_their_writes() {
     let mut node = TestNode::new(4, "cluster-enabled no");
-    let client = node.client(2);
+    let (client, reader) = (node.client(2), node.client(0));
     node.expect(client, &format!("FT.CREATE i SCHEMA n NUMERIC\n{COUNT}"), &["+OK", "[:0]"]);
     let keys: Vec<String> = (0..12).map(|at| node.key([3, 1, 0, 3, 2, 1][at % 6], &format!("k{at}"))).collect();
     let writes = String::from_iter(keys.iter().map(|key| format!("HSET {key} n 1\n")));
@@ -162,12 +162,16 @@ fn documents_with_equal_scores_come_in_the_order_of_their_writes() {
     let requests = [
         writes.trim_end().to_owned(),
         format!("MULTI\n{writes}EXEC"),
+        format!("MULTI\n{writes}{COUNT}\nEXEC"),
         format!("WATCH other\nMULTI\n{writes}EXEC"),
         format!("{script} {} {}", keys.len(), keys.join(" ")),
     ];
     for request in requests {
         node.hold(3);
         node.send(client, &request);
+        node.settle();
+        // Its cut must not make the index take the writes of the other cores first.
+        node.send(reader, COUNT);
         node.settle();
         node.release(3);
         node.settle();

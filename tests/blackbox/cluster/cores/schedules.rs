@@ -58,7 +58,8 @@ fn schedule(seed: u64, random: &mut Random, plan: Plan) {
     let mut server = alone(&args);
     let mut replica = None;
     if plan.has_replica {
-        let follower = node(Kind::Slotcore, &[]);
+        // After a kill it may be beyond the offset that the files name, and would take over. But those files are to be checked.
+        let follower = node(Kind::Slotcore, &["--cluster-replica-no-failover", "yes"]);
         meet(&server, &[&follower]);
         replicate(&[&server, &follower], &follower, &server);
         wait_until_linked(&follower);

@@ -1,6 +1,6 @@
 //! What clients of a large cluster ask for: its topology, kept and made anew; and the look into the view that every request takes.
 //!
-//! `cargo bench --bench cluster`, or `-- topology` for a group.
+//! `cargo bench -F criterion --bench cluster`, or `-- topology` for a group.
 
 use std::hint::black_box;
 

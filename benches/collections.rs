@@ -1,6 +1,6 @@
 //! The map under large hashes and sets, beside a hashbrown map of boxed slices.
 //!
-//! `cargo bench --bench collections`. With `-- --memory` it prints bytes per entry instead, by the allocator's own count.
+//! `cargo bench -F criterion --bench collections`. With `-- --memory` it prints bytes per entry instead, by the allocator's own count.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;

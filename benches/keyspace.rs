@@ -1,6 +1,6 @@
 //! Look-ups and writes in a keyspace of a million keys, beside a hashbrown table of the same entries.
 //!
-//! `cargo bench --bench keyspace`. With `-- --memory` it prints bytes per key instead; with `-- --rounds` the best of many
+//! `cargo bench -F criterion --bench keyspace`. With `-- --memory` it prints bytes per key instead; with `-- --rounds` the best of many
 //! short alternating rounds, which tells ratios on a machine that has other work to do.
 
 use std::alloc::{GlobalAlloc, Layout};

@@ -1,7 +1,7 @@
 //! The steps that every request goes through: parsing, hashing its key, writing its reply. `stages` has a whole request
 //! and a script, stage by stage.
 //!
-//! `cargo bench --bench hot_path`, or `-- slot` for a group.
+//! `cargo bench -F criterion --bench hot_path`, or `-- slot` for a group.
 
 mod stages;
 

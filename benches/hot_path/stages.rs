@@ -1,6 +1,6 @@
 //! The stages of a request and of a script on one core, without a network: time and allocations per request.
 //!
-//! `cargo bench --bench hot_path -- stages`.
+//! `cargo bench -F criterion --bench hot_path -- stages`.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;

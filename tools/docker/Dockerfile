@@ -21,6 +21,8 @@ ARG GUIDED=yes
 WORKDIR /source
 # Names of functions stay for reports of crashes; where they stand in the source does not.
 ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo
+# A panic ends a node anyway. Without the code for unwinding, the build takes less time and memory.
+ENV CARGO_PROFILE_LOCAL_PANIC=abort
 # The dependencies are built with empty sources, in a layer that a change of ours leaves alone. Cargo wants a file for each bench.
 # A guided build compiles them with the profile of the whole program, so it keeps only its downloads.
 COPY Cargo.toml Cargo.lock ./

@@ -1,10 +1,10 @@
 //! Assertions that cost too much for a release, and the length of random tests.
 
-/// Like `debug_assert!`, in every build with the profile `dev` or `test`. These profiles have `debug-assertions` off,
-/// because the checks that this setting adds to the standard library make the build and the tests much slower.
+/// Like `debug_assert!`, in unit tests and in every build with the profile `dev`. That profile has `debug-assertions`
+/// off, because the checks that this setting adds to the standard library make the build and the tests much slower.
 macro_rules! test_assert {
     ($($arguments:tt)*) => {
-        if cfg!(test_build) {
+        if cfg!(any(test, test_build)) {
             assert!($($arguments)*);
         }
     };

@@ -28,7 +28,10 @@ const NODES_MAX: usize = 3;
 /// Whether this is a build that the figures are for. `tools/test` has its own settings, which decide what is inlined.
 fn has_figures() -> bool {
     let version = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    let is_other_build = cfg!(test_build) && option_env!("CARGO_PROFILE_DEV_LTO") != Some("off");
+    let is_other_build = match cfg!(test_build) {
+        true => option_env!("CARGO_PROFILE_DEV_LTO") != Some("off"),
+        false => !env!("CARGO_BIN_EXE_slotcore").ends_with("/release/slotcore"),
+    };
     cfg!(target_arch = "x86_64") && version.starts_with(RUSTC.as_bytes()) && !is_other_build
 }
 

@@ -26,6 +26,17 @@ jobs:
         if: ${{ !cancelled() }}
         run: SLOTCORE_PROJECTED_CORES=64 cargo test --test simulator -- projected::one_hot_key projected::under_a_quota
 
+  # Other runs build the profile `dev`.
+  readme:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - name: The tests, on the build of tools/cluster
+        run: tools/cluster start && tools/cluster clean && tools/test
+
   seeds:
     runs-on: ubuntu-24.04
     timeout-minutes: 180

@@ -9,7 +9,7 @@ use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
 use crate::keyspace::modules::json::{Json, Layout, Step};
-use crate::resp::{Args, Reply, RespVersion};
+use crate::resp::{Args, BOUNDED_REPLY_BYTES, REPLY_TOO_LONG, Reply, RespVersion};
 
 /// How JSON.GET replies. Only RESP3 has a choice.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,6 +87,7 @@ fn text_of(
     }
     check_reply_size(values, layout.bytes_max)?;
     let size_bytes: usize = values.iter().map(|value| value.size_bytes() + 1).sum();
+    let size_bytes = size_bytes.min(layout.bytes_max);
     // The text of a packed value is longer than its size.
     let mut text = Vec::with_capacity(size_bytes + (size_bytes / 2).min(4096) + 2);
     write_values(layout, values, path.is_legacy, 0, &mut text);
@@ -95,11 +96,19 @@ fn text_of(
 
 /// JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]].
 pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    match reply_with_values(cx, args) {
+        Err(error) if cx.bounds_reply() && error == REPLY_TOO_LARGE => Err(CommandError::text_static(REPLY_TOO_LONG)),
+        result => result,
+    }
+}
+
+fn reply_with_values(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (options, limit) = (Options::parse(args, cx.reply.version())?, bytes_max(cx));
-    let work_budget = cx.work_budget();
+    let (work_budget, is_bounded) = (cx.work_budget(), cx.bounds_reply());
     let (root, reply) = read(cx, &args[1])?;
     let Some(root) = root else { return null_or(reply, None) };
-    let layout = Layout { bytes_max: reply_bytes_max(limit, root), ..options.layout };
+    let bytes_max = if is_bounded { BOUNDED_REPLY_BYTES } else { reply_bytes_max(limit, root) };
+    let layout = Layout { bytes_max, ..options.layout };
     let paths = if options.paths.is_empty() { &[PathText(b".")] } else { &options.paths[..] };
     if let Some(budget) = work_budget.filter(|_| paths.iter().any(|path| matches!(path.0, b"." | b"$"))) {
         budget.check(root.size_bytes())?;

@@ -36,6 +36,9 @@ fn check_lines(server: &Server, table: &[(&str, &str)]) {
 const ON_ANY_NODE: &[(&str, &str)] = &[
     ("yy", "HLEN hash; EXISTS hash set; SMEMBERS few; GET text; SCAN 99999; CONFIG GET save; PING; LCS key:1 key:2"),
     ("nn", "HGETALL hash; SMEMBERS set; DUMP list; SUNION set few; MGET string text; KEYS a; SCAN 0 count 999999999"),
+    ("yy", "HGET count 123456; ZSCORE Count 20240101; HMGET other count 20000"),
+    ("nn", "ZUNION 1 zset; SINTER set"),
+    ("??", "GEOSEARCH zset FROMLONLAT 13 52 BYRADIUS 999 km ASC"),
     ("nn", "BLPOP list 0; XREAD BLOCK 0 STREAMS stream $; MONITOR; MULTI; WATCH a; SELECT 1; AUTH a; HELLO; RESET"),
     ("nn", "SUBSCRIBE a; SUNSUBSCRIBE; QUIT; WAIT 0 0; CLIENT REPLY OFF"),
     (
@@ -52,7 +55,12 @@ fn the_console_reads_any_small_part_of_a_large_value_and_stops_a_long_reply() {
     let mut client = server.connect();
     client.must("TS.ADD series 1 1 ENCODING UNCOMPRESSED CHUNK_SIZE 1048576");
     client.must("CMS.INITBYDIM sketch 100000 5");
+    client.must("FT.CREATE index PREFIX 1 doc: SCHEMA tag TAG");
     let table = [
+        ("yy", "LRANGE count 20000 20001; XREAD COUNT 1 STREAMS stream other 0 0"),
+        ("yy", "FT.SEARCH index * LIMIT 0 10000; FT.AGGREGATE index * GROUPBY 1 @tag"),
+        ("nn", "FT.SEARCH index * LIMIT 0 30000; FT.AGGREGATE index * LOAD *; FT.PROFILE index AGGREGATE QUERY *"),
+        ("nn", "FT.AGGREGATE index * SORTBY 1 @tag MAX 99999"),
         (
             "yy",
             "LRANGE list -10 -1; HSCAN hash 0; SRANDMEMBER set -100; ZRANGE zset 2 9 BYSCORE; XRANGE stream - + COUNT 5",
@@ -68,7 +76,26 @@ fn the_console_reads_any_small_part_of_a_large_value_and_stops_a_long_reply() {
 #[test]
 fn the_console_asks_before_a_read_that_redis_could_not_stop() {
     let server = filled(Kind::Redis);
-    check_lines(&server, &[ON_ANY_NODE, &[("??", "GET string; LRANGE list 0 -1; SRANDMEMBER few -9999999")]].concat());
+    server.connect().must(&format!("SADD long {}", "m".repeat(10_000)));
+    let asked = "GET string; LRANGE list 0 -1; SRANDMEMBER few -9999999; SRANDMEMBER long -10000; HGET hash f";
+    check_lines(&server, &[ON_ANY_NODE, &[("??", asked)]].concat());
+}
+
+#[test]
+fn a_bounded_read_of_a_document_stops_before_it_has_built_the_text() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must(&format!("JSON.SET doc $ [[[[[[[[{}1]]]]]]]]", "1,".repeat(10_000)));
+    let peak_kib = || -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("the status");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
+        line.trim_end_matches("kB").trim().parse().expect("a number")
+    };
+    let (before_kib, line) = (peak_kib(), format!("JSON.GET doc INDENT {}", "x".repeat(1000)));
+    check(client, &[("CLIENT REPLY BOUNDED", "+OK"), (&line, "-ERR the reply is too long for CLIENT REPLY BOUNDED")]);
+    // The whole text has 80 MB.
+    assert!(peak_kib() < before_kib + (32 << 10));
+    assert_eq!(client.must("JSON.GET doc $[0][0][0][0][0][0][0][0]").text(), "[1]");
 }
 
 #[test]

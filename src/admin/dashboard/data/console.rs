@@ -63,7 +63,7 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
     };
     let keys = if spec.has_keys { keys_of(client, &spec, &request)? } else { Reply::Nil };
     spec.complexity = complexity_of(client, &spec.name)?;
-    let mut facts = Facts { keys_count: keys.items().len(), ..Facts::default() };
+    let mut facts = Facts::default();
     if spec.may_walk_keys() {
         facts.all_keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
     }

@@ -13,6 +13,8 @@ pub const LARGE_BYTES: u64 = 1 << 20;
 const FACTOR_BYTES_MAX: u64 = 16 << 10;
 /// More keys or elements are many.
 const ELEMENTS_MAX: u64 = 10_000;
+/// How long a reply may get by repeating elements, if the node does not limit it.
+const REPEATED_BYTES_MAX: u64 = 16 << 20;
 
 /// These set up their connection, and each line of the console has its own. No flag tells them from other commands.
 const NEED_A_CONNECTION: &str = "select readonly readwrite asking monitor sync psync replconf wait waitaof client|reply \
@@ -46,6 +48,8 @@ pub struct Spec {
     /// The flags, and the ACL categories with their `@`.
     pub flags: Vec<String>,
     pub has_keys: bool,
+    /// The position of its one key. `None` if it takes none, or can take several.
+    pub only_key_at: Option<u64>,
     /// The number of its words, unless that varies.
     pub words_count: Option<u64>,
     /// Such as "O(N) in the number of fields". Empty if the node does not say.
@@ -55,7 +59,7 @@ pub struct Spec {
 impl Spec {
     /// Reads one entry of the reply, or that of its subcommand `word` if it has one.
     pub fn parse(entry: &Reply, word: Option<&[u8]>) -> Option<Spec> {
-        let [name, arity, flags, first_key, _, _, categories, rest @ ..] = entry.items() else { return None };
+        let [name, arity, flags, first_key, last_key, _, categories, rest @ ..] = entry.items() else { return None };
         let name = name.text().to_ascii_lowercase();
         let wanted = word.map(|word| format!("{name}|{}", String::from_utf8_lossy(word).to_ascii_lowercase()));
         let mut subcommands = rest.get(2).map_or(&[][..], Reply::items).iter().filter_map(|one| Spec::parse(one, None));
@@ -64,7 +68,8 @@ impl Spec {
         }
         let flags: Vec<String> = flags.items().iter().chain(categories.items()).map(Reply::text).collect();
         let has_keys = first_key.count().is_some_and(|at| at > 0) || flags.iter().any(|flag| flag == "movablekeys");
-        Some(Spec { name, flags, has_keys, words_count: arity.count(), complexity: String::new() })
+        let only_key_at = first_key.count().filter(|at| *at > 0 && last_key.count() == Some(*at));
+        Some(Spec { name, flags, has_keys, only_key_at, words_count: arity.count(), complexity: String::new() })
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -95,8 +100,7 @@ impl Spec {
 /// What the console knows of the data and the node that a line concerns.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Facts {
-    /// The keys of the line, and their memory together. That is `u64::MAX` if the user may not measure them.
-    pub keys_count: usize,
+    /// The memory of all keys of the line. That is `u64::MAX` if the user may not measure them.
     pub keys_bytes: u64,
     /// The keys of the node's database, if the command [may walk them](Spec::may_walk_keys).
     pub all_keys_count: u64,
@@ -107,8 +111,7 @@ pub struct Facts {
 /// Judges a line.
 pub fn judge(spec: &Spec, words: &[Vec<u8>], facts: Facts, allows_changes: bool) -> Permission {
     let name = spec.name.to_ascii_uppercase().replace('|', " ");
-    let waits =
-        spec.has("blocking") && (!spec.has("@stream") || words.iter().any(|it| it.eq_ignore_ascii_case(b"BLOCK")));
+    let waits = spec.has("blocking") && (!spec.has("@stream") || has_word(words, "BLOCK"));
     let subscribes = spec.has("pubsub") && spec.has("noscript");
     if waits || subscribes || spec.has("@transaction") || spec.has("no_auth") || spec.is_in(NEED_A_CONNECTION) {
         return Permission::Refuse(format!("{name} needs a connection that lasts. Use redis-cli for it."));
@@ -144,23 +147,58 @@ fn judge_read(spec: &Spec, name: &str, words: &[Vec<u8>], facts: Facts) -> Permi
     let is_large = facts.keys_bytes > LARGE_BYTES && (!spec.is_quick() || spec.has("@string"));
     let names_no_part = spec.words_count == Some(2) && !spec.is_quick();
     let has_many_keys = facts.all_keys_count > ELEMENTS_MAX;
-    let has_large_count = words.windows(2).any(|it| it[0].eq_ignore_ascii_case(b"COUNT") && is_many(&it[1]));
+    // Each stream is read by itself. Other commands with several keys combine them first.
+    let combines_keys = spec.only_key_at.is_none() && !spec.has("@stream");
+    let searches_area = spec.name.starts_with("geosearch") || spec.name.starts_with("georadius");
     if has_many_keys && spec.has("@dangerous") {
         Permission::Refuse(format!("{name} would block the node. Use SCAN, or the key browser."))
-    } else if has_large_count {
+    } else if has_large_count(spec, words) {
         Permission::Refuse(format!("So many elements would block the node. Ask for at most {ELEMENTS_MAX}."))
-    } else if is_large && (names_no_part || facts.keys_count > 1) {
+    } else if has_many_keys && asks_for_many_rows(spec, words) {
+        Permission::Refuse(format!("So many rows would block the node. Ask for at most {ELEMENTS_MAX}, with LIMIT."))
+    } else if is_large && (names_no_part || combines_keys) {
         Permission::Refuse(format!(
             "{name} may go through a whole large value, which blocks the node. Ask for a part, or use the key browser."
         ))
-    } else if !facts.bounds_replies
-        && (is_large
-            || !spec.is_quick() && (has_many_keys || spec.has_keys && words.iter().skip(2).any(|it| is_many(it))))
-    {
+    } else if is_large && searches_area && !has_word(words, "ANY") {
+        Permission::Confirm(format!("{name} may go through a whole large value, which blocks the node."))
+    } else if !facts.bounds_replies && (is_large || may_reply_with_much(spec, words, facts)) {
         Permission::Confirm(format!("The node has refused to limit the reply, so {name} may block it."))
     } else {
         Permission::Run
     }
+}
+
+/// Whether the option COUNT asks for many elements. A key or a field may have that name too.
+fn has_large_count(spec: &Spec, words: &[Vec<u8>]) -> bool {
+    let mut options = (0..).zip(words.windows(2)).filter(|(at, _)| Some(*at) != spec.only_key_at);
+    !spec.has("fast") && options.any(|(_, it)| it[0].eq_ignore_ascii_case(b"COUNT") && is_many(&it[1]))
+}
+
+/// Whether a search query may have many rows. CLIENT REPLY BOUNDED does not stop a query.
+fn asks_for_many_rows(spec: &Spec, words: &[Vec<u8>]) -> bool {
+    let has_large = |option: &[u8], numbers_count: usize| {
+        let mut uses = words.windows(1 + numbers_count).filter(|it| it[0].eq_ignore_ascii_case(option));
+        uses.any(|it| it[1..].iter().any(|number| is_many(number)))
+    };
+    let aggregates = spec.name == "ft.aggregate" || spec.name == "ft.profile" && has_word(words, "AGGREGATE");
+    let has_end = ["LIMIT", "GROUPBY", "SORTBY", "WITHCURSOR"].iter().any(|option| has_word(words, option));
+    has_large(b"LIMIT", 2) || has_large(b"MAX", 1) || aggregates && !has_end
+}
+
+/// Whether a read may have a long reply although it goes through no large value: it returns a large field, repeats
+/// elements, or walks many keys.
+fn may_reply_with_much(spec: &Spec, words: &[Vec<u8>], facts: Facts) -> bool {
+    let count = words.get(2).filter(|_| spec.name.contains("rand")).and_then(|word| parse_i64(word));
+    let repetitions = count.unwrap_or(0).min(0).unsigned_abs();
+    let has_large_number = spec.has_keys && words.iter().skip(2).any(|word| is_many(word));
+    facts.keys_bytes > LARGE_BYTES && spec.is_in("hget hmget")
+        || repetitions.saturating_mul(facts.keys_bytes) > REPEATED_BYTES_MAX
+        || !spec.is_quick() && (facts.all_keys_count > ELEMENTS_MAX || has_large_number)
+}
+
+fn has_word(words: &[Vec<u8>], wanted: &str) -> bool {
+    words.iter().any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
 /// Whether a write with the flag `fast` may have a large count, as a pop has.

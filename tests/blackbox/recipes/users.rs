@@ -80,5 +80,16 @@ fn the_administrator_checks_for_replacement() {
     site.start_cluster_of_one("127.0.0.1:7000", "");
     site.connect("127.0.0.1:7000", "application").must("TS.ADD app:series 1 1");
     site.run("administrator", "slotcore cluster check --for-replacement 127.0.0.1:7000").must(0, &["TSDB-TYPE (1)"]);
+    // The check asks this of a Redis that refuses it a snapshot.
+    site.connect("127.0.0.1:7000", "administrator").must("TS.INFO app:series");
     site.assert_nothing_was_refused();
+}
+
+#[test]
+fn an_application_may_ask_for_the_role_as_clients_of_sentinel_do_and_for_the_time() {
+    let mut site = Site::secured("");
+    site.start_cluster_of_one("127.0.0.1:7000", "");
+    let mut client = site.connect("127.0.0.1:7000", "application");
+    assert_eq!(client.must("ROLE").items()[0].text(), "master");
+    assert_eq!(client.must(r#"EVAL "return #redis.call('TIME')" 0"#).integer(), 2);
 }

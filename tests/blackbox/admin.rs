@@ -607,6 +607,8 @@ fn the_script_logs_in_names_the_primary_and_notices_a_taken_port() {
     let hint = started.out.lines().find(|line| line.starts_with("See a failover")).expect("a hint");
     let number: u16 = hint.rsplit(' ').next().expect("a word").parse().expect("the number of a node");
     let primary = format!("(process {}) as a primary", tool.pid(number));
+    let replica_port = tool.base + 3 + u16::from(number == 0);
+    assert!(started.out.contains(&format!("redis-cli -p {replica_port}\n")), "{}", started.out);
     tool.run(&["status"]).must(0, &[&primary, "group_name:mymaster"]);
     tool.run(&["start", "--sync"]).must(0, &["3 were running"]);
 
@@ -617,6 +619,15 @@ fn the_script_logs_in_names_the_primary_and_notices_a_taken_port() {
     let taken = format!("port {} is in use by something else", tool.base);
     assert!(tool.run(&["status"]).out.contains(&taken));
     tool.run(&["restart", "0"]).must(1, &[&taken]);
+}
+
+#[test]
+fn the_script_does_not_advise_to_remove_a_cluster_that_refuses_its_login() {
+    let tool = Tool { server: program(), base: free_port(), dir: fresh_dir() };
+    tool.run(&["start"]).must(0, &["6 nodes started"]);
+    let seed = format!("127.0.0.1:{}", tool.base);
+    cluster(&["call", &seed, "config", "set", "requirepass", "secret"]).must(0, &[]);
+    tool.run(&["start"]).must(1, &["refuse the login"]);
 }
 
 /// Ended, but not yet waited for by whoever must: in a container that may be nobody.

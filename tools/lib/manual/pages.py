@@ -60,7 +60,10 @@ class Block:
 
 
 def blocks_of(page: str) -> Iterator[Block]:
-    """Raises `Failure` at a mark that is unknown or has no value."""
+    """Raises `Failure` at a mark that is unknown or has no value, and if `BLOCK` would miss a block."""
+    is_nested = any("```" in (found["fenced"] or "") for found in BLOCK.finditer(page))
+    if is_nested or re.search(r"```|~~~|^(?: {4}|\t)", BLOCK.sub("", page), re.MULTILINE):
+        raise Failure("a block is malformed: use plain fences of backticks, or indent it after an empty line")
     for found in BLOCK.finditer(page):
         line_number = page.count("\n", 0, found.end("marks")) + 1
         marks = dict(re.findall(r"<!-- ([a-z ]+): *(.*?) *-->", found["marks"]))

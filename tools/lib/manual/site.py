@@ -31,7 +31,7 @@ trap 'export -p >"$HOME/variables"' EXIT
 login=(${1:+--user "$1"})
 redis-cli() {
     if [ $BASH_SUBSHELL = 0 ]; then local -x FAKETTY=1; fi
-    command redis-cli "${login[@]}" "$@"
+    command redis-cli -e "${login[@]}" "$@"
 }
 slotcore() {
     if [[ $1 == check-* ]]; then command slotcore "$@"; else command slotcore "$@" "${login[@]}"; fi

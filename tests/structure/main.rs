@@ -269,3 +269,14 @@ fn tests_with_other_numbers_of_cores_exist() {
         assert!(path.is_dir() || path.with_extension("rs").is_file() || is_test, "tests/cores.txt: {line}");
     }
 }
+
+/// `tools/test` skips a row of any program, but `--variants` runs only these.
+#[test]
+fn slow_tests_belong_to_programs_that_the_variants_run() {
+    let table = fs::read_to_string("tests/slow.txt").expect("the table");
+    for line in table.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let is_run = matches!(words[..], ["blackbox" | "units" | "clusters" | "simulator" | "fuzz_corpus", _]);
+        assert!(is_run, "tests/slow.txt: {line}");
+    }
+}

@@ -47,7 +47,8 @@ class Failure:
         """Its name and seeds, how to see it again, and what went wrong."""
         kind = "--lib" if self.source.startswith("src/") else f"--test {self.source.split('/')[1].removesuffix('.rs')}"
         settings = " ".join(f"{key}={value}" for key, value in self.settings().items())
-        again = f"again: {settings} cargo test {kind} -- --exact {self.name}"
+        profile = " --profile local" if os.environ.get("SLOTCORE_TEST_PROFILE") == "local" else ""
+        again = f"again: {settings} cargo test{profile} {kind} -- --exact {self.name}"
         return "\n    ".join([str(self), again, *(line[:LINE_LENGTH] for line in [*self.assertion(), *self.servers()])])
 
     def assertion(self):

@@ -276,7 +276,7 @@ fn slow_tests_belong_to_programs_that_the_variants_run() {
     let table = fs::read_to_string("tests/slow.txt").expect("the table");
     for line in table.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let is_run = matches!(words[..], ["blackbox" | "units" | "clusters" | "simulator" | "fuzz_corpus", _]);
+        let is_run = matches!(words[..], ["blackbox" | "units" | "clusters" | "simulator", _]);
         assert!(is_run, "tests/slow.txt: {line}");
     }
 }

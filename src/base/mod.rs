@@ -17,6 +17,7 @@ pub mod geo;
 pub mod glob;
 pub mod gradual;
 mod grisu;
+pub mod guards;
 pub mod hash;
 pub mod hex;
 pub mod hyperloglog;

@@ -1,0 +1,190 @@
+//! How often and how long the guards have acted.
+
+use std::cell::Cell;
+
+use super::{Guard, GuardSet};
+
+/// A guard is shown as active for so long after it has acted.
+const ACTIVE_US: u64 = 1_000_000;
+
+thread_local! {
+    /// What [`Guard::note`] has counted since the last turn ended. Guards act deep in code that sees no core.
+    static NOTED: (Cell<GuardSet>, [Cell<u32>; Guard::COUNT]) =
+        const { (Cell::new(GuardSet::NONE), [const { Cell::new(0) }; Guard::COUNT]) };
+}
+
+impl Guard {
+    /// Counts that this guard has acted on the core of this thread.
+    #[cold]
+    pub fn note(self) {
+        NOTED.with(|(guards, counts)| {
+            guards.set(guards.get().with(self));
+            counts[self as usize].update(|count| count.saturating_add(1));
+        });
+    }
+}
+
+/// The figures of one guard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GuardCount {
+    pub count: u64,
+    /// The sum of the waits that it has caused, so far.
+    pub delay_us: u64,
+    /// When it has last acted, in monotonic microseconds. 0 for never.
+    last_us: u64,
+}
+
+impl GuardCount {
+    /// Whether it has acted in the last second.
+    pub fn is_active(&self, now_us: u64) -> bool {
+        self.last_us != 0 && now_us.saturating_sub(self.last_us) <= ACTIVE_US
+    }
+}
+
+/// The figures of all guards, of one core or of the node.
+#[derive(Clone, Copy, Debug)]
+pub struct GuardCounts {
+    by_guard: [GuardCount; Guard::COUNT],
+    /// Those that have acted at all, and since [`GuardCounts::take_recent`].
+    acted: GuardSet,
+    recent: GuardSet,
+}
+
+impl Default for GuardCounts {
+    fn default() -> GuardCounts {
+        GuardCounts { by_guard: [GuardCount::default(); Guard::COUNT], acted: GuardSet::NONE, recent: GuardSet::NONE }
+    }
+}
+
+impl GuardCounts {
+    pub fn of(&self, guard: Guard) -> GuardCount {
+        self.by_guard[guard as usize]
+    }
+
+    /// Takes over what has been noted on this thread, and what `delays` has. It comes at the end of each turn.
+    #[inline]
+    pub fn end_turn(&mut self, delays: &mut Delays, now_us: u64) {
+        if !(NOTED.with(|(guards, _)| guards.get().is_empty()) && delays.unsettled.is_empty()) {
+            self.settle(delays, now_us);
+        }
+    }
+
+    #[cold]
+    fn settle(&mut self, delays: &mut Delays, now_us: u64) {
+        NOTED.with(|(guards, counts)| {
+            guards.take().iter().for_each(|guard| self.add(guard, counts[guard as usize].take().into(), 0, now_us));
+        });
+        let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut delays.settled_us, now_us));
+        for guard in delays.unsettled.iter() {
+            let line = &mut delays.lines[guard as usize];
+            let waited_count = std::mem::replace(&mut line.settled_count, line.waiting_count);
+            self.add(guard, std::mem::take(&mut line.begun_count).into(), u64::from(waited_count) * elapsed_us, now_us);
+            delays.unsettled.set(guard, line.waiting_count > 0);
+        }
+    }
+
+    /// Counts that a guard still holds work which asks again at least every `gap_us_max`. After a longer gap, a new wait begins.
+    #[cold]
+    pub fn note_poll(&mut self, guard: Guard, now_us: u64, gap_us_max: u64) {
+        let last_us = self.of(guard).last_us;
+        match now_us.saturating_sub(last_us) {
+            gap_us if last_us != 0 && gap_us <= gap_us_max => self.add(guard, 0, gap_us, now_us),
+            _ => self.add(guard, 1, 0, now_us),
+        }
+    }
+
+    fn add(&mut self, guard: Guard, count: u64, delay_us: u64, now_us: u64) {
+        let own = &mut self.by_guard[guard as usize];
+        own.count += count;
+        own.delay_us += delay_us;
+        own.last_us = own.last_us.max(now_us);
+        self.acted.set(guard, true);
+        self.recent.set(guard, true);
+    }
+
+    /// The guards that have acted since the last call.
+    pub fn take_recent(&mut self) -> GuardSet {
+        std::mem::take(&mut self.recent)
+    }
+
+    /// Adds the figures of another core.
+    pub fn merge(&mut self, other: &GuardCounts) {
+        for guard in other.acted.iter() {
+            let GuardCount { count, delay_us, last_us } = other.of(guard);
+            self.add(guard, count, delay_us, last_us);
+        }
+    }
+}
+
+/// The clients of one core that wait for guards.
+pub struct Delays {
+    lines: [Line; Guard::COUNT],
+    /// The guards that have had a waiting client since the end of the last turn, and the time of that end.
+    unsettled: GuardSet,
+    settled_us: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Line {
+    waiting_count: u32,
+    /// The same at the end of the last turn, and the waits that have begun since.
+    settled_count: u32,
+    begun_count: u32,
+}
+
+impl Default for Delays {
+    fn default() -> Delays {
+        Delays { lines: [Line::default(); Guard::COUNT], unsettled: GuardSet::NONE, settled_us: 0 }
+    }
+}
+
+impl Delays {
+    /// A client begins to wait.
+    pub fn begin(&mut self, guard: Guard) {
+        let line = &mut self.lines[guard as usize];
+        line.waiting_count += 1;
+        line.begun_count += 1;
+        self.unsettled.set(guard, true);
+    }
+
+    /// A client that has begun to wait for this guard goes on, or has gone.
+    pub fn end(&mut self, guard: Guard) {
+        self.lines[guard as usize].waiting_count -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn figures(counts: &GuardCounts, guard: Guard) -> (u64, u64) {
+        (counts.of(guard).count, counts.of(guard).delay_us)
+    }
+
+    #[test]
+    fn the_waits_of_all_clients_add_up_while_they_last() {
+        let (mut counts, mut delays) = (GuardCounts::default(), Delays::default());
+        (0..2).for_each(|_| delays.begin(Guard::Disk));
+        counts.end_turn(&mut delays, 100);
+        delays.end(Guard::Disk);
+        counts.end_turn(&mut delays, 110);
+        assert_eq!(figures(&counts, Guard::Disk), (2, 20));
+        delays.end(Guard::Disk);
+        counts.end_turn(&mut delays, 115);
+        delays.begin(Guard::Merge);
+        counts.end_turn(&mut delays, 900);
+        assert_eq!([Guard::Disk, Guard::Merge].map(|guard| figures(&counts, guard)), [(2, 25), (1, 0)]);
+        assert!(counts.of(Guard::Disk).is_active(ACTIVE_US) && !counts.of(Guard::Disk).is_active(2 * ACTIVE_US));
+    }
+
+    #[test]
+    fn notes_and_polls_are_counted_once_and_merged() {
+        let (mut counts, mut delays) = (GuardCounts::default(), Delays::default());
+        (0..3).for_each(|_| Guard::SizeLimit.note());
+        (1..3).for_each(|now_us| counts.end_turn(&mut delays, now_us));
+        [10, 15, 20, 50, 51].into_iter().for_each(|now_us| counts.note_poll(Guard::WorkMemory, now_us, 5));
+        assert_eq!(counts.take_recent().to_string(), "work_memory,size_limit");
+        counts.merge(&{ counts });
+        assert_eq!([Guard::SizeLimit, Guard::WorkMemory].map(|guard| figures(&counts, guard)), [(6, 0), (4, 22)]);
+    }
+}

@@ -1,0 +1,136 @@
+//! The table of guards: one row each. INFO, the metrics, the log, the dashboard and docs/reference/guards.md show these texts.
+
+use super::Effect::{self, Closes, Delays, Discards, Refuses};
+use super::Load::{self, Backup, BulkWrites, Failover, Import, LargeValues, Migration, NewReplica};
+
+/// What users learn of a guard.
+#[derive(Debug)]
+pub struct Row {
+    /// In INFO and in the labels of metrics.
+    pub name: &'static str,
+    pub effect: Effect,
+    /// The directive that governs it, or the nearest one. Empty if there is none.
+    pub directive: &'static str,
+    /// The loads under which it may act on a healthy node.
+    pub expected: &'static [Load],
+    /// Whole sentences, with code between backquotes.
+    pub cause: &'static str,
+    pub remedy: &'static str,
+}
+
+macro_rules! guards {
+    ($($guard:ident: $name:literal, $effect:ident, $directive:literal, [$($load:ident),*], $cause:literal, $remedy:literal;)*) => {
+        /// Anything by which the node delays, refuses, closes or discards where Redis would serve.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Guard {
+            $(#[doc = $cause] $guard,)*
+        }
+
+        impl Guard {
+            /// In the order of the table.
+            pub const ALL: &[Guard] = &[$(Guard::$guard,)*];
+        }
+
+        pub(super) const ROWS: &[Row] = &[$(Row {
+            name: $name,
+            effect: $effect,
+            directive: $directive,
+            expected: &[$($load),*],
+            cause: $cause,
+            remedy: $remedy,
+        },)*];
+    };
+}
+
+guards! {
+    ClientPause: "client_pause", Delays, "", [],
+        "`CLIENT PAUSE` is in force.",
+        "Send `CLIENT UNPAUSE`.";
+    Handover: "handover", Delays, "cluster-manual-failover-timeout", [Failover],
+        "Writes wait while the node hands over to a replica, or shuts down.",
+        "Check the replica's lag if it lasts.";
+    CutOff: "cut_off", Delays, "cluster-node-timeout", [],
+        "Writes wait because core 0 has not spoken with the cluster, and a failover would lose them.",
+        "Look for a slow command in the slow log.";
+    SlowCore: "slow_core", Delays, "", [],
+        "Writes wait because a slow command on one core keeps them from the replicas.",
+        "Look for that command in the slow log.";
+    Disk: "disk", Delays, "aof-max-unsynced-ms", [BulkWrites, Import, LargeValues],
+        "Writes wait because the append-only file is behind.",
+        "Use a faster disk.";
+    Compression: "compression", Delays, "value-compression", [BulkWrites, Import],
+        "Writes wait on a full node while compression makes room for them.",
+        "Raise `maxmemory`, or turn compression off.";
+    Merge: "merge", Delays, "", [BulkWrites, Import, LargeValues],
+        "Writers wait for core 0, which orders the writes for replicas or a file.",
+        "Add a shard.";
+    Replica: "replica", Delays, "repl-throttle-writes", [BulkWrites, Import, NewReplica],
+        "Writers are slowed down so that a replica keeps up.",
+        "Give the replica more CPU, or a faster link.";
+    Search: "search", Delays, "", [Import],
+        "Writers wait because search indexes are far behind.",
+        "Index fewer fields, or add a shard.";
+    Migration: "migration", Delays, "cluster-slot-migration-write-pause-timeout", [Migration],
+        "Requests wait for slots or keys that are moving to another node.",
+        "Check the target and its link if it lasts.";
+    Snapshot: "snapshot", Delays, "save", [Backup, NewReplica, LargeValues],
+        "A write waits until a snapshot has saved the large value that it changes.",
+        "Split the value, or save less often.";
+    WorkMemory: "work_memory", Delays, "maxmemory-work", [],
+        "Large requests and queries take turns, because memory for work is short.",
+        "Give the node more memory, or read in smaller parts.";
+    LargeUpload: "large_upload", Delays, "maxmemory-work", [],
+        "Large arguments do not fit together, and wait for the largest one.",
+        "Give the node more memory, or send fewer at a time.";
+    UnreadOutput: "unread_output", Delays, "maxmemory-work", [],
+        "A client waits until it has read its replies, which take much of the memory for work.",
+        "Use shorter pipelines.";
+    CoreQueue: "core_queue", Delays, "", [BulkWrites, Import, LargeValues],
+        "A client waits because it has filled the queue to another core.",
+        "Look for a busy core in `INFO cores`.";
+    Loading: "loading", Delays, "", [NewReplica, Failover],
+        "Requests wait for a brief load of data, in place of a `LOADING` error.",
+        "None is needed.";
+    InSyncSet: "in_sync_set", Delays, "replication-mode", [Failover],
+        "Replies have waited for over a second for the in-sync set.",
+        "Check the replicas and their links.";
+    WorkRefusal: "work_refusal", Refuses, "maxmemory-work", [],
+        "A read, script or transaction needs more memory than there is room for.",
+        "Give the node more memory, or read in smaller parts.";
+    LargeAllocation: "large_allocation", Refuses, "maxmemory", [],
+        "One command, such as `BF.RESERVE`, would allocate more than fits.",
+        "Raise `maxmemory`, or reserve less.";
+    CursorLimit: "cursor_limit", Refuses, "maxmemory-work", [],
+        "There are too many search cursors, or their rows take too much memory.",
+        "Read cursors to their end, or delete them.";
+    SizeLimit: "size_limit", Refuses, "proto-max-bulk-len", [],
+        "A JSON path or document, a query's rows, a script's reply or a fieldset exceeds the limit that its error names.",
+        "Ask for less at a time.";
+    MovingKey: "moving_key", Refuses, "", [Migration],
+        "A script uses an undeclared key that is moving to another node.",
+        "Declare the key, or repeat the call.";
+    WorkClose: "work_close", Closes, "maxmemory-work", [],
+        "A client holds memory that others need, and does not read or finish its request.",
+        "Give the node more memory, or use `CLIENT NO-EVICT`.";
+    PushOverrun: "push_overrun", Closes, "client-output-buffer-limit", [],
+        "Messages for a client of a busy core exceed its output limit.",
+        "Raise the limit, or look for the busy core.";
+    UnknownOutcome: "unknown_outcome", Closes, "replication-mode", [Failover],
+        "The in-sync set cannot confirm a client's write.",
+        "Let the client reconnect and check its write.";
+    StalledDisk: "stalled_disk", Closes, "cluster-node-timeout", [],
+        "A client waits for a disk that hangs, or has gone while the disk stalls.",
+        "Replace the disk.";
+    TlsHandshake: "tls_handshake", Closes, "", [],
+        "A client's TLS handshake takes too long, or sends too much.",
+        "Check that the client uses TLS.";
+    TrackedKeys: "tracked_keys", Discards, "maxmemory-work", [],
+        "Unchanged keys are invalidated, because their tracking takes half of the memory for work.",
+        "Give the node more memory, or lower `tracking-table-max-keys`.";
+    OldCursor: "old_cursor", Discards, "maxmemory-work", [],
+        "The oldest cursors are closed, because they keep too much of earlier indexes.",
+        "Give the node more memory, or read cursors sooner.";
+    OldValues: "old_values", Discards, "maxmemory-work", [],
+        "Cursors show present values, because the earlier ones take too much memory.",
+        "Give the node more memory, or read cursors sooner.";
+}

@@ -1,4 +1,4 @@
-//! What Linux says about memory: its tables in /proc, and the limit of the process's cgroup (v1 and v2).
+//! What Linux says about memory: its tables in /proc, and the limit and the usage of the process's cgroup (v1 and v2).
 
 use std::fs;
 use std::io::Read;
@@ -13,8 +13,11 @@ pub const MAXMEMORY_ADVISED_PERCENT: u64 = 70;
 
 /// The number of KiB behind `name` in one of the kernel's tables, in bytes. `None` if it cannot be read.
 pub fn kib_line(path: &str, name: &str) -> Option<u64> {
-    let text = fs::read_to_string(path).ok()?;
-    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    kib_field(&fs::read_to_string(path).ok()?, name)
+}
+
+fn kib_field(table: &str, name: &str) -> Option<u64> {
+    let value = table.lines().find_map(|line| line.strip_prefix(name))?;
     value.trim().trim_end_matches(" kB").parse::<u64>().ok()?.checked_mul(1024)
 }
 
@@ -51,9 +54,8 @@ pub fn machine_bytes() -> Option<u64> {
 ///
 /// `memory.high` counts like `memory.max`: above it the kernel slows a process down until it hardly answers.
 pub fn container_limit_bytes() -> Option<u64> {
-    let read = |path: &Path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     // Some runtimes show the limit as the memory of the machine.
-    lowest_limit(&read).filter(|bytes| *bytes <= machine_bytes().unwrap_or(1 << 60))
+    lowest_limit(&read_text).filter(|bytes| *bytes <= machine_bytes().unwrap_or(1 << 60))
 }
 
 /// The most memory that this process can have, in bytes: its container's limit, or else the machine's memory.
@@ -67,33 +69,122 @@ pub fn is_maxmemory_unsafe(maxmemory_bytes: u64, limit_bytes: u64) -> bool {
         || u128::from(maxmemory_bytes) * 100 > u128::from(limit_bytes) * u128::from(MAXMEMORY_MAX_PERCENT)
 }
 
-fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
-    let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
-    files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
+/// Measures how much memory this process can still get.
+#[derive(Default)]
+pub struct AvailableMemory {
+    /// The text of /proc/self/cgroup, and the cgroups that it means. Finding them takes the table of mounts, which can be long.
+    memberships: String,
+    cgroups: Vec<Cgroup>,
 }
 
-/// The files with limits for this process, if this line of mountinfo is a hierarchy of cgroups that controls memory.
+impl AvailableMemory {
+    /// The least that the machine, the process's cgroup or one above it has left, in bytes. Page cache counts as free,
+    /// and swap does not. `None` without /proc.
+    pub fn measure(&mut self) -> Option<u64> {
+        self.measure_with(&read_text)
+    }
+
+    fn measure_with(&mut self, read: Reader<'_>) -> Option<u64> {
+        let memberships = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+        if memberships != self.memberships {
+            self.cgroups = cgroups(read).unwrap_or_default();
+            self.memberships = memberships;
+        }
+        let table = read("/proc/meminfo".as_ref())?;
+        let machine_bytes = kib_field(&table, "MemTotal:")?;
+        let left_in = |cgroup: &Cgroup| {
+            let limit_bytes = cgroup.limit_bytes(read).filter(|bytes| *bytes <= machine_bytes)?;
+            // A cgroup that hides its usage gives no room beyond what `maxmemory` implies.
+            Some(cgroup.used_bytes(read).map_or(0, |used_bytes| limit_bytes.saturating_sub(used_bytes)))
+        };
+        self.cgroups.iter().filter_map(left_in).chain(kib_field(&table, "MemAvailable:")).min()
+    }
+}
+
+/// Returns the text of a file.
+type Reader<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+fn read_text(path: &Path) -> Option<String> {
+    fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The names that one version of cgroups uses.
+struct CgroupNames {
+    controller: &'static str,
+    limits: &'static [&'static str],
+    usage: &'static str,
+    /// The lines of memory.stat with what the kernel can drop. Files in tmpfs are in none of them.
+    caches: &'static [&'static str],
+}
+
+const V1_NAMES: CgroupNames = CgroupNames {
+    controller: "memory",
+    limits: &["memory.limit_in_bytes"],
+    usage: "memory.usage_in_bytes",
+    caches: &["total_active_file", "total_inactive_file"],
+};
+const V2_NAMES: CgroupNames = CgroupNames {
+    controller: "",
+    limits: &["memory.max", "memory.high"],
+    usage: "memory.current",
+    caches: &["active_file", "inactive_file", "slab_reclaimable"],
+};
+
+/// The process's cgroup, or one above it.
+struct Cgroup {
+    folder: PathBuf,
+    names: &'static CgroupNames,
+}
+
+impl Cgroup {
+    fn number(&self, read: Reader<'_>, file: &str) -> Option<u64> {
+        read(&self.folder.join(file))?.trim().parse().ok()
+    }
+
+    fn limit_bytes(&self, read: Reader<'_>) -> Option<u64> {
+        self.names.limits.iter().filter_map(|file| self.number(read, file)).min()
+    }
+
+    /// What all its processes use, without the page cache.
+    fn used_bytes(&self, read: Reader<'_>) -> Option<u64> {
+        let usage_bytes = self.number(read, self.names.usage)?;
+        let table = read(&self.folder.join("memory.stat"))?;
+        let lines = table.lines().filter_map(|line| line.split_once(' '));
+        let caches = lines.filter(|(name, _)| self.names.caches.contains(name));
+        Some(caches.filter_map(|(_, bytes)| bytes.parse().ok()).fold(usage_bytes, u64::saturating_sub))
+    }
+}
+
+fn lowest_limit(read: Reader<'_>) -> Option<u64> {
+    cgroups(read)?.iter().filter_map(|cgroup| cgroup.limit_bytes(read)).min()
+}
+
+fn cgroups(read: Reader<'_>) -> Option<Vec<Cgroup>> {
+    let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
+    Some(mounts.lines().filter_map(|mount| cgroups_of_mount(mount, &groups)).flatten().collect())
+}
+
+/// The cgroups of this process, if this line of mountinfo is a hierarchy of cgroups that controls memory.
 ///
 /// ```text
 /// mountinfo   id parent device root mount-point options ... - type source super-options
 /// cgroup      id:controllers:path
 /// ```
-fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
+fn cgroups_of_mount(mount: &str, groups: &str) -> Option<Vec<Cgroup>> {
     let (place, kind) = mount.split_once(" - ")?;
     let has = |list: &str, name: &str| list.split(',').any(|item| item == name);
-    let (controller, files): (&str, &[&str]) = match kind.split(' ').collect::<Vec<_>>()[..] {
-        ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
-        ["cgroup", _, options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+    let names = match kind.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => &V2_NAMES,
+        ["cgroup", _, options] if has(options, "memory") => &V1_NAMES,
         _ => return None,
     };
     let mut paths =
         place.split(' ').skip(3).map(|path| PathBuf::from(path.replace("\\040", " ").replace("\\134", "\\")));
     let (root, mount_point) = (paths.next()?, paths.next()?);
     let mut memberships = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let (_, group) = memberships.find(|(controllers, _)| has(controllers, controller))?;
+    let (_, group) = memberships.find(|(controllers, _)| has(controllers, names.controller))?;
     let folders = Path::new(group).strip_prefix(root).ok()?.ancestors().map(|level| mount_point.join(level));
-    Some(folders.flat_map(|folder| files.iter().map(move |file| folder.join(file))).collect())
+    Some(folders.map(|folder| Cgroup { folder, names }).collect())
 }
 
 #[cfg(test)]
@@ -138,6 +229,41 @@ mod tests {
         let mounts = "31 24 0:27 /docker/x /cg/cpu ro - cgroup cgroup rw,cpu\n32 24 0:28 /docker/x /cg/memory ro - cgroup cgroup rw,memory";
         let files = [("/cg/memory/memory.limit_in_bytes", "300")];
         assert_eq!(limit("5:cpu,cpuacct:/y\n4:memory:/docker/x\n0::/", mounts, &files), Some(300));
+    }
+
+    fn available(gauge: &mut AvailableMemory, groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let table = "MemTotal:  100 kB\nMemFree:  1 kB\nMemAvailable:  50 kB";
+        let own = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts), ("/proc/meminfo", table)];
+        let all = [&own, files].concat();
+        gauge.measure_with(&|path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, it)| (*it).to_owned()))
+    }
+
+    #[test]
+    fn the_least_that_the_machine_or_a_cgroup_has_left_is_available() {
+        let files = [
+            ("/cg/pod/memory.max", "9000"),
+            ("/cg/pod/memory.current", "8900"),
+            ("/cg/pod/memory.stat", "file 3000\nshmem 1000\nactive_file 500\ninactive_file 1500"),
+            ("/cg/pod/node/memory.max", "8000"),
+            ("/cg/pod/node/memory.current", "1000"),
+            ("/cg/pod/node/memory.stat", ""),
+            ("/cg/large/memory.max", "90000"),
+            ("/cg/large/memory.current", "0"),
+            ("/cg/large/memory.stat", ""),
+            ("/cg/hidden/memory.max", "9000"),
+        ];
+        let gauge = &mut AvailableMemory::default();
+        for (groups, bytes) in [("0::/pod/node", 2100), ("0::/large", 50 << 10), ("0::/", 50 << 10), ("0::/hidden", 0)]
+        {
+            assert_eq!(available(gauge, groups, V2, &files), Some(bytes), "{groups}");
+        }
+        let mounts = "32 24 0:28 / /cg ro - cgroup cgroup rw,memory";
+        let files = [
+            ("/cg/memory.limit_in_bytes", "9000"),
+            ("/cg/memory.usage_in_bytes", "9000"),
+            ("/cg/memory.stat", "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 400"),
+        ];
+        assert_eq!(available(gauge, "4:memory:/", mounts, &files), Some(700));
     }
 
     #[test]

@@ -176,3 +176,17 @@ fn real_clients_work_with_tls_and_a_user_for_each_job() {
     }
     assert!(text.trim_end().ends_with("all passed"), "{}{text}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[test]
+fn no_guard_stops_ordinary_life() {
+    let tool = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/ordinary-life");
+    // The tool splits the command line as a shell does.
+    let words: Vec<String> = Kind::Slotcore.command_line().iter().map(|word| format!("'{word}'")).collect();
+    let output = Command::new(python())
+        .arg(tool)
+        .args(["--short", "--require-guards", "--server", words.join(" ").as_str()])
+        .output()
+        .expect("python starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -73,9 +73,9 @@ install_packages() {
 # Installs the servers and client libraries that the black-box tests use, below the checkout.
 install_peers_and_clients() {
     install_peers
-    if [ -z "${SLOTCORE_PYTHON:-}" ] && ! .venv/bin/python -c 'import redis' 2>/dev/null; then
+    if [ -z "${SLOTCORE_PYTHON:-}" ] && ! .venv/bin/python -c 'import redis, cachelib, django_redis, rq' 2>/dev/null; then
         python3 -m venv .venv
-        .venv/bin/pip install --quiet --disable-pip-version-check redis
+        .venv/bin/pip install --quiet --disable-pip-version-check redis cachelib django-redis rq
     fi
     if ! command -v node >/dev/null || ! command -v npm >/dev/null; then
         echo "tools/test: node or npm is not installed: the test of ioredis is left out" >&2

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use slotcore::base::guards::{Effect, Guard, Row};
 use slotcore::config::{Applies, DIFFERENCES, DIRECTIVES};
 
 const README_LINES_MAX: usize = 119;
@@ -189,6 +190,24 @@ fn pages_are_short() {
 fn rows_below<'a>(page: &'a Page, heading: &str) -> Vec<&'a str> {
     let from = page.text.lines().skip_while(|line| *line != heading).skip(1);
     from.take_while(|line| !line.starts_with('#')).filter(|line| line.starts_with("| `")).collect()
+}
+
+#[test]
+fn the_page_on_guards_has_the_rows_of_their_table() {
+    let page = Page::read(root().join("docs/reference/guards.md"));
+    for (effect, heading) in [
+        (Effect::Delays, "## Guards that delay"),
+        (Effect::Refuses, "## Guards that refuse"),
+        (Effect::Closes, "## Guards that close clients"),
+        (Effect::Discards, "## Guards that discard"),
+    ] {
+        let line = |Row { name, cause, remedy, directive, .. }: &Row| {
+            let directive = if directive.is_empty() { "None".to_owned() } else { format!("`{directive}`") };
+            format!("| `{name}` | {cause} | {remedy} | {directive} |")
+        };
+        let rows = Guard::ALL.iter().map(|guard| guard.row()).filter(|row| row.effect == effect);
+        assert_eq!(rows_below(&page, heading), rows.map(line).collect::<Vec<_>>());
+    }
 }
 
 #[test]

@@ -142,7 +142,7 @@ directives! {
     client_query_buffer_limit: u64 = 1 << 30; "client-query-buffer-limit", memory(1 << 20, LONG), [DEBUG], Now;
     client_output_buffer_limit: OutputLimits = OutputLimits::DEFAULT; "client-output-buffer-limit", OutputLimitsKind, [MULTI], Now;
     maxmemory_clients: BytesOrPercent = BytesOrPercent::Bytes(0); "maxmemory-clients", MemoryOrPercent, [], Now;
-    maxmemory_work: BytesOrPercent = BytesOrPercent::Percent(15); "maxmemory-work", MemoryOrPercent, [], Now;
+    maxmemory_work: Option<BytesOrPercent> = None; "maxmemory-work", MemoryOrAuto, [], Now;
     tracking_table_max_keys: u64 = 1_000_000; "tracking-table-max-keys", integer(0, LONG), [], Now;
     max_new_connections_per_cycle: u32 = 10; "max-new-connections-per-cycle", integer(1, 1000), [], Never("the node accepts up to 64 connections at a time");
     lookahead: u32 = 16; "lookahead", integer(1, INT), [], LOOKAHEAD;

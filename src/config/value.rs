@@ -237,6 +237,32 @@ impl Kind for MemoryOrPercent {
     }
 }
 
+/// As [`MemoryOrPercent`], or `auto`, which is `None`.
+pub struct MemoryOrAuto;
+
+impl Kind for MemoryOrAuto {
+    type Value = Option<BytesOrPercent>;
+
+    fn parse(&self, words: &[Vec<u8>], _old: &Self::Value, origin: Origin) -> Result<Self::Value, String> {
+        if single(words)?.eq_ignore_ascii_case(b"auto") {
+            return Ok(None);
+        }
+        MemoryOrPercent.parse(words, &BytesOrPercent::Bytes(0), origin).map(Some)
+    }
+
+    fn format(&self, value: &Self::Value) -> Vec<u8> {
+        value.as_ref().map_or_else(|| b"auto".to_vec(), |value| MemoryOrPercent.format(value))
+    }
+
+    fn rewrite(&self, name: &str, value: &Self::Value, default: &Self::Value) -> Vec<Line> {
+        let shown = match value {
+            Some(BytesOrPercent::Bytes(bytes)) => with_unit(i128::from(*bytes)).into_bytes(),
+            _ => self.format(value),
+        };
+        one_line(name, &shown, value != default)
+    }
+}
+
 /// `maxmemory`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryLimit {

@@ -321,8 +321,6 @@ pub struct Client {
     pub output_soft_since: Option<MonotonicMillis>,
     /// Its part in what the core's clients take together; kept while memory is limited.
     pub charge: Charge,
-    /// The large argument that it sends has been let in.
-    pub may_upload: bool,
     /// The bytes that had been sent to it at each of the last two ticks that found its socket full.
     pub sent_at_ticks: [u64; 2],
     pub traffic: Traffic,

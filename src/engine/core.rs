@@ -11,6 +11,7 @@ use slab::Slab;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, CoreClock, NanoClock};
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::index_set::IndexSet;
 use crate::base::random::Random;
@@ -35,7 +36,7 @@ use crate::engine::pubsub::Subscriptions;
 use crate::engine::relocation::Layout;
 use crate::engine::scripting::Scripting;
 use crate::engine::spec::Part;
-use crate::engine::stalls::{Stall, Stalls};
+use crate::engine::stalls::Stalls;
 use crate::engine::stamps::{self, Stamps};
 use crate::engine::stats::CoreStats;
 use crate::engine::time::OrderTime;
@@ -233,7 +234,7 @@ impl Core {
         }
         self.replication = view;
         self.follow_call_notes();
-        if self.stalls.set(Stall::Handover, view.holds_writes) {
+        if self.stalls.set(Guard::Handover, view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
         }
         if view.role.is_replica() {

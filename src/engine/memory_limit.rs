@@ -15,11 +15,13 @@
 
 mod account;
 mod admission;
+mod available;
 mod by_core;
 mod clients;
 mod jobs;
 mod ledger;
 mod packing;
+mod pressure;
 mod queues;
 mod replies;
 mod room;
@@ -30,10 +32,12 @@ mod work;
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{counted_bytes, publish, reserve_for_idle_work};
 pub use admission::{is_large_call, may_exceed};
+pub use available::{measure_waste, note_available, room_bytes};
 pub use by_core::HeldMemory;
-pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, clients_limit_bytes, limits_clients};
+pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TransitAge, clients_limit_bytes, limits_clients};
 pub use jobs::may_job_grow;
 pub use ledger::{CutContents, Ledger};
+pub use pressure::Transit;
 pub use queues::{is_queue_full, queued_bytes};
 pub use replies::{allowance_of, charge_reply, handle_overrun};
 pub use room::Room;
@@ -41,9 +45,9 @@ pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 pub use state::{CoreMemory, MemoryFigures};
 pub use work::{
-    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_large_request,
-    admit_waiting_request, budget_bytes, hard_limit_bytes, lua_limit_bytes, measure_waste, note_growth,
-    pipeline_limit_bytes, update_budget,
+    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, Uploads, WorkBudget, admit_large_request,
+    admit_waiting_request, budget_bytes, hard_limit_bytes, lua_limit_bytes, note_growth, pipeline_limit_bytes,
+    unbudgeted_room_bytes, update_budget,
 };
 
 use super::core::{Core, Effect};
@@ -51,9 +55,9 @@ use super::execute::Call;
 use super::flush;
 use super::loans;
 use super::spec::Flags;
-use super::stalls::Stall;
 use crate::base::account::{DataBuffer, data_bytes};
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{Config, NotifyFlags};
@@ -176,7 +180,7 @@ fn relieve(core: &mut Core) -> Pressure {
         if core.keyspace.packing.may_make_room() {
             packing::make_room(core, core.nanos.now_ns());
         }
-        core.stalls.set(Stall::Compression, false);
+        core.stalls.set(Guard::Compression, false);
         return Pressure::None;
     }
     if core.is_busy() {

@@ -1,4 +1,5 @@
-//! Why writers wait. Each reason is a [`Stall`]. A feature reports its own here, and the gate, the server and INFO ask here.
+//! Why writers wait now. A *stall* is a [`Guard`] that holds writers for as long as some state lasts. A feature reports its own
+//! here, and the gate, the server and INFO ask here.
 //!
 //! | Kind | Who waits | Stalls |
 //! |---|---|---|
@@ -10,107 +11,22 @@
 //!
 //! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `gate::rules`.
 
-use std::fmt;
-
 use super::core::Core;
 use crate::base::clock::UnixMillis;
+use crate::base::guards::{Guard, GuardSet};
 use crate::base::verdict::Reason;
 use crate::keyspace::search;
 
-/// A reason for which writers wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stall {
-    /// CLIENT PAUSE, in either mode.
-    ClientPause,
-    /// The node hands over to a replica, or ends.
-    Handover,
-    /// Core 0 has not spoken with the cluster for a while. Writes would be lost if a replica took over.
-    CutOff,
-    /// A slow core keeps the writes of this one from the replicas.
-    SlowCore,
-    /// The append-only file of any core is behind, or this core has used up its budget of records.
-    Disk,
-    /// The node is above `maxmemory`, and writes have got ahead of the compression that makes room for them.
-    Compression,
-    /// Core 0 merges records more slowly than the cores write them.
-    Merge,
-    /// A slow replica limits the rate of writes.
-    Replica,
-    /// Search indexes are behind their documents.
-    Search,
-    /// Slots are being handed over to another node.
-    Migration,
-    /// A snapshot must save large values before they change.
-    Snapshot,
-    /// Large requests, reads too, wait for room in `maxmemory-work`.
-    WorkMemory,
-}
-
-/// The names in INFO.
-const NAMES: [(Stall, &str); 12] = [
-    (Stall::ClientPause, "client_pause"),
-    (Stall::Handover, "handover"),
-    (Stall::CutOff, "cut_off"),
-    (Stall::SlowCore, "slow_core"),
-    (Stall::Disk, "disk"),
-    (Stall::Compression, "compression"),
-    (Stall::Merge, "merge"),
-    (Stall::Replica, "replica"),
-    (Stall::Search, "search"),
-    (Stall::Migration, "migration"),
-    (Stall::Snapshot, "snapshot"),
-    (Stall::WorkMemory, "work_memory"),
-];
-
-const NODE_PAUSES: StallSet = StallSet::NONE.with(Stall::Handover).with(Stall::CutOff).with(Stall::SlowCore);
-const NO_ROOM: StallSet = StallSet::NONE.with(Stall::Disk).with(Stall::Compression);
+const NODE_PAUSES: GuardSet = GuardSet::NONE.with(Guard::Handover).with(Guard::CutOff).with(Guard::SlowCore);
+const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression);
 /// These concern only a core whose records go to core 0.
-const OF_RECORDS: StallSet = StallSet::NONE.with(Stall::Merge).with(Stall::Replica);
-
-/// A set of stalls. It prints as their names with commas between them, or as `none`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StallSet(u16);
-
-impl StallSet {
-    const NONE: StallSet = StallSet(0);
-
-    const fn with(self, stall: Stall) -> StallSet {
-        StallSet(self.0 | 1 << stall as u16)
-    }
-
-    #[inline]
-    fn has_any(self, others: StallSet) -> bool {
-        self.0 & others.0 != 0
-    }
-
-    #[inline]
-    fn set(&mut self, stall: Stall, is_on: bool) {
-        self.0 = self.0 & !(1 << stall as u16) | u16::from(is_on) << stall as u16;
-    }
-
-    #[inline]
-    pub fn has(self, stall: Stall) -> bool {
-        self.has_any(StallSet::NONE.with(stall))
-    }
-
-    pub fn extend(&mut self, others: StallSet) {
-        self.0 |= others.0;
-    }
-}
-
-impl fmt::Display for StallSet {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut names = NAMES.iter().filter(|(stall, _)| self.has(*stall)).map(|(_, name)| *name);
-        out.write_str(names.next().unwrap_or("none"))?;
-        names.try_for_each(|name| write!(out, ",{name}"))
-    }
-}
+const OF_RECORDS: GuardSet = GuardSet::NONE.with(Guard::Merge).with(Guard::Replica);
 
 /// The stalls of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stalls {
     /// Those that have been reported. [`present`] adds those that follow from the time or from the keys.
-    reported: StallSet,
+    reported: GuardSet,
     /// Whether `reported` had one of `NO_ROOM` at the last [`update`]. It changes only between requests of the slow path, so
     /// that the fast path and the gate agree.
     lacks_room: bool,
@@ -127,7 +43,7 @@ impl Stalls {
     /// # Panics
     /// The stall is one that only [`present`] knows.
     #[inline]
-    pub fn set(&mut self, stall: Stall, is_on: bool) -> bool {
+    pub fn set(&mut self, stall: Guard, is_on: bool) -> bool {
         let was_on = self.has(stall);
         self.reported.set(stall, is_on);
         was_on != is_on
@@ -135,8 +51,8 @@ impl Stalls {
 
     /// Whether a stall has been reported. Panics like [`Stalls::set`].
     #[inline]
-    pub fn has(&self, stall: Stall) -> bool {
-        assert!(!matches!(stall, Stall::ClientPause | Stall::Search | Stall::Migration | Stall::Snapshot));
+    pub fn has(&self, stall: Guard) -> bool {
+        assert!(!matches!(stall, Guard::ClientPause | Guard::Search | Guard::Migration | Guard::Snapshot));
         self.reported.has(stall)
     }
 
@@ -199,27 +115,37 @@ impl Stalls {
 
     /// Whether a pause holds a request that has passed the gate before. A core that is cut off ends what it has begun.
     pub fn pauses_late(&self, writes: bool, now: UnixMillis) -> bool {
-        self.has(Stall::Handover) && writes || self.is_paused_by_client(now) && (self.pauses_reads || writes)
+        self.has(Guard::Handover) && writes || self.is_paused_by_client(now) && (self.pauses_reads || writes)
     }
 
     /// What the node's verdict says of the pause that holds reads, or with `writes` writes.
     pub fn pause_reason(&self, writes: bool, now: UnixMillis) -> Option<Reason> {
         self.pauses(writes, now).then(|| match () {
             () if self.is_paused_by_client(now) => Reason::Paused,
-            () if self.has(Stall::Handover) => Reason::Handover,
+            () if self.has(Guard::Handover) => Reason::Handover,
             () => Reason::CutOff,
         })
     }
 }
 
 /// All stalls of this core.
-pub fn present(core: &Core) -> StallSet {
+pub fn present(core: &Core) -> GuardSet {
     let mut stalls = core.stalls.reported;
-    stalls.set(Stall::ClientPause, core.stalls.is_paused_by_client(core.clock.unix()));
-    stalls.set(Stall::Search, search::is_behind(&core.keyspace));
-    stalls.set(Stall::Migration, core.migration.held.is_some());
-    stalls.set(Stall::Snapshot, core.keyspace.is_snapshot_awaited());
+    stalls.set(Guard::ClientPause, core.stalls.is_paused_by_client(core.clock.unix()));
+    stalls.set(Guard::Search, search::is_behind(&core.keyspace));
+    stalls.set(Guard::Migration, core.migration.held.is_some());
+    stalls.set(Guard::Snapshot, core.keyspace.is_snapshot_awaited());
     stalls
+}
+
+/// The guard for which a request waits that a pause, a migration or a brief load holds.
+pub fn pausing_guard(core: &Core) -> Guard {
+    match core.stalls.reported.iter().find(|guard| NODE_PAUSES.has(*guard)) {
+        _ if core.stalls.is_paused_by_client(core.clock.unix()) => Guard::ClientPause,
+        Some(guard) => guard,
+        None if core.disk.loading => Guard::Loading,
+        None => Guard::Migration,
+    }
 }
 
 /// Whether a pause or a migration may make requests wait at the gate.
@@ -253,7 +179,7 @@ pub fn follow_board(core: &mut Core) {
 pub fn update(core: &mut Core) {
     let stalls = &mut core.stalls;
     let is_spent = stalls.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
-    stalls.set(Stall::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.disk.refusal.is_none());
+    stalls.set(Guard::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.disk.refusal.is_none());
     stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
 }
 
@@ -265,12 +191,12 @@ mod tests {
     fn stalls_begin_and_end_one_by_one() {
         let mut stalls = Stalls::default();
         assert_eq!(stalls.reported.to_string(), "none");
-        assert!(stalls.set(Stall::Replica, true) && stalls.set(Stall::CutOff, true));
-        assert!(!stalls.set(Stall::CutOff, true));
+        assert!(stalls.set(Guard::Replica, true) && stalls.set(Guard::CutOff, true));
+        assert!(!stalls.set(Guard::CutOff, true));
         stalls.unpause_clients();
         assert_eq!(stalls.reported.to_string(), "cut_off,replica");
         assert!(stalls.is_paused(UnixMillis(0)) && !stalls.pauses_late(true, UnixMillis(0)));
-        assert!(stalls.set(Stall::CutOff, false));
+        assert!(stalls.set(Guard::CutOff, false));
         assert!(stalls.slows_records() && !stalls.is_paused(UnixMillis(0)));
     }
 }

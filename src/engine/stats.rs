@@ -1,9 +1,11 @@
 //! What a core counts: calls per command, errors per code, traffic. Merged over cores when INFO asks.
 
 use super::accounts::log::Reason;
+use super::core::Core;
 use super::defragmentation::DefragStats;
 use super::durations::{Buckets, Durations};
 use super::table::CommandId;
+use crate::base::guards::{Guard, GuardCounts};
 use crate::base::hash::HashMap;
 use crate::base::sorting::CompactSort;
 
@@ -86,6 +88,7 @@ pub struct CoreStats {
     /// The time that paced background jobs have taken while no request waited. It is no load that needs more cores.
     pub idle_upkeep_ns: u64,
     pub defrag: DefragStats,
+    pub guards: GuardCounts,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
     /// All calls' durations.
@@ -213,6 +216,14 @@ const SAMPLES_COUNT: usize = 16;
 /// Shortest time between samples, in microseconds.
 const SAMPLE_EVERY_US: u64 = 100_000;
 
+impl Core {
+    /// Counts that a guard has closed, refused or discarded so many things.
+    #[inline]
+    pub fn note_guard(&mut self, guard: Guard, count: usize) {
+        self.stats.guards.note(guard, count, self.clock.monotonic_us());
+    }
+}
+
 impl CoreStats {
     /// Takes a sample of the rates; called by the tick.
     pub fn sample(&mut self, monotonic_us: u64) {
@@ -327,6 +338,7 @@ impl CoreStats {
     pub fn error(&mut self, line: impl AsRef<[u8]>) {
         self.error_replies += 1;
         let line = line.as_ref();
+        self.guards.note_error(line, self.last_instant_ns / 1000);
         let code = line.iter().position(|byte| *byte == b' ').map_or(&b"ERR"[..], |end| &line[..end]);
         let code = if code.len() <= ERROR_CODE_BYTES_MAX { code } else { b"ERR" };
         if let Some(count) = self.errors.get_mut(code) {
@@ -389,6 +401,7 @@ impl CoreStats {
         self.all_keys_stops += other.all_keys_stops;
         self.script_reruns += other.script_reruns;
         self.defrag.merge(&other.defrag);
+        self.guards.merge(&other.guards);
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;
         self.turns += other.turns;

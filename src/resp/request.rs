@@ -207,6 +207,11 @@ impl RequestParser {
         filling + self.large.iter().map(Bytes::len).sum::<usize>()
     }
 
+    /// Bytes that are allocated for the large argument that is being collected, and have not come yet.
+    pub fn unfilled_bytes(&self) -> usize {
+        self.filling.as_ref().map_or(0, |filling| filling.sizes().1 - filling.sizes().0)
+    }
+
     /// Feeds bytes straight into a large argument that is being collected, past the connection's buffer. Returns how many
     /// it took: 0 when none is.
     pub fn feed_large(&mut self, chunk: &[u8]) -> usize {

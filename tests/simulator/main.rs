@@ -14,6 +14,8 @@ mod checks;
 mod claims;
 mod data;
 mod granted;
+#[path = "../support/guards.rs"]
+mod guards;
 mod in_sync;
 mod large;
 mod loss;

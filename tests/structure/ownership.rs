@@ -75,14 +75,14 @@ const RESERVED: &[(&str, &str)] = &[
     ("&mut CoreServer", "runtime/server/ runtime/simulation/"),
     ("SLICE_NS", "engine/scheduler/"),
     // Each reason for which writers wait is begun and ended by its owner.
-    ("set(Stall::Compression", "engine/memory_limit runtime/server/limits"),
-    ("set(Stall::CutOff", "runtime/features/bus/"),
-    ("set(Stall::Disk", "engine/stalls"),
-    ("set(Stall::Handover", "engine/core.rs"),
-    ("set(Stall::Merge", "runtime/server/merging runtime/server/mail"),
-    ("set(Stall::Replica", "runtime/features/replication/throttle"),
-    ("set(Stall::SlowCore", "runtime/features/replication/lag"),
-    ("set(Stall::WorkMemory", "engine/memory_limit/work"),
+    ("set(Guard::Compression", "engine/memory_limit runtime/server/limits"),
+    ("set(Guard::CutOff", "runtime/features/bus/"),
+    ("set(Guard::Disk", "engine/stalls"),
+    ("set(Guard::Handover", "engine/core.rs"),
+    ("set(Guard::Merge", "runtime/server/merging runtime/server/mail"),
+    ("set(Guard::Replica", "runtime/features/replication/throttle"),
+    ("set(Guard::SlowCore", "runtime/features/replication/lag"),
+    ("set(Guard::WorkMemory", "engine/memory_limit/work"),
 ];
 
 /// Each walk through all clients of a core, outside of commands, with its occasion. A tick is none.

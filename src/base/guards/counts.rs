@@ -1,28 +1,9 @@
 //! How often and how long the guards have acted.
 
-use std::cell::Cell;
-
-use super::{Guard, GuardSet};
+use super::{ERRORS, Guard, GuardSet};
 
 /// A guard is shown as active for so long after it has acted.
 const ACTIVE_US: u64 = 1_000_000;
-
-thread_local! {
-    /// What [`Guard::note`] has counted since the last turn ended. Guards act deep in code that sees no core.
-    static NOTED: (Cell<GuardSet>, [Cell<u32>; Guard::COUNT]) =
-        const { (Cell::new(GuardSet::NONE), [const { Cell::new(0) }; Guard::COUNT]) };
-}
-
-impl Guard {
-    /// Counts that this guard has acted on the core of this thread.
-    #[cold]
-    pub fn note(self) {
-        NOTED.with(|(guards, counts)| {
-            guards.set(guards.get().with(self));
-            counts[self as usize].update(|count| count.saturating_add(1));
-        });
-    }
-}
 
 /// The figures of one guard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,19 +42,31 @@ impl GuardCounts {
         self.by_guard[guard as usize]
     }
 
-    /// Takes over what has been noted on this thread, and what `delays` has. It comes at the end of each turn.
+    /// Counts that a guard has acted so many times, without a wait.
+    #[inline]
+    pub fn note(&mut self, guard: Guard, count: usize, now_us: u64) {
+        if count > 0 {
+            self.add(guard, count as u64, 0, now_us);
+        }
+    }
+
+    /// Counts an error reply if it is that of a guard.
+    pub fn note_error(&mut self, line: &[u8], now_us: u64) {
+        if let Some((_, guard)) = ERRORS.iter().find(|(start, _)| line.starts_with(start.as_bytes())) {
+            self.note(*guard, 1, now_us);
+        }
+    }
+
+    /// Takes over what `delays` has. It comes at the end of each turn.
     #[inline]
     pub fn end_turn(&mut self, delays: &mut Delays, now_us: u64) {
-        if !(NOTED.with(|(guards, _)| guards.get().is_empty()) && delays.unsettled.is_empty()) {
+        if !delays.unsettled.is_empty() {
             self.settle(delays, now_us);
         }
     }
 
     #[cold]
     fn settle(&mut self, delays: &mut Delays, now_us: u64) {
-        NOTED.with(|(guards, counts)| {
-            guards.take().iter().for_each(|guard| self.add(guard, counts[guard as usize].take().into(), 0, now_us));
-        });
         let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut delays.settled_us, now_us));
         for guard in delays.unsettled.iter() {
             let line = &mut delays.lines[guard as usize];
@@ -93,6 +86,7 @@ impl GuardCounts {
         }
     }
 
+    #[cold]
     fn add(&mut self, guard: Guard, count: u64, delay_us: u64, now_us: u64) {
         let own = &mut self.by_guard[guard as usize];
         own.count += count;
@@ -178,10 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn notes_and_polls_are_counted_once_and_merged() {
-        let (mut counts, mut delays) = (GuardCounts::default(), Delays::default());
-        (0..3).for_each(|_| Guard::SizeLimit.note());
-        (1..3).for_each(|now_us| counts.end_turn(&mut delays, now_us));
+    fn errors_and_polls_are_counted_and_merged() {
+        let mut counts = GuardCounts::default();
+        counts.note(Guard::SizeLimit, 2, 1);
+        counts.note(Guard::OldCursor, 0, 1);
+        for line in ["ERR the reply of the script is too long", "ERR the reply", "MOVED 1 host:1"] {
+            counts.note_error(line.as_bytes(), 2);
+        }
         [10, 15, 20, 50, 51].into_iter().for_each(|now_us| counts.note_poll(Guard::WorkMemory, now_us, 5));
         assert_eq!(counts.take_recent().to_string(), "work_memory,size_limit");
         counts.merge(&{ counts });

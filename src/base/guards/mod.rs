@@ -5,7 +5,8 @@
 //!
 //! | It | Is counted by |
 //! |---|---|
-//! | Refuses, closes or discards | [`Guard::note`] |
+//! | Refuses with an error of its own | A row of [`ERRORS`] |
+//! | Refuses otherwise, closes or discards | `Core::note_guard` |
 //! | Makes a client wait | The guard of its `Until`, in `runtime::server::guards` |
 //! | Holds work that asks again and again | [`GuardCounts::note_poll`] |
 //!
@@ -17,7 +18,7 @@ mod table;
 use std::fmt;
 
 pub use counts::{Delays, GuardCount, GuardCounts};
-pub use table::{Guard, Row};
+pub use table::{ERRORS, Guard, Row};
 
 /// What a guard does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ pub enum Load {
     BulkWrites,
     /// The same into a search index.
     Import,
-    /// Values of many megabytes.
+    /// Values or single requests of many megabytes.
     LargeValues,
     Backup,
     NewReplica,

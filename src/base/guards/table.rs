@@ -134,3 +134,20 @@ guards! {
         "Cursors show present values, because the earlier ones take too much memory.",
         "Give the node more memory, or read cursors sooner.";
 }
+
+/// How the error replies begin by which guards refuse. They are counted where all errors are, because most come from code
+/// that sees no core.
+pub const ERRORS: &[(&str, Guard)] = &[
+    ("OOM command needs more memory than", Guard::WorkRefusal),
+    ("ERR too many cursors", Guard::CursorLimit),
+    ("ERR too many bytes in cursors", Guard::CursorLimit),
+    ("ERR too many bytes in the results", Guard::SizeLimit),
+    ("ERR TSDB: the result is too large", Guard::SizeLimit),
+    ("ERR the path takes too much work", Guard::SizeLimit),
+    ("ERR the reply would exceed proto-max-bulk-len", Guard::SizeLimit),
+    ("ERR the document would exceed proto-max-bulk-len", Guard::SizeLimit),
+    ("ERR the reply of the script is too long", Guard::SizeLimit),
+    ("ERR the reply exceeds the output limit", Guard::SizeLimit),
+    ("ERR the fieldsets of a connection must not exceed", Guard::SizeLimit),
+    ("TRYAGAIN the script ", Guard::MovingKey),
+];

@@ -8,6 +8,7 @@ pub mod tasks;
 use super::slots::slot;
 use super::{ADMIN, ROW, membership, needs_cluster};
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
@@ -29,7 +30,6 @@ use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
 use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
-use crate::engine::stalls::Stall;
 use crate::engine::table::table;
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
@@ -504,7 +504,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
-    if core.stalls.has(Stall::Compression) && core.stalls.lacks_room() {
+    if core.stalls.has(Guard::Compression) && core.stalls.lacks_room() {
         return Verdict::Wait(Awaited::RoomForWrites);
     }
     run(Place::Core(core.owners.owner(slot)), Some(slot))

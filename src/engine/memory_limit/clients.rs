@@ -1,5 +1,7 @@
 //! What each client is charged with, and `maxmemory-clients`.
 
+use super::pressure::Transit;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hash::HashMap;
 use crate::config::{BytesOrPercent, Config};
 use crate::engine::client::Caller;
@@ -15,10 +17,19 @@ const CLIENTS_BYTES_MIN: u64 = 128 << 10;
 pub struct Charge {
     /// What counts against `maxmemory-clients`.
     pub limited_bytes: i64,
-    /// Its large replies and arguments that are in transit (`work`).
-    pub transit_bytes: i64,
+    /// Its large replies and arguments, and the age of the oldest.
+    pub transit: Transit,
+    pub transit_age: Option<TransitAge>,
     /// Its large transaction (`queues`).
     pub queued_bytes: i64,
+}
+
+/// Since when the same bytes of a client have been in transit.
+#[derive(Clone, Copy, Debug)]
+pub struct TransitAge {
+    pub since: MonotonicMillis,
+    /// They have all gone when the client has been sent so many bytes in all. An upload only ends as a whole.
+    pub until_sent_bytes: u64,
 }
 
 /// The replies that a core has made in one turn, for clients of any core. None of them has been sent yet.

@@ -1,6 +1,6 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
-use super::ExcessTrend;
+use super::{ExcessTrend, Transit, Uploads};
 use crate::base::core_id::CoreId;
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample};
@@ -32,8 +32,20 @@ pub trait Ledger {
     /// that can be freed at any time. Also calls `settle_counted`, in such an order that no core takes either for live data.
     fn enter_removed(&self, core: CoreId, retained_bytes: i64, waste_bytes: i64, own_bytes: i64);
 
-    /// As `settle`, for the large requests and replies in transit (`work`).
-    fn settle_transit(&self, own_bytes: i64) -> i64;
+    /// As `settle`, for the large requests and replies in transit.
+    fn settle_transit(&self, own: Transit) -> Transit;
+
+    /// Enters the large arguments that this core's clients are sending.
+    fn enter_uploads(&self, own: Uploads);
+
+    /// Those of all cores together.
+    fn uploads(&self) -> Uploads;
+
+    /// Enters how many bytes the node could have allocated in all, by the last measurement (`available`, core 0).
+    fn enter_capacity(&self, bytes: usize);
+
+    /// `None` before the first measurement.
+    fn capacity_bytes(&self) -> Option<usize>;
 
     /// Enters how many bytes of the process are resident although they are not allocated (core 0).
     fn enter_resident_waste(&self, bytes: usize);

@@ -10,9 +10,9 @@
 
 use super::account::excess_bytes;
 use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
+use crate::base::guards::Guard;
 use crate::engine::core::{Core, Effect};
 use crate::engine::loans;
-use crate::engine::stalls::Stall;
 
 /// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
 const WAKE_INTERVAL_US: u64 = 2000;
@@ -74,7 +74,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
         // No key is evicted meanwhile, and a request that stayed open would keep this core awake.
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
     }
-    core.stalls.set(Stall::Compression, is_awaited && is_lagging);
+    core.stalls.set(Guard::Compression, is_awaited && is_lagging);
     outcome(is_awaited || has_work && !is_lagging)
 }
 

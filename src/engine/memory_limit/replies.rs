@@ -18,7 +18,7 @@ const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds m
 #[inline]
 pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
     let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
-    let memory_bytes = if may_refuse(core, call) { core.memory.work.limit_bytes() } else { usize::MAX };
+    let memory_bytes = if may_refuse(core, call) { core.memory.work.reply_bytes_max() } else { usize::MAX };
     let mut length_bytes = output_bytes.min(client_bytes_max(core, &call.caller));
     if is_bounded(core, &call.caller, call.command) {
         length_bytes = length_bytes.min(BOUNDED_REPLY_BYTES);
@@ -90,8 +90,11 @@ pub fn charge_reply(
 /// transaction, or have their place in the order of several cores.
 #[inline]
 fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
-    let bytes = core.memory.work.recent_bytes_of(caller.client.id);
-    bytes > core.memory.work.limit_bytes() && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
+    let work = &core.memory.work;
+    let bytes = work.recent_bytes_of(caller.client.id);
+    bytes > work.limit_bytes()
+        && work.spare_bytes() == 0
+        && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.

@@ -54,6 +54,8 @@ impl<'a> Room<'a> {
         };
         if fits {
             self.granted_bytes = command_bytes;
+        } else {
+            self.memory.refused_count.update(|count| count + 1);
         }
         fits
     }

@@ -35,6 +35,8 @@ pub struct CoreMemory {
     pub(super) wake_packers_at_us: u64,
     /// When it has last found the node above `maxmemory` with nothing to evict, in monotonic microseconds.
     pub(super) full_at_us: Option<u64>,
+    /// The allocations that `Room` has refused in this turn.
+    pub(super) refused_count: Cell<usize>,
     /// What this turn has charged against `maxmemory-clients`.
     pub(super) replies: Option<Box<TurnReplies>>,
 }
@@ -53,6 +55,7 @@ impl CoreMemory {
             judged_bytes: Cell::new(0),
             wake_packers_at_us: 0,
             full_at_us: None,
+            refused_count: Cell::new(0),
             replies: None,
         }
     }
@@ -76,6 +79,12 @@ impl CoreMemory {
     /// With this, Lua counts the memory that scripts take.
     pub fn counter(&self) -> Counter {
         self.counter
+    }
+
+    /// How many allocations `Room` has refused since the last call.
+    #[inline]
+    pub fn take_refused_count(&self) -> usize {
+        self.refused_count.take()
     }
 
     /// The replies of this turn are charged to their clients from now on.

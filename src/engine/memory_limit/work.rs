@@ -1,32 +1,24 @@
 //! `maxmemory-work`: the node's budget for all memory that is not data.
 //!
 //! The work is measured: all allocated bytes, less those that count against `maxmemory`. It may take the budget, and the
-//! part of `maxmemory` that data leave free. Small work always runs. Large work depends on the [`Level`]:
-//!
-//! | Level | A request with a large reply or argument | A query or a long read |
-//! |---|---|---|
-//! | Roomy | Runs | Runs beside the others |
-//! | Short | Runs | Only the oldest one of the node goes on (`jobs`) |
-//! | Congested | Waits (`admission`) | That one ends, and the next one waits |
+//! part of `maxmemory` that data leave free. With `auto` it may also take half of the room that the container or machine
+//! has (`available`). Small work always runs. Large work depends on the `pressure`.
 //!
 //! Requests that have waited would take all memory as soon as it is free. So while *jobs*, which are queries and long reads,
 //! wait too, the two kinds have the memory in turn.
-//!
-//! A container must hold the waste too, so the levels are for a lower limit if the resident size leaves less. If it has no
-//! room for one large request on each core, memory is *scarce*: the level is at least Short, and large requests begin one by one.
-//!
-//! Work that stays, such as subscriptions or the replication backlog, can make memory short for ever. Congestion always
-//! ends: it takes requests and replies *in transit*, and the runtime closes a client that keeps others waiting.
 
 use std::cell::Cell;
 
 use super::account::counted_bytes;
+use super::available::{room_beside, room_for_work_bytes, size, unshared_room_beside};
 use super::jobs;
+use super::ledger::Ledger;
+use super::pressure::{Figures, Level, Pressure, Transit};
+use crate::base::guards::Guard;
 use crate::config::{BytesOrPercent, Config};
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::stalls::Stall;
 
 /// Work from this size on may have to wait.
 pub const LARGE_WORK_BYTES: usize = 64 << 10;
@@ -36,12 +28,6 @@ pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
 pub const NOTED_REPLY_BYTES_MIN: usize = 4 << 10;
 /// About how much freed memory a core with large work keeps for a moment.
 const KEPT_BYTES_PER_CORE: usize = 8 << 20;
-/// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
-const KERNEL_BYTES: usize = 16 << 20;
-/// About what a large request takes before the other cores know of it.
-const UNSEEN_BYTES_PER_CORE: usize = 4 << 20;
-/// The levels are never for less, or one slow reader would stop all large work.
-const PACED_BYTES_MIN: usize = 8 << 20;
 /// Requests and jobs have the memory for so long in turn.
 const TURN_MS: u64 = 50;
 /// Stands for several clients, or for a query. No client has this id.
@@ -49,41 +35,30 @@ const ANY_CLIENT: u64 = 0;
 /// The smallest budget that a percentage gives, and that a number of bytes does.
 const SHARE_BYTES_MIN: u64 = 16 << 20;
 const BYTES_MIN: u64 = 1 << 20;
+/// The budget that `auto` gives even without room.
+const AUTO_BUDGET: BytesOrPercent = BytesOrPercent::Percent(15);
+/// Jobs that find no memory twice within so long have waited in between.
+const JOB_POLL_US_MAX: u64 = 20_000;
 
-/// How the work stands to its limit.
+/// The large arguments that clients are sending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Level {
-    /// It takes at most half. The other half is for the work that begins now, whose size is not known yet.
-    #[default]
-    Roomy,
-    Short,
-    /// Memory is short, and more than a quarter of the limit is in transit. An eighth will do if little is free.
-    Congested,
+pub struct Uploads {
+    pub arrived_bytes: u64,
+    /// Stands for the upload of which most has arrived. No two uploads have the same rank.
+    pub highest_rank: u64,
 }
 
-/// How far large work is held back. The default holds nothing.
-#[derive(Default)]
-struct Pressure {
-    /// The limit that the level is for.
-    paced_bytes: usize,
-    level: Level,
-    is_scarce: bool,
-    /// The node is congested, or memory is scarce.
-    screens_requests: bool,
-}
+impl Uploads {
+    /// The upload of one client.
+    pub fn of(client_id: u64, arrived_bytes: usize) -> Uploads {
+        let arrived_bytes = arrived_bytes as u64;
+        Uploads { arrived_bytes, highest_rank: (arrived_bytes >> 10) << 32 | client_id & u64::from(u32::MAX) }
+    }
 
-impl Pressure {
-    /// `room_bytes` is what the machine or container has for all work.
-    fn of(work: &WorkBudget, transit_bytes: usize, room_bytes: usize, cores_count: usize) -> Self {
-        let paced_bytes = work.limit_bytes().min(room_bytes.max(PACED_BYTES_MIN));
-        let is_scarce = work.is_on() && work.used_bytes + cores_count * UNSEEN_BYTES_PER_CORE > room_bytes;
-        let is_nearly_full = is_scarce || work.used_bytes > paced_bytes - paced_bytes / 4;
-        let level = match paced_bytes {
-            bytes if !work.is_on() || work.used_bytes <= bytes / 2 && !is_scarce => Level::Roomy,
-            bytes if transit_bytes > bytes / if is_nearly_full { 8 } else { 4 } => Level::Congested,
-            _ => Level::Short,
-        };
-        Self { paced_bytes, level, is_scarce, screens_requests: is_scarce || level == Level::Congested }
+    /// These and the others together.
+    pub fn and(self, others: Uploads) -> Uploads {
+        let highest_rank = self.highest_rank.max(others.highest_rank);
+        Uploads { arrived_bytes: self.arrived_bytes + others.arrived_bytes, highest_rank }
     }
 }
 
@@ -93,14 +68,14 @@ pub struct WorkBudget {
     /// 0 without a budget.
     budget_bytes: usize,
     /// The node's figures at the last [`update_budget`].
+    figures: Figures,
     limit_bytes: usize,
-    used_bytes: usize,
     pressure: Pressure,
     /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
     /// copy of a buffer that grows.
     is_system_short: bool,
-    /// This core's part of the bytes in transit, and its replies since the last update. The former may be negative.
-    own_transit_bytes: i64,
+    /// This core's part of the bytes in transit, and its replies since the last update.
+    own_transit: Transit,
     new_reply_bytes: usize,
     /// The client of the last reply that was noted, and the sum of its consecutive replies in this turn.
     client_id: u64,
@@ -108,6 +83,7 @@ pub struct WorkBudget {
     /// Whose work has had to wait on this core in this congestion, and since when, in monotonic milliseconds.
     waiter_id: Cell<Option<u64>>,
     wait_since_ms: u64,
+    has_waiting_uploads: bool,
     /// A job has had to wait since the last update.
     has_job_waited: Cell<bool>,
     /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
@@ -115,9 +91,9 @@ pub struct WorkBudget {
     has_refused_part: Cell<bool>,
 }
 
-/// The bytes that `maxmemory-work` stands for. `None` if that or `maxmemory` is 0.
+/// The bytes that `maxmemory-work` stands for, and with `auto` the least. `None` if that or `maxmemory` is 0.
 pub fn budget_bytes(config: &Config) -> Option<u64> {
-    match (config.maxmemory.bytes, config.maxmemory_work) {
+    match (config.maxmemory.bytes, config.maxmemory_work.unwrap_or(AUTO_BUDGET)) {
         (0, _) | (_, BytesOrPercent::Bytes(0) | BytesOrPercent::Percent(0)) => None,
         (_, BytesOrPercent::Bytes(bytes)) => Some(bytes.max(BYTES_MIN)),
         (bytes, BytesOrPercent::Percent(percent)) => Some((bytes / 100 * u64::from(percent)).max(SHARE_BYTES_MIN)),
@@ -136,18 +112,55 @@ impl WorkBudget {
         self.budget_bytes != 0
     }
 
-    /// The most bytes that all work may take now. A single request that needs more is refused.
+    /// The most bytes that all work may take now. A single request that needs more is refused, but see
+    /// [`WorkBudget::reply_bytes_max`].
     #[inline]
     pub fn limit_bytes(&self) -> usize {
         if self.is_on() { self.limit_bytes } else { usize::MAX }
     }
 
-    /// The part of the limit that is free.
-    pub fn free_bytes(&self) -> usize {
-        self.limit_bytes().saturating_sub(self.used_bytes)
+    /// The budget as users see it: the setting in bytes, or with `auto` what the room allows now. 0 without a budget.
+    pub fn shown_bytes(&self) -> usize {
+        if self.is_on() { self.budget_bytes.max(self.figures.auto_room_bytes / 2) } else { 0 }
     }
 
-    /// Whether the work takes more than half of its limit.
+    /// The part of the limit that is free.
+    pub fn free_bytes(&self) -> usize {
+        self.limit_bytes().saturating_sub(self.figures.used_bytes)
+    }
+
+    /// With `auto`, the room that is free, less a margin for waste. Otherwise 0.
+    #[inline]
+    pub fn spare_bytes(&self) -> usize {
+        let Figures { auto_room_bytes, used_bytes, .. } = self.figures;
+        (auto_room_bytes - auto_room_bytes / 8).saturating_sub(used_bytes)
+    }
+
+    /// The most memory of one reply. It is never copied while it grows, so it may take all that is spare.
+    #[inline]
+    pub fn reply_bytes_max(&self) -> usize {
+        self.limit_bytes().max(self.spare_bytes())
+    }
+
+    /// Whether all work, with that of slow clients, takes more than a quarter of what it may. The buffers of uploads may
+    /// double to half of it, and the largest one needs the rest.
+    #[inline]
+    pub fn is_crowded(&self) -> bool {
+        self.is_on() && (self.pressure.is_scarce || self.figures.used_bytes > self.pressure.paced_bytes / 4)
+    }
+
+    /// Whether an upload may go on that will have `total_bytes` in the end. If uploads do not fit together, only the largest
+    /// one of the node goes on, because none frees its memory before it is complete.
+    pub fn admits_upload(&self, ledger: &dyn Ledger, own: Uploads, total_bytes: usize) -> bool {
+        // A buffer that grows is copied, and other uploads grow too.
+        if !self.is_crowded() || total_bytes <= self.pressure.free_bytes / 4 {
+            return true;
+        }
+        let all = ledger.uploads();
+        all.arrived_bytes as usize <= self.pressure.paced_bytes / 8 || own.highest_rank >= all.highest_rank
+    }
+
+    /// Whether the work takes more than half of its pool.
     #[inline]
     pub fn is_short(&self) -> bool {
         self.pressure.level != Level::Roomy
@@ -165,10 +178,17 @@ impl WorkBudget {
         self.pressure.screens_requests
     }
 
-    /// Whether the limit has no room for the empty pages that so many cores would keep after large work.
+    /// Whether the limit has no room for a large request on each of so many cores.
     #[inline]
-    pub fn is_tight(&self, cores_count: usize) -> bool {
+    fn is_tight(&self, cores_count: usize) -> bool {
         self.pressure.screens_requests || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
+    }
+
+    /// Whether so many cores must not keep their empty pages after large work. These are the node's own, so `maxmemory`
+    /// decides, and not the room.
+    #[inline]
+    pub fn releases_pages(&self, cores_count: usize) -> bool {
+        self.pressure.screens_requests || self.is_on() && self.figures.base_bytes < cores_count * KEPT_BYTES_PER_CORE
     }
 
     /// Notes that a job waits for its turn, or for the end of the congestion.
@@ -199,8 +219,9 @@ impl WorkBudget {
 
     /// Takes the runtime's count of this core's bytes in transit, which includes all replies so far.
     #[inline]
-    pub fn set_transit(&mut self, own_bytes: i64) {
-        self.own_transit_bytes = own_bytes;
+    pub fn set_transit(&mut self, own: Transit, has_waiting_uploads: bool) {
+        self.own_transit = own;
+        self.has_waiting_uploads = has_waiting_uploads;
         self.new_reply_bytes = 0;
         self.client_bytes = 0;
     }
@@ -250,9 +271,14 @@ impl WorkBudget {
     #[cold]
     pub fn refusal(&self) -> CommandError {
         self.has_refused_part.set(self.may_refuse_part);
-        let bytes = self.budget_bytes;
+        let bytes = self.shown_bytes();
         CommandError::formatted(format!("OOM command needs more memory than 'maxmemory-work' allows ({bytes} bytes)"))
     }
+}
+
+/// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
+pub fn unbudgeted_room_bytes(core: &Core) -> usize {
+    if core.memory.work.is_on() && core.config.maxmemory_work.is_some() { 0 } else { room_for_work_bytes(core) }
 }
 
 /// The limit for work that cannot fail cleanly, because some of its writes have run. It is higher, by up to `maxmemory`, if
@@ -260,7 +286,8 @@ impl WorkBudget {
 pub fn hard_limit_bytes(core: &Core) -> usize {
     let maxmemory_bytes = core.config.maxmemory.bytes;
     let spare_bytes = core.memory.system_bytes.saturating_sub(maxmemory_bytes.saturating_mul(2)) / 4;
-    core.memory.work.limit_bytes().saturating_add(spare_bytes.min(maxmemory_bytes) as usize)
+    let work = &core.memory.work;
+    work.limit_bytes().max(work.figures.base_bytes.saturating_add(spare_bytes.min(maxmemory_bytes) as usize))
 }
 
 /// The limit for a pipeline that cannot wait: its client does not read yet, or it has its place in the order of several
@@ -268,8 +295,8 @@ pub fn hard_limit_bytes(core: &Core) -> usize {
 pub fn pipeline_limit_bytes(core: &Core) -> usize {
     match core.config.maxmemory_work {
         _ if core.memory.work.is_system_short => core.memory.work.limit_bytes(),
-        BytesOrPercent::Bytes(_) => hard_limit_bytes(core),
-        BytesOrPercent::Percent(_) => usize::MAX,
+        Some(BytesOrPercent::Bytes(_)) => hard_limit_bytes(core),
+        Some(BytesOrPercent::Percent(_)) | None => usize::MAX,
     }
 }
 
@@ -279,8 +306,8 @@ pub fn lua_limit_bytes(core: &Core) -> usize {
     let spare_bytes = core.memory.system_bytes.saturating_sub(core.config.maxmemory.bytes) / 2;
     match core.config.maxmemory_work {
         _ if core.obeys() => usize::MAX,
-        BytesOrPercent::Bytes(_) => hard_limit_bytes(core),
-        BytesOrPercent::Percent(_) => hard_limit_bytes(core).max(spare_bytes as usize),
+        Some(BytesOrPercent::Bytes(_)) => hard_limit_bytes(core),
+        Some(BytesOrPercent::Percent(_)) | None => hard_limit_bytes(core).max(spare_bytes as usize),
     }
 }
 
@@ -299,20 +326,12 @@ pub fn admit_large_request(core: &Core) -> bool {
         return !work.is_congested();
     }
     let claimed_bytes = work.pressure.paced_bytes as i64 / 8 + 1;
-    let earlier_bytes = core.ledger.settle_transit(work.own_transit_bytes + claimed_bytes) - claimed_bytes;
+    let earlier_bytes = core.ledger.settle_transit(work.own_transit.and_moving(claimed_bytes)).bytes() - claimed_bytes;
     let is_too_late = work.pressure.is_scarce && earlier_bytes >= claimed_bytes;
     if is_too_late {
-        core.ledger.settle_transit(work.own_transit_bytes);
+        core.ledger.settle_transit(work.own_transit);
     }
     !is_too_late
-}
-
-/// Periodic work of core 0: measures the resident memory that is not allocated, unless the machine or container has ample room.
-pub fn measure_waste(core: &Core, anonymous_bytes: impl FnOnce() -> Option<u64>) {
-    let matters = core.memory.work.is_on() && core.config.maxmemory.bytes > core.memory.system_bytes / 4;
-    let allocated_bytes = core.ledger.settle(core.allocated_bytes());
-    let resident_bytes = matters.then(anonymous_bytes).flatten().unwrap_or(0);
-    core.ledger.enter_resident_waste(resident_bytes.saturating_sub(allocated_bytes.max(0).unsigned_abs()) as usize);
 }
 
 /// Takes note of a step of a query, which has allocated so many bytes.
@@ -325,27 +344,30 @@ pub fn note_growth(core: &mut Core, bytes: isize) {
 /// Measures the node's work, and sets this core's level.
 pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
-    let used_bytes = core.ledger.settle(core.allocated_bytes()) - counted_bytes;
-    let size = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
+    let allocated_bytes = core.ledger.settle(core.allocated_bytes());
+    let data_bytes = size(counted_bytes);
+    let auto_room_bytes = if core.config.maxmemory_work.is_none() { room_beside(core, data_bytes) } else { 0 };
+    let unshared_room_bytes = unshared_room_beside(core, data_bytes);
     let work = &mut core.memory.work;
-    work.own_transit_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
-    let transit_bytes = size(core.ledger.settle_transit(work.own_transit_bytes));
-    // An argument that has been announced is in transit before it is allocated.
-    work.used_bytes = size(used_bytes).max(transit_bytes);
-    work.is_system_short =
-        work.used_bytes > (core.memory.system_bytes as usize).saturating_sub(size(counted_bytes)) / 2;
-    let unused_bytes = (core.config.maxmemory.bytes as usize).saturating_sub(size(counted_bytes));
-    work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
-    let taken_bytes = KERNEL_BYTES + size(counted_bytes) + core.ledger.resident_waste_bytes();
-    let room_bytes = (core.memory.system_bytes as usize).saturating_sub(taken_bytes);
-    work.pressure = Pressure::of(work, transit_bytes, room_bytes, core.active_cores);
+    work.own_transit.moving_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
+    let transit = core.ledger.settle_transit(work.own_transit);
+    // A reply that another core has claimed is in transit before it is allocated.
+    let used_bytes = size(allocated_bytes - counted_bytes - transit.unfilled_bytes).max(size(transit.bytes()));
+    let base_bytes =
+        work.budget_bytes.saturating_add((core.config.maxmemory.bytes as usize).saturating_sub(data_bytes));
+    work.figures = Figures { used_bytes, base_bytes, auto_room_bytes, unshared_room_bytes };
+    work.limit_bytes = work.figures.limit_bytes();
+    work.is_system_short = used_bytes > (core.memory.system_bytes as usize).saturating_sub(data_bytes) / 2;
+    work.pressure =
+        if work.is_on() { Pressure::of(&work.figures, transit, core.active_cores) } else { Pressure::default() };
     core.ledger.set_oldest_read(core.long_reads.oldest_large_number());
     if work.has_job_waited.take() {
         jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);
+        core.stats.guards.note_poll(Guard::WorkMemory, core.clock.monotonic_us(), JOB_POLL_US_MAX);
     }
-    let waiter_id = work.waiter_id.get().filter(|_| work.is_congested());
+    let waiter_id = work.waiter_id.get().filter(|_| work.is_congested() || work.has_waiting_uploads);
     work.waiter_id.set(waiter_id);
-    let has_changed = core.stalls.set(Stall::WorkMemory, waiter_id.is_some());
+    let has_changed = core.stalls.set(Guard::WorkMemory, waiter_id.is_some());
     if has_changed {
         work.wait_since_ms = core.clock.monotonic_us() / 1000;
     }
@@ -368,41 +390,16 @@ mod tests {
             (1 << 20, Percent(25), Some(16 << 20)),
             (400 << 20, Percent(25), Some(100 << 20)),
         ] {
-            let mut config = Config { maxmemory_work, ..Config::default() };
+            let mut config = Config { maxmemory_work: Some(maxmemory_work), ..Config::default() };
             config.maxmemory.bytes = maxmemory_bytes;
             assert_eq!(budget_bytes(&config), expected);
         }
     }
 
     #[test]
-    fn the_level_follows_the_limit_and_what_the_container_has_left() {
-        // MiB of work, of which in transit, and of room. The limit is 400, on four cores.
-        for (used, transit, room, level, is_screened) in [
-            (200, 200, 1000, Level::Roomy, false),
-            (201, 100, 1000, Level::Short, false),
-            (201, 101, 1000, Level::Congested, true),
-            (301, 51, 1000, Level::Congested, true),
-            (101, 50, 200, Level::Short, false),
-            (101, 51, 200, Level::Congested, true),
-            (5, 0, 20, Level::Short, true),
-            (5, 3, 20, Level::Congested, true),
-            (5, 1, 0, Level::Short, true),
-        ] {
-            let limit_bytes = 400 << 20;
-            let mut work = WorkBudget { budget_bytes: 1, limit_bytes, used_bytes: used << 20, ..WorkBudget::default() };
-            work.pressure = Pressure::of(&work, transit << 20, room << 20, 4);
-            assert_eq!(
-                (work.pressure.level, work.screens_requests()),
-                (level, is_screened),
-                "{used}, {transit}, {room}"
-            );
-        }
-    }
-
-    #[test]
     fn the_oldest_job_keeps_its_turn_in_a_congestion_and_the_next_one_waits() {
         use crate::base::core_id::CoreId;
-        use crate::engine::memory_limit::{Ledger, may_job_grow};
+        use crate::engine::memory_limit::may_job_grow;
         use crate::runtime::{CoreLedger, NodeLedger};
         let ledger = CoreLedger::new(NodeLedger::new(1).into(), CoreId::FIRST);
         let [read, query] = [(); 2].map(|()| ledger.next_job_number());

@@ -15,6 +15,7 @@ use super::run::{Came, Failure, Script, now_us, reply_of};
 use super::{Running, Scripting};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::guards::Guard;
 use crate::base::slot::Slot;
 use crate::cluster::view::{ClusterView, Serving};
 use crate::engine::client::Caller;
@@ -23,7 +24,6 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::loans;
 use crate::engine::spanning_units;
-use crate::engine::stalls::Stall;
 use crate::engine::table::table;
 use crate::script::{Outcome, Supply, error_reply};
 
@@ -298,7 +298,7 @@ impl Core {
 
     /// Whether writes wait until this node, or some of its slots, are handed over.
     pub fn is_handing_over(&self) -> bool {
-        self.stalls.has(Stall::Handover) || self.migration.held.is_some()
+        self.stalls.has(Guard::Handover) || self.migration.held.is_some()
     }
 
     /// Whether there is such a script, and it may go on: it might write, and is not to while the node or some of its slots are being handed

@@ -20,6 +20,7 @@ use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::keyspace::{Key, NotesWanted, ReadKey};
 use crate::resp::RespVersion;
 
@@ -184,28 +185,35 @@ fn excess(core: &Core) -> usize {
     if count == 0 {
         return 0;
     }
-    let unfit_count = excess_of_budget(core);
-    if unfit_count > 0 || max == 0 {
-        return unfit_count;
-    }
+    unfit_count(core).max(if max == 0 { 0 } else { excess_over(core, max) })
+}
+
+/// How many keys this core must forget so that the node has at most `max`.
+fn excess_over(core: &Core, max: u64) -> usize {
+    let count = core.keyspace.readers().keys_count() as u64;
     // The shares of all cores add up to the limit.
     let share = max.saturating_sub(core.keys_owner().index() as u64).div_ceil(core.owners.cores_count() as u64);
     if count <= share { 0 } else { (count - share).min(core.ledger.tracked_keys().saturating_sub(max)) as usize }
 }
 
-/// How many keys this core must forget so that the tables of all cores take at most half of the limit for work.
-fn excess_of_budget(core: &Core) -> usize {
+/// How many keys this core must forget so that the tables of all cores take at most half of the limit for work. It assumes
+/// that the keys of other cores have as many readers as its own.
+fn unfit_count(core: &Core) -> usize {
     let readers = core.keyspace.readers();
-    let pairs_max = core.memory.work.limit_bytes() / 2 / PAIR_BYTES / core.owners.cores_count();
-    match readers.pairs_count().saturating_sub(pairs_max) {
-        0 => 0,
-        excess => (excess * readers.keys_count()).div_ceil(readers.pairs_count()),
+    let pairs_max = core.memory.work.limit_bytes() / 2 / PAIR_BYTES;
+    if readers.pairs_count() <= pairs_max / core.owners.cores_count() {
+        return 0;
     }
+    excess_over(core, (pairs_max as u128 * readers.keys_count() as u128 / readers.pairs_count() as u128) as u64)
 }
 
 /// Makes clients forget keys that are too many, but only a few at a time. [`tidy`] does the rest.
 pub fn limit(core: &mut Core) {
-    for _ in 0..excess(core).min(FORGOTTEN_AT_ONCE) {
+    let count = excess(core).min(FORGOTTEN_AT_ONCE);
+    if count > 0 {
+        core.note_guard(Guard::TrackedKeys, unfit_count(core).min(count));
+    }
+    for _ in 0..count {
         let read = core.keyspace.take_any_readers().expect("the keys were counted");
         invalidate(core, &read, 0);
     }

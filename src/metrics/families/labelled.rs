@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Source::Computed;
 use super::{Family, computed, counter, gauge, histogram, info_text};
+use crate::base::guards::{Effect, Guard};
 use crate::base::verdict::Question::{self, Promotion, Reads, Writes};
 use crate::commands::server::info::{CoreFigures, DatabaseFigures};
 use crate::engine::stats::CommandStats;
@@ -140,6 +141,13 @@ pub(super) const FAMILIES: &[Family] = &[
         Computed(&["errorstat", "total_error_replies"], errors),
         "Error replies, by their first word.",
     ),
+    // Guards.
+    counter(
+        "guard_actions_total",
+        Computed(&["guard"], |s, out| by_guard(out, |guard| Some(s.figures.stats.guards.of(guard).count as f64))),
+        "How often the guard has delayed, refused, closed or discarded something.",
+    ),
+    counter("guard_delay_seconds_total", computed(guard_delays), "The sum of the waits that the guard has caused."),
     // Databases.
     gauge("db_keys", Computed(&["db"], |s, out| by_database(s, out, |db| db.keys as f64)), "Keys of the database."),
     gauge(
@@ -245,6 +253,19 @@ fn command_durations(scrape: &Scrape<'_>, out: &mut Samples) {
 
 fn errors(scrape: &Scrape<'_>, out: &mut Samples) {
     scrape.errors.iter().for_each(|(code, count)| out.add(&[("code", code)], *count as f64));
+}
+
+fn by_guard(out: &mut Samples, value: impl Fn(Guard) -> Option<f64>) {
+    for guard in Guard::ALL {
+        if let Some(value) = value(*guard) {
+            out.add(&[("effect", guard.row().effect.name()), ("guard", guard.row().name)], value);
+        }
+    }
+}
+
+fn guard_delays(scrape: &Scrape<'_>, out: &mut Samples) {
+    let seconds_of = |guard: Guard| scrape.figures.stats.guards.of(guard).delay_us as f64 / 1e6;
+    by_guard(out, |guard| (guard.row().effect == Effect::Delays).then(|| seconds_of(guard)));
 }
 
 fn by_database(scrape: &Scrape<'_>, out: &mut Samples, value: fn(&DatabaseFigures) -> f64) {

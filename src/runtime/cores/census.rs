@@ -8,6 +8,7 @@ use super::last_stop::LastStop;
 use super::ledger::NodeLedger;
 use super::stamps::NodeStamps;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
 use crate::commands::server::info::Share;
 
@@ -22,6 +23,8 @@ pub struct Census {
     next_client_id: AtomicU64,
     links_count: AtomicU32,
     first_tick_ms: AtomicU64,
+    /// By guard: when the log may name it again, in monotonic milliseconds.
+    guard_log_ms: [AtomicU64; Guard::COUNT],
 }
 
 impl Census {
@@ -35,6 +38,7 @@ impl Census {
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
             first_tick_ms: AtomicU64::new(0),
+            guard_log_ms: [const { AtomicU64::new(0) }; Guard::COUNT],
         })
     }
 
@@ -50,6 +54,12 @@ impl Census {
 
     pub fn set_links_count(&self, count: u32) {
         self.links_count.store(count, Ordering::Relaxed);
+    }
+
+    /// Whether this core may name a guard in the log now. If so, no core may until `next_ms`.
+    pub fn may_log_guard(&self, guard: Guard, now_ms: u64, next_ms: u64) -> bool {
+        let claim = |due_ms: u64| (due_ms <= now_ms).then_some(next_ms);
+        self.guard_log_ms[guard as usize].fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
 
     /// When core 0 has had its last tick, in monotonic milliseconds.

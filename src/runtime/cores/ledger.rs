@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger};
+use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
@@ -21,9 +21,12 @@ pub struct NodeLedger {
     allocated_peak_bytes: AtomicI64,
     clients_bytes: AtomicI64,
     counted_bytes: AtomicI64,
-    transit_bytes: AtomicI64,
+    /// The moving, the slow and the unfilled bytes of [`Transit`].
+    transit_bytes: [AtomicI64; 3],
     queued_bytes: AtomicI64,
     resident_waste_bytes: AtomicU64,
+    /// `u64::MAX` before the first measurement.
+    capacity_bytes: AtomicU64,
     jobs: JobNumbers,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
@@ -74,6 +77,9 @@ struct WorkWait {
     client_id: AtomicU64,
     /// The number of its oldest large read, or 0.
     oldest_read: AtomicU64,
+    /// Its [`Uploads`].
+    uploaded_bytes: AtomicU64,
+    upload_rank: AtomicU64,
 }
 
 /// The memory of one core's removed keys.
@@ -121,9 +127,10 @@ impl NodeLedger {
             allocated_peak_bytes: AtomicI64::new(0),
             clients_bytes: AtomicI64::new(0),
             counted_bytes: AtomicI64::new(0),
-            transit_bytes: AtomicI64::new(0),
+            transit_bytes: Default::default(),
             queued_bytes: AtomicI64::new(0),
             resident_waste_bytes: AtomicU64::new(0),
+            capacity_bytes: AtomicU64::new(u64::MAX),
             jobs: JobNumbers::default(),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
@@ -143,7 +150,7 @@ pub struct CoreLedger {
     /// What this core has entered in the sums.
     allocated: Entered,
     counted: Entered,
-    transit: Entered,
+    transit: [Entered; 3],
     queued: Entered,
     clients: Entered,
     excess_trend: ExcessTrend,
@@ -156,7 +163,7 @@ impl CoreLedger {
             id,
             allocated: Entered::default(),
             counted: Entered::default(),
-            transit: Entered::default(),
+            transit: Default::default(),
             queued: Entered::default(),
             clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
@@ -203,8 +210,37 @@ impl Ledger for CoreLedger {
         removed.waste_bytes.store(waste_bytes, Ordering::Release);
     }
 
-    fn settle_transit(&self, own_bytes: i64) -> i64 {
-        self.transit.settle(&self.node.transit_bytes, own_bytes, STEP_BYTES)
+    fn settle_transit(&self, own: Transit) -> Transit {
+        let settle = |at: usize, bytes: i64| self.transit[at].settle(&self.node.transit_bytes[at], bytes, STEP_BYTES);
+        Transit {
+            moving_bytes: settle(0, own.moving_bytes),
+            slow_bytes: settle(1, own.slow_bytes),
+            unfilled_bytes: settle(2, own.unfilled_bytes),
+        }
+    }
+
+    fn enter_uploads(&self, own: Uploads) {
+        let line = &self.line(self.id).work_wait;
+        line.uploaded_bytes.store(own.arrived_bytes, Ordering::Relaxed);
+        line.upload_rank.store(own.highest_rank, Ordering::Relaxed);
+    }
+
+    fn uploads(&self) -> Uploads {
+        let of_core = |line: &CoreLine| Uploads {
+            arrived_bytes: line.work_wait.uploaded_bytes.load(Ordering::Relaxed),
+            highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
+        };
+        self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)
+    }
+
+    fn enter_capacity(&self, bytes: usize) {
+        self.node.capacity_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn capacity_bytes(&self) -> Option<usize> {
+        let bytes = self.node.capacity_bytes.load(Ordering::Relaxed);
+        (bytes != u64::MAX).then_some(bytes as usize)
     }
 
     fn enter_resident_waste(&self, bytes: usize) {

@@ -9,6 +9,7 @@ use super::connections::Connections;
 use super::limits::Limits;
 use super::tick::report;
 use super::unread_pipelines;
+use crate::base::guards::Guard;
 use crate::engine::client::Client;
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, RoundSums};
 use crate::engine::core::Core;
@@ -99,9 +100,11 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
             && quiet_ms > timeout_ms.saturating_add_unsigned(elapsed_ms)
             && may_time_out(client, connection);
         // It has a tick more, in which a reply leaves that has just been made.
-        if std::mem::replace(&mut client.was_idle, is_idle) && is_idle
-            || is_handshake_late(client, connection, core.clock.monotonic())
-        {
+        if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
+            visited.idle.push(index);
+        } else if is_handshake_late(client, connection, core.clock.monotonic()) {
+            // A client that `maxclients` has refused is closed in any case.
+            core.stats.guards.note(Guard::TlsHandshake, client.closing.is_none().into(), core.clock.monotonic_us());
             visited.idle.push(index);
         }
         connection.is_overdue = connection.has_output();
@@ -109,7 +112,7 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
             // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
             connections.dirty.push(index);
         }
-        if is_idle || client.traffic.output_bytes > 0 || client.charge.transit_bytes > 0 {
+        if is_idle || client.traffic.output_bytes > 0 || client.charge.transit.bytes() > 0 {
             connections.watch(index);
         }
         if limits.is_charging {

@@ -3,18 +3,23 @@
 use super::CoreServer;
 use super::connections::Connections;
 use super::unread_pipelines::{has_stopped_reading, is_held_back};
+use super::uploads;
 use super::waits::{Until, Waits};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::clock::MonotonicMillis;
+use crate::base::guards::Guard;
 use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory_limit::{self, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget};
+use crate::engine::memory_limit::{self, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Transit, TransitAge, WorkBudget};
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
 use crate::runtime::net::connection::Connection;
 
+/// A client is slow once the same bytes have been in transit for so long.
+const SLOW_MS: i64 = 50;
 /// When work has waited for so long, a client is closed that has neither read nor written for `SILENCE_MS`.
 const PATIENCE_MS: u64 = 1000;
 const SILENCE_MS: i64 = 5000;
@@ -80,7 +85,10 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
 #[inline]
 pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
     core.memory.work.has_waiters()
-        || waits.has_lines() && waits.first(Until::WorkHasRoom).or(waits.first(Until::KeysAreListed)).is_some()
+        || waits.has_lines()
+            && [Until::WorkHasRoom, Until::UploadHasRoom, Until::KeysAreListed]
+                .into_iter()
+                .any(|until| waits.first(until).is_some())
 }
 
 /// Whether a connection has enough in its buffers to matter for the budget.
@@ -90,34 +98,49 @@ pub fn is_large(client: &Client, connection: &Connection) -> bool {
         || client.transaction.as_ref().is_some_and(|transaction| transaction.memory_bytes() >= LARGE_WORK_BYTES)
 }
 
-/// The memory of a client that others may wait for: it is freed without any further work of the node, or else by closing
-/// the client.
-pub fn transit_bytes(client: &Client, connection: &Connection) -> usize {
+/// A client's memory in transit, and its age.
+pub fn transit_of(client: &Client, connection: &Connection, now: MonotonicMillis) -> (Transit, Option<TransitAge>) {
+    let bytes = transit_bytes(client, connection) as i64;
+    let sent_bytes = client.traffic.sent_bytes;
+    let age = (bytes > 0).then(|| {
+        let earlier = client.charge.transit_age.filter(|age| sent_bytes < age.until_sent_bytes);
+        earlier.unwrap_or(TransitAge { since: now, until_sent_bytes: sent_bytes + bytes.unsigned_abs() })
+    });
+    let slow_bytes = if age.is_some_and(|age| now.since(age.since) >= SLOW_MS) { bytes } else { 0 };
+    let unfilled_bytes = connection.input.parser.unfilled_bytes() as i64;
+    (Transit { moving_bytes: bytes - slow_bytes, slow_bytes, unfilled_bytes }, age)
+}
+
+fn transit_bytes(client: &Client, connection: &Connection) -> usize {
     if client.no_evict || !asks_for_output(client) || is_held_back(client, connection) {
         return 0;
     }
     // The memory of a large output is freed with its last byte.
-    let is_sending = unread_bytes(connection) >= if client.charge.transit_bytes > 0 { 1 } else { LARGE_WORK_BYTES };
+    let is_sending = unread_bytes(connection) >= if client.charge.transit.bytes() > 0 { 1 } else { LARGE_WORK_BYTES };
     let output_bytes = || {
         (connection.output_memory_bytes() - connection.pending.memory_bytes())
             .saturating_sub(connection.borrowed_output_bytes())
     };
-    let is_uploading = client.may_upload && !connection.is_waiting;
-    (if is_sending { output_bytes() } else { 0 }) + if is_uploading { upload_bytes(connection) } else { 0 }
+    let is_uploading = uploads::has_upload(connection) && !connection.is_waiting;
+    (if is_sending { output_bytes() } else { 0 })
+        + if is_uploading { connection.input.parser.collected_bytes() } else { 0 }
 }
 
-/// What a client must wait for after a run of its requests. Lets it go on with a large argument if there is room for that.
-pub fn wait_after_run(work: &WorkBudget, client: &mut Client, connection: &Connection) -> Option<Until> {
-    let has_upload = upload_bytes(connection) >= LARGE_REQUEST_BYTES;
-    client.may_upload = has_upload && (client.may_upload || !work.is_congested());
-    if !asks_for_output(client) || client.closing.is_some() {
+/// What a client of this core must wait for after a run of its requests.
+pub fn wait_after_run(core: &Core, connections: &Connections, client: ClientRef) -> Option<Until> {
+    let own = &core.clients[client.index as usize];
+    if !may_wait(own) {
         return None;
     }
-    if has_upload && !client.may_upload {
-        work.note_waiter(client.id);
-        return Some(Until::WorkHasRoom);
+    if !uploads::may_go_on(core, connections, client) {
+        return Some(Until::UploadHasRoom);
     }
-    must_read_first(work, client, connection).then_some(Until::OutputIsRead)
+    must_read_first(&core.memory.work, own, connections.get(client.index)?).then_some(Until::OutputIsRead)
+}
+
+/// Whether the budget for work may make a client wait.
+pub fn may_wait(client: &Client) -> bool {
+    asks_for_output(client) && client.closing.is_none()
 }
 
 /// Ends the waits of the clients that have read enough of their output.
@@ -132,8 +155,8 @@ pub fn end_waits_for_reading(core: &Core, connections: &Connections, waits: &mut
 }
 
 /// The largest of these clients that must be closed now: it keeps others waiting, or it grows although it cannot be made
-/// to wait. Logs the reason.
-pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
+/// to wait. Counts it, and logs the reason.
+pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
     let work = &core.memory.work;
     let half_bytes = work.limit_bytes() / 2;
     let is_overrun = work.free_bytes() == 0 && core.ledger.clients_bytes() > half_bytes as i64;
@@ -141,14 +164,20 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
     let waited_ms = |client: &Client| {
         core.ledger.earliest_work_wait_ms(client.id).map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
     };
-    if !(is_overrun || work.is_congested()) {
+    if !(is_overrun || work.is_congested() || work.is_crowded()) {
         return None;
     }
     let is_in_the_way = |client: &Client, connection: &Connection| {
         let is_silent = core.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
-        client.charge.transit_bytes > 0
-            && (connection.is_stalled || client.may_upload)
-            && waited_ms(client) >= if is_silent { PATIENCE_MS } else { WAIT_MS_MAX }
+        let wait_ms = if is_silent { PATIENCE_MS } else { WAIT_MS_MAX };
+        let is_awaited = || match work.is_congested() {
+            true => connection.is_stalled || uploads::has_upload(connection),
+            false => uploads::is_largest(core, client.caller(core.id).client, connection),
+        };
+        // Others may have waited for other clients before.
+        client.charge.transit_age.is_some_and(|age| core.clock.monotonic().since(age.since) >= wait_ms as i64)
+            && is_awaited()
+            && waited_ms(client) >= wait_ms
     };
     let hoards = |client: &Client, connection: &Connection| {
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
@@ -168,9 +197,11 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
     let clients = indexes.filter_map(|index| core.clients.get(index as usize).zip(connections.get(index)));
     let closable = clients.filter(|(client, _)| !(client.no_evict || client.is_node() || client.is_gone()));
     let due = closable.filter(|(client, own)| is_in_the_way(client, own) || is_overrun && hoards(client, own));
-    let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit_bytes))?;
+    let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit.bytes()))?;
     tracing::warn!("Client id={} addr={} takes too much of 'maxmemory-work'", client.id, client.peer);
-    Some(ClientRef { core: core.id, index: client.index, id: client.id })
+    let client = ClientRef { core: core.id, index: client.index, id: client.id };
+    core.note_guard(Guard::WorkClose, 1);
+    Some(client)
 }
 
 /// Whether a client's output stops growing when its requests wait.
@@ -182,7 +213,9 @@ fn asks_for_output(client: &Client) -> bool {
 /// input is larger.
 fn must_read_first(work: &WorkBudget, client: &Client, connection: &Connection) -> bool {
     let only_sends = has_stopped_reading(client, connection);
-    let is_tight = work.is_congested() || work.is_short() && only_sends;
+    // Others do not wait for a slow client, so it must wait itself.
+    let is_slow = client.charge.transit.slow_bytes > 0;
+    let is_tight = work.is_congested() || work.is_short() && only_sends || work.is_crowded() && is_slow;
     let input_bytes = if only_sends { connection.input.len_bytes() } else { 0 };
     let bytes_max = if is_tight { LARGE_WORK_BYTES } else { work.limit_bytes() / 8 };
     connection.output_bytes() > bytes_max && unread_bytes(connection) > bytes_max.max(input_bytes)
@@ -191,9 +224,4 @@ fn must_read_first(work: &WorkBudget, client: &Client, connection: &Connection) 
 /// The output that waits for no earlier reply, without the values that it shares with keys.
 fn unread_bytes(connection: &Connection) -> usize {
     (connection.output_bytes() - connection.pending.len_bytes()).saturating_sub(connection.borrowed_output_bytes())
-}
-
-/// About what the large arguments of the request that is arriving will take.
-fn upload_bytes(connection: &Connection) -> usize {
-    connection.input.parser.large_length().max(connection.input.parser.collected_bytes())
 }

@@ -11,12 +11,12 @@ use super::waiting::Waiting;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreSet;
+use crate::base::guards::Guard;
 use crate::base::sparse::Sparse;
 use crate::cluster::view::GroupRole;
 use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
-use crate::engine::stalls::Stall;
 use crate::engine::{blocking, transactions};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -144,7 +144,7 @@ impl Departures<'_> {
             !client.is_node() && (wants_primary || !is_operator)
         };
         // What still runs on a node that was replaced without a handover is lost, and may be refused on some cores only.
-        let is_replaced = self.core.cluster.group == GroupRole::Replica && !self.core.stalls.has(Stall::Handover);
+        let is_replaced = self.core.cluster.group == GroupRole::Replica && !self.core.stalls.has(Guard::Handover);
         let is_running =
             |client: &Client| self.connections.get(client.index).is_some_and(|own| own.pending.has_running());
         let reason = |client: &Client| match client.may_be_blocked() || is_replaced && is_running(client) {

@@ -14,13 +14,14 @@ use super::listeners::listens;
 use super::waiting::Waiting;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
+use crate::base::guards::Guard;
 use crate::base::stamp::{FileBatch, FileWait};
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
-use crate::engine::stalls::{self, Stall};
+use crate::engine::stalls;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
 use crate::runtime::net::connection::Connection;
@@ -57,8 +58,8 @@ pub struct HeldOutput<'a> {
     connections: &'a mut Connections,
     waits: &'a mut Waits,
     awaiting: &'a mut Awaiting,
-    /// The indexes of the clients that must be closed.
-    uncommitted: Vec<u32>,
+    /// The indexes of the clients that must be closed, each with the guard that closes it.
+    uncommitted: Vec<(u32, Guard)>,
 }
 
 impl CoreServer {
@@ -78,9 +79,10 @@ impl CoreServer {
         let CoreServer { core, connections, waits, awaiting, .. } = self;
         let mut held = HeldOutput { core, connections, waits, awaiting, uncommitted: Vec::new() };
         act(&mut held);
-        for index in held.uncommitted {
+        for (index, guard) in held.uncommitted {
             let is_new = matches!(self.core.clients[index as usize].closing, None | Some(CloseReason::AfterReply));
             self.core.stats.uncommitted_disconnections += u64::from(is_new);
+            self.core.note_guard(guard, usize::from(is_new));
             self.departures().close(index, CloseReason::Killed);
         }
     }
@@ -164,7 +166,7 @@ impl HeldOutput<'_> {
             mark.number =
                 if gets_pushes(client) || own == u64::MAX { self.core.stamps.board.last_for_log() } else { own.max(1) };
             if point.lacks_copies && client.writes.has_unanswered_write() {
-                return self.close_uncommitted(index);
+                return self.close_uncommitted(index, Guard::UnknownOutcome);
             }
         }
         let file = mark.files.first_awaited(|batch| self.core.stamps.board.is_safe(batch));
@@ -198,6 +200,9 @@ impl HeldOutput<'_> {
         let mut indexes = std::mem::take(&mut self.awaiting.indexes);
         indexes.retain(|index| self.release_output_of(*index, point));
         self.awaiting.indexes = indexes;
+        if self.core.commits.is_stalled {
+            self.core.stats.guards.note_poll(Guard::InSyncSet, now_us, 2 * STALL_US);
+        }
     }
 
     /// Returns whether output of the connection still waits.
@@ -209,7 +214,7 @@ impl HeldOutput<'_> {
         let waited_us = held.oldest().map_or(0, |mark| now_us.saturating_sub(mark.since_us));
         let is_cut_off = !self.core.cluster.ok && waited_us / 1000 > self.core.config.cluster_node_timeout;
         if held.awaits_commit() && (is_cut_off || point.lacks_copies && client.writes.has_unanswered_write()) {
-            self.close_uncommitted(index);
+            self.close_uncommitted(index, Guard::UnknownOutcome);
             return false;
         }
         let mut has_released = false;
@@ -245,7 +250,7 @@ impl HeldOutput<'_> {
             return;
         }
         // After a handover, all that has run is committed, and later requests wait at the gate.
-        let is_handover = self.core.stalls.has(Stall::Handover) && point.number >= board.last_for_log();
+        let is_handover = self.core.stalls.has(Guard::Handover) && point.number >= board.last_for_log();
         let is_doubtful = |client: &Client, connection: &Connection| {
             let is_administering = client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
             let has_data_requests = connection.pending.len() > usize::from(is_administering);
@@ -256,7 +261,7 @@ impl HeldOutput<'_> {
         let doubtful = clients
             .filter(|(index, client)| self.connections.get(*index as u32).is_some_and(|own| is_doubtful(client, own)));
         for index in doubtful.map(|(index, _)| index as u32).collect::<Vec<_>>() {
-            self.close_uncommitted(index);
+            self.close_uncommitted(index, Guard::UnknownOutcome);
         }
     }
 
@@ -282,16 +287,16 @@ impl HeldOutput<'_> {
         }
         stalled.sort_unstable();
         stalled.dedup();
-        stalled.into_iter().for_each(|index| self.close_uncommitted(index));
+        stalled.into_iter().for_each(|index| self.close_uncommitted(index, Guard::StalledDisk));
     }
 
     /// Closes a client without any more output.
-    fn close_uncommitted(&mut self, index: u32) {
+    fn close_uncommitted(&mut self, index: u32, guard: Guard) {
         let now_us = self.core.clock.monotonic_us();
         let Some(connection) = self.connections.get_mut(index).filter(|connection| !connection.is_shut) else { return };
         // Nothing leaves behind this, even if more replies come before the socket is shut down.
         connection.hold_output(Mark { number: u64::MAX, since_us: now_us, ..Mark::default() });
-        self.uncommitted.push(index);
+        self.uncommitted.push((index, guard));
     }
 
     #[inline]

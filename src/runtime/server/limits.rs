@@ -3,15 +3,22 @@
 use super::connections::Connections;
 use super::message::Message;
 use super::tick::report;
+use super::uploads::{self, Uploaders};
+use super::waits::Until;
 use super::{CoreServer, congestion};
 use crate::base::client_ref::ClientRef;
-use crate::base::{simulated, system_memory};
+use crate::base::guards::Guard;
+use crate::base::simulated;
+use crate::base::system_memory::{self, AvailableMemory};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory_limit::{self, Charge};
-use crate::engine::stalls::{self, Stall};
+use crate::engine::memory_limit::{self, Charge, LARGE_WORK_BYTES, Transit};
+use crate::engine::stalls;
 use crate::resp::SHARED_BYTES_MIN;
 use crate::runtime::process::pages::EagerRelease;
+
+/// The available memory is measured so often, and at each tick while the work takes much of it.
+const MEASURE_EVERY_MS: u64 = 1000;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -32,6 +39,10 @@ pub struct Limits {
     /// What the core had allocated when it last applied `maxmemory-clients`.
     checked_bytes: i64,
     release: EagerRelease,
+    uploaders: Uploaders,
+    /// On core 0: the gauge of the system's memory, and when it is due, in monotonic milliseconds.
+    available: AvailableMemory,
+    measure_at_ms: u64,
 }
 
 impl Limits {
@@ -40,7 +51,7 @@ impl Limits {
     pub fn is_due(&self, core: &Core, connections: &Connections) -> bool {
         self.is_evicting
             || core.memory.work.has_waiters()
-            || core.stalls.has(Stall::Compression)
+            || core.stalls.has(Guard::Compression)
             || self.is_charging && !connections.dirty.is_empty()
     }
 
@@ -59,7 +70,7 @@ impl Limits {
             return false;
         };
         self.clients_limit_bytes.is_some()
-            || client.charge.transit_bytes != 0
+            || client.charge.transit != Transit::default()
             || client.charge.queued_bytes != 0
             || congestion::is_large(client, connection)
     }
@@ -68,7 +79,7 @@ impl Limits {
     #[inline]
     pub fn account_sent(&mut self, core: &mut Core, connections: &Connections, index: u32) {
         let is_large = |client: &Client| {
-            client.charge.transit_bytes != 0
+            client.charge.transit.bytes() != 0
                 || self.clients_limit_bytes.is_some() && client.buffer_bytes() >= SHARED_BYTES_MIN
         };
         if self.is_charging && core.clients.get(index as usize).is_some_and(is_large) {
@@ -112,9 +123,11 @@ impl Limits {
         let mut charge = Charge::default();
         // The buffers of a primary and of replicas are those of the log, which has its own limits.
         if !(client.is_upstream || client.is_replica || client.is_gone()) {
+            let (transit, transit_age) = congestion::transit_of(client, connection, core.clock.monotonic());
             charge = Charge {
                 limited_bytes: client.memory_bytes() as i64,
-                transit_bytes: congestion::transit_bytes(client, connection) as i64,
+                transit,
+                transit_age,
                 queued_bytes: memory_limit::queued_bytes(&core.memory.work, client) as i64,
             };
         }
@@ -130,7 +143,7 @@ impl Limits {
 
     fn replace(&mut self, core: &Core, old: Charge, new: Charge) {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
-        self.charged.transit_bytes += new.transit_bytes - old.transit_bytes;
+        self.charged.transit = self.charged.transit + new.transit - old.transit;
         if new.queued_bytes != old.queued_bytes {
             self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
             core.ledger.enter_queued(self.charged.queued_bytes);
@@ -161,15 +174,16 @@ impl CoreServer {
             measure_work(self);
             if self.core.memory.work.is_short()
                 && let Some(client) =
-                    congestion::victim(&self.core, &self.connections, self.connections.dirty.iter().copied())
+                    congestion::victim(&mut self.core, &self.connections, self.connections.dirty.iter().copied())
             {
                 evict_client(self, client);
             }
         }
-        let is_tight = self.core.memory.work.is_tight(self.core.active_cores);
-        self.limits.release.follow(is_tight, self.core.memory.work.is_short(), self.core.clock.monotonic_us());
+        let releases_pages = self.core.memory.work.releases_pages(self.core.active_cores);
+        self.limits.release.follow(releases_pages, self.core.memory.work.is_short(), self.core.clock.monotonic_us());
+        self.core.note_guard(Guard::LargeAllocation, self.core.memory.take_refused_count());
         self.limits.is_evicting = false;
-        let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
+        let has_awaited_packing = self.core.stalls.set(Guard::Compression, false);
         // What is being loaded is all loaded.
         if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
@@ -211,23 +225,31 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     if !server.limits.concerns(&server.core, &server.connections, index) {
         return;
     }
-    let had_upload = server.core.clients[index as usize].may_upload;
-    if let Some(until) = congestion::wait_after_run(
-        &server.core.memory.work,
-        &mut server.core.clients[index as usize],
-        server.connections.at(index),
-    ) {
+    if uploads::has_upload(server.connections.at(index)) {
+        note_upload(server, client);
+    }
+    if let Some(until) = congestion::wait_after_run(&server.core, &server.connections, client) {
         server.waiting().begin(client, until);
     }
     // Dirty connections are charged together, before a limit is applied.
     if !server.connections.at(index).is_dirty {
         server.limits.account(&mut server.core, &server.connections, index);
     }
-    if !had_upload && server.core.clients[index as usize].may_upload {
-        measure_work(server);
-    }
     if server.limits.is_check_due(&server.core) {
         server.evict_clients();
+    }
+}
+
+/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in.
+fn note_upload(server: &mut CoreServer, client: ClientRef) {
+    let own = &server.core.clients[client.index as usize];
+    if server.limits.has_budget && congestion::may_wait(own) {
+        server.limits.uploaders.add(client);
+        let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
+        let arrived_bytes = server.connections.at(client.index).input.parser.collected_bytes();
+        if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
+            measure_work(server);
+        }
     }
 }
 
@@ -265,24 +287,41 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
 
 /// Counts what this core has in transit, and brings its view of the budget for work up to date.
 pub fn measure_work(server: &mut CoreServer) {
-    let CoreServer { core, mesh, connections, limits, merging, .. } = server;
+    let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
+    let mut has_waiting_uploads = false;
+    if !limits.uploaders.is_empty() {
+        limits.uploaders.publish(core, connections, waits);
+        for wait in waits.line(Until::UploadHasRoom).take(2) {
+            core.memory.work.note_waiter(wait.client.id);
+            has_waiting_uploads = true;
+        }
+    }
     if limits.has_budget {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
         core.ledger.settle_clients(limits.charged.limited_bytes);
-        core.memory
-            .work
-            .set_transit(limits.charged.transit_bytes + mesh.transit_bytes() + merging.messages.len_bytes() as i64);
+        let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
+        core.memory.work.set_transit(transit, has_waiting_uploads);
         memory_limit::update_budget(core);
     }
 }
 
-/// Tells the budget for work of the process's resident size (core 0).
-pub fn measure_waste(core: &Core) {
+/// Tells the budget for work of the process's resident size, and of the memory that is available (core 0).
+pub fn measure_system(core: &Core, limits: &mut Limits) {
     // Simulated nodes share one process, whose size tells nothing about them.
-    memory_limit::measure_waste(
-        core,
-        || if simulated::must_repeat() { None } else { system_memory::anonymous_bytes() },
-    );
+    if simulated::must_repeat() {
+        return;
+    }
+    memory_limit::measure_waste(core, system_memory::anonymous_bytes);
+    let work = &core.memory.work;
+    let now_ms = core.clock.monotonic_us() / 1000;
+    if now_ms >= limits.measure_at_ms || work.free_bytes() < work.limit_bytes() - work.limit_bytes() / 4 {
+        limits.measure_at_ms = now_ms + MEASURE_EVERY_MS;
+        if let Some((available_bytes, resident_bytes)) =
+            limits.available.measure().zip(system_memory::anonymous_bytes())
+        {
+            memory_limit::note_available(core, available_bytes, resident_bytes);
+        }
+    }
 }
 
 /// The clients that may be closed, each with the bytes that it takes.

@@ -12,6 +12,7 @@ use super::writers;
 use super::{CoreServer, PREFETCH_MIN, exec, reruns, resting};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::Core;
 use crate::engine::core::{Effect, StateUpdate};
@@ -20,7 +21,6 @@ use crate::engine::gate::late;
 use crate::engine::scripting::cache;
 use crate::engine::spanning_units;
 use crate::engine::spec::Flags;
-use crate::engine::stalls::Stall;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
@@ -178,7 +178,7 @@ impl CoreServer {
             }
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
-            Message::MergeIsBehind(is_behind) => _ = self.core.stalls.set(Stall::Merge, is_behind),
+            Message::MergeIsBehind(is_behind) => _ = self.core.stalls.set(Guard::Merge, is_behind),
             Message::Reply { target, reply } => self.replies().answer_at_once(target, reply),
             Message::Progress(target, progress) => self.replies().report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),

@@ -1,10 +1,11 @@
 //! What waits on one core for the watermark: when the core wakes for it, and how much may wait. `ordering` releases it.
 
 use super::message::Message;
+use crate::base::guards::Guard;
 use crate::config::Config;
 use crate::engine::core::Core;
 use crate::engine::journal::Journal;
-use crate::engine::stalls::{Stall, Stalls};
+use crate::engine::stalls::Stalls;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
 use crate::runtime::cores::mesh::Mesh;
@@ -78,11 +79,11 @@ pub fn limit_writers(
     watermark: u64,
 ) {
     let ordering = &journal.ordering;
-    let was_behind = stalls.has(Stall::Merge);
+    let was_behind = stalls.has(Guard::Merge);
     let is_behind = ordering.unmerged_bytes()
         > if was_behind { behind_bytes(config) / 2 } else { behind_bytes(config) }
         && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
-    if stalls.set(Stall::Merge, is_behind) {
+    if stalls.set(Guard::Merge, is_behind) {
         mesh.send_to_others(|| Message::MergeIsBehind(is_behind));
     }
 }

@@ -10,6 +10,7 @@ use super::listeners::merges_pushes;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::guards::Guard;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::pubsub::{Delivery, Tally};
@@ -147,6 +148,7 @@ impl Pushes<'_> {
             return to;
         }
         for client in self.tallies[core.index()].add(&mut to, bytes + Message::OVERHEAD_BYTES, limit_bytes) {
+            self.core.note_guard(Guard::PushOverrun, 1);
             self.mesh.send(core, Message::Overran(client));
         }
         to

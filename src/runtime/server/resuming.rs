@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use super::message::Departure;
 use super::waits::{Until, Wait};
 use super::work::Work;
-use super::{CoreServer, congestion, limits};
+use super::{CoreServer, congestion, limits, uploads};
 use crate::base::client_ref::ClientRef;
+use crate::base::guards::Guard;
 use crate::engine::client::WaitState;
-use crate::engine::stalls::{self, Stall};
+use crate::engine::stalls;
 use crate::keyspace::search;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
@@ -32,10 +33,11 @@ impl CoreServer {
                 Until::DetourEnds => !core.scripting.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
                 Until::IndexesHaveRoom => !search::is_far_behind(&core.keyspace),
-                Until::MergeHasRoom => !core.stalls.has(Stall::Merge),
+                Until::MergeHasRoom => !core.stalls.has(Guard::Merge),
                 _ => false,
             });
             congestion::end_waits_for_reading(&self.core, &self.connections, &mut self.waits);
+            uploads::end_waits(&self.core, &self.connections, &mut self.waits);
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {

@@ -2,7 +2,7 @@
 
 use super::client_walk::{self, Clients, Visited};
 use super::waits::Until;
-use super::{CoreServer, congestion, limits, maintenance, resting, unread_pipelines};
+use super::{CoreServer, congestion, guards, limits, maintenance, resting, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::ClientFigures;
@@ -48,7 +48,7 @@ impl CoreServer {
         let clients = Clients { core: &mut self.core, connections: &mut self.connections, limits: &mut self.limits };
         let Visited { indexes, idle } = client_walk::visit_some(clients, &mut self.client_walk, unheard_ms);
         unread_pipelines::tick(&self.core, &mut self.connections);
-        if let Some(client) = congestion::victim(&self.core, &self.connections, indexes.into_iter()) {
+        if let Some(client) = congestion::victim(&mut self.core, &self.connections, indexes.into_iter()) {
             limits::evict_client(self, client);
         }
         resting::tick(self);
@@ -58,13 +58,14 @@ impl CoreServer {
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
         self.with_held_output(|held| held.close_stalled_clients());
+        guards::log_recent(&mut self.core, &self.census);
         self.core.stats.busy_ns = thread_work_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
         features::tick(self);
         if self.core.id == CoreId::FIRST {
             self.census.set_links_count(features::sockets_count(self));
             readiness::observe(&mut self.core);
-            limits::measure_waste(&self.core);
+            limits::measure_system(&self.core, &mut self.limits);
             follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }

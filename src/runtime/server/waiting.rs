@@ -1,8 +1,8 @@
 //! Begins and ends waits (`waits`), and keeps the client and its connection in step with them.
 
-use super::CoreServer;
 use super::connections::Connections;
 use super::waits::{Until, Waits};
+use super::{CoreServer, guards};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
 use crate::engine::core::Core;
@@ -24,7 +24,7 @@ impl CoreServer {
 impl Waiting<'_> {
     /// Lets no further request of a client begin on this core until the wait ends.
     pub fn begin(&mut self, client: ClientRef, until: Until) {
-        self.waits.begin(client, until);
+        self.waits.begin(client, until, guards::guard_of(self.core, until));
         let Some(connection) = self.connections.of(self.core, client) else { return };
         connection.is_waiting = true;
         if until == Until::PauseEnds && self.core.clients[client.index as usize].wait == WaitState::None {

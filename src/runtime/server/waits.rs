@@ -10,6 +10,7 @@ use std::ops::Bound;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::guards::{Delays, Guard};
 use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 use crate::base::sparse::Sparse;
@@ -60,6 +61,8 @@ pub enum Until {
     WorkHasRoom,
     /// The same, and no other client of this core lists all keys.
     KeysAreListed,
+    /// The client's large argument fits into the budget for work, or is the largest of the node.
+    UploadHasRoom,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,
@@ -96,6 +99,8 @@ pub struct Wait {
     pub work: VecDeque<Work>,
     /// The client has sent its last request. If that one blocks, the client is closed.
     pub has_input_ended: bool,
+    /// The guard that makes it wait, until the wait is over.
+    guard: Option<Guard>,
     /// The place in the line of its kind. `None` once the wait is over, until the client is resumed.
     ticket: Option<u64>,
 }
@@ -117,12 +122,13 @@ pub struct Waits {
     last_ticket: u64,
     /// How many of the clients are those of other cores.
     foreign_count: usize,
+    pub delays: Delays,
 }
 
 impl Waits {
     pub fn new(core: CoreId) -> Waits {
         let (by_client, lines, over) = Default::default();
-        Waits { core, by_client, lines, over, last_ticket: 0, foreign_count: 0 }
+        Waits { core, by_client, lines, over, last_ticket: 0, foreign_count: 0, delays: Delays::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -183,19 +189,25 @@ impl Waits {
     }
 
     /// Lets a client wait. If it waits already, that wait stays, unless it holds no work and is over or only
-    /// backpressure.
-    pub fn begin(&mut self, client: ClientRef, until: Until) -> &mut Wait {
+    /// backpressure. `guard` is the one that this wait counts for.
+    pub fn begin(&mut self, client: ClientRef, until: Until, guard: Option<Guard>) -> &mut Wait {
         let is_replaced = |old: &Wait| old.work.is_empty() && (old.is_over() || old.until.is_backpressure());
         if self.get(client.id).is_none_or(is_replaced) {
+            // A wait for the same guard goes on.
+            let goes_on =
+                self.get_mut(client.id).is_some_and(|old| old.guard.take_if(|old| Some(*old) == guard).is_some());
             self.remove(client.id);
+            guard.filter(|_| !goes_on).into_iter().for_each(|guard| self.delays.begin(guard));
             self.last_ticket += 1;
             if !until.is_own() {
                 self.lines.insert((until, self.last_ticket), client.id);
             }
             self.foreign_count += usize::from(client.core != self.core);
             let ticket = Some(self.last_ticket);
-            self.by_client
-                .insert(client.id, Wait { client, until, work: VecDeque::new(), has_input_ended: false, ticket });
+            self.by_client.insert(
+                client.id,
+                Wait { client, until, work: VecDeque::new(), has_input_ended: false, guard, ticket },
+            );
         }
         self.by_client.get_mut(&client.id).expect("the client waits now")
     }
@@ -206,6 +218,7 @@ impl Waits {
             && let Some(ticket) = wait.ticket.take()
         {
             self.lines.remove(&(wait.until, ticket));
+            wait.guard.take().into_iter().for_each(|guard| self.delays.end(guard));
             self.over.push_back(client_id);
         }
     }
@@ -237,6 +250,7 @@ impl Waits {
     pub fn remove(&mut self, client_id: u64) -> Option<Wait> {
         let wait = self.by_client.remove(&client_id)?;
         wait.ticket.map(|ticket| self.lines.remove(&(wait.until, ticket)));
+        wait.guard.into_iter().for_each(|guard| self.delays.end(guard));
         self.foreign_count -= usize::from(wait.client.core != self.core);
         self.by_client.shrink_if_sparse();
         Some(wait)
@@ -260,7 +274,7 @@ mod tests {
         let mut waits = Waits::new(CoreId::FIRST);
         let kinds = [Until::PauseEnds, Until::NextTick, Until::PauseEnds, Until::RequestsHaveRun, Until::PauseEnds];
         for (id, until) in [5, 4, 3, 2, 1].into_iter().zip(kinds) {
-            waits.begin(client(id), until);
+            waits.begin(client(id), until, None);
         }
         waits.end_all(|until| until != Until::NextTick);
         waits.remove(3);
@@ -274,11 +288,11 @@ mod tests {
     #[test]
     fn only_backpressure_or_a_wait_that_is_over_is_replaced() {
         let mut waits = Waits::new(CoreId::FIRST);
-        waits.begin(client(1), Until::NextTurn);
-        assert_eq!(waits.begin(client(1), Until::PauseEnds).until, Until::PauseEnds);
-        assert_eq!(waits.begin(client(1), Until::NextTurn).until, Until::PauseEnds);
+        waits.begin(client(1), Until::NextTurn, None);
+        assert_eq!(waits.begin(client(1), Until::PauseEnds, None).until, Until::PauseEnds);
+        assert_eq!(waits.begin(client(1), Until::NextTurn, None).until, Until::PauseEnds);
         waits.end(1);
-        assert_eq!(waits.begin(client(1), Until::Barrier).until, Until::Barrier);
+        assert_eq!(waits.begin(client(1), Until::Barrier, None).until, Until::Barrier);
         assert!(resumed(&mut waits).is_empty());
     }
 }

@@ -3,8 +3,9 @@
 use super::CoreServer;
 use super::waits::Until;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::engine::client::Caller;
-use crate::engine::stalls::{self, Stall};
+use crate::engine::stalls;
 use crate::keyspace::search;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::replication::throttle;
@@ -26,7 +27,7 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
         if throttle::slows_writer(host, caller.client.id) {
             return Some(Until::WritesAreAllowed);
         }
-        if host.core().stalls.has(Stall::Merge) {
+        if host.core().stalls.has(Guard::Merge) {
             return Some(Until::MergeHasRoom);
         }
     }
@@ -41,6 +42,6 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
 /// Whether writers wait in line although their stall has ended.
 #[inline]
 pub fn can_resume(CoreServer { core, waits, .. }: &CoreServer) -> bool {
-    waits.first(Until::WritesAreAllowed).is_some() && !core.stalls.has(Stall::Replica)
+    waits.first(Until::WritesAreAllowed).is_some() && !core.stalls.has(Guard::Replica)
         || waits.first(Until::WritesHaveRoom).is_some() && !core.stalls.lacks_room()
 }

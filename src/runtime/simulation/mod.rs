@@ -339,6 +339,12 @@ impl Node {
         self.cores.iter_mut().for_each(|core| core.worker.server.core.memory.system_bytes = bytes);
     }
 
+    /// Lets the node act as if other processes left so much memory for it, beside what it has now.
+    pub fn set_available_bytes(&mut self, bytes: u64) {
+        let capacity_bytes = bytes.saturating_add_signed(self.allocated_bytes());
+        self.cores[0].worker.server.core.ledger.enter_capacity(capacity_bytes as usize);
+    }
+
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.
     pub fn leftovers(&self) -> Vec<String> {
         let open = self.clients.iter().filter(|client| !sockets::with(client.socket, |socket| socket.is_closed));

@@ -340,6 +340,11 @@ impl Delta {
         self.versions.memory_bytes()
     }
 
+    /// How often saved values were given up for lack of memory since the last call.
+    pub fn take_lost_count(&mut self) -> usize {
+        std::mem::take(&mut self.versions.lost_count)
+    }
+
     /// Lets upkeep free the values of views that have ended. To be called several times a second.
     pub fn review_versions(&mut self) {
         let is_unread = |all: &Definitions| !all.iter().any(|(_, defined)| defined.readers.exist());

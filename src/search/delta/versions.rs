@@ -53,6 +53,8 @@ pub struct Versions {
     /// The sum over `generations`, and that over the trash too.
     bytes: usize,
     shared_bytes: usize,
+    /// The generations that were given up for lack of memory, until the core counts them.
+    pub lost_count: usize,
 }
 
 impl Generation {
@@ -110,6 +112,7 @@ impl Versions {
             if self.bytes <= self.bytes_max || *cut == OPEN && is_needed {
                 break;
             } else if generation.bytes > 0 {
+                self.lost_count += 1;
                 self.bytes -= generation.bytes;
                 self.trash.push(std::mem::take(generation));
                 generation.lose(&SlotSet::full());

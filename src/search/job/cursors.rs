@@ -200,12 +200,15 @@ impl Cursors {
     }
 
     /// Ends the quarter of the streams that has the oldest views, because views keep too many replaced segments.
-    pub fn close_oldest_streams(&mut self) {
+    /// Returns how many that are.
+    pub fn close_oldest_streams(&mut self) -> usize {
         let idle = self.open.values().filter(|(cursor, _)| !is_being_read(cursor));
         let views = idle.filter_map(|(cursor, _)| Some((cursor.unloaded.as_ref()?.view.as_ref()?, cursor.id)));
         let streams = views.filter(|(view, _)| !view.contents.members.is_empty());
         let by_age: BTreeSet<(u64, u64)> = streams.map(|(view, id)| (view.moment.cut, id)).collect();
-        by_age.iter().take(by_age.len().div_ceil(4)).for_each(|(_, id)| self.close(*id));
+        let count = by_age.len().div_ceil(4);
+        by_age.iter().take(count).for_each(|(_, id)| self.close(*id));
+        count
     }
 
     pub fn has_garbage(&self) -> bool {

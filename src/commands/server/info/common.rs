@@ -1,9 +1,11 @@
 //! The figures of INFO that are the same on all cores, so that one core can give them.
 
+use crate::base::guards::GuardSet;
 use crate::engine::core::Core;
+use crate::engine::memory_limit;
 use crate::engine::pubsub::Kind;
 use crate::engine::relocation::Layout;
-use crate::engine::stalls::{self, StallSet, Stalls};
+use crate::engine::stalls::{self, Stalls};
 use crate::tls::{self, CertificateFacts, Which};
 
 /// A copy of what every core knows about the node.
@@ -19,7 +21,10 @@ pub struct CommonFigures {
     pub tracking_prefixes_count: usize,
     pub stalls: Stalls,
     /// The stalls of this core, and after the merge those of all cores.
-    pub present_stalls: StallSet,
+    pub present_stalls: GuardSet,
+    /// What `maxmemory-work` allows now, and what the container or machine has room for.
+    pub work_budget_bytes: usize,
+    pub room_bytes: usize,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
@@ -44,6 +49,8 @@ impl CommonFigures {
             tracking_prefixes_count: core.caching.prefixes.prefixes_count(),
             stalls: core.stalls,
             present_stalls: stalls::present(core),
+            work_budget_bytes: core.memory.work.shown_bytes(),
+            room_bytes: memory_limit::room_bytes(core),
             layout: core.layout(),
             active_cores_reason: core.active_cores_reason,
             certificates: certificates.collect(),

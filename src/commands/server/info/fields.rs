@@ -5,13 +5,12 @@
 
 use std::borrow::Cow;
 
+use crate::base::guards::Guard;
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
-use crate::engine::memory_limit::budget_bytes;
-use crate::engine::stalls::Stall;
 use Section::{
-    Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,
+    Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Guards, Keyspace,
     Latencystats, Memory, Modules, Persistence as Saved, Replication as Replicas, Search, Server, Stats,
 };
 
@@ -42,13 +41,14 @@ pub enum Section {
     Group,
     Keyspace,
     Cores,
+    Guards,
     Search,
     Debug,
 }
 
 impl Section {
     /// In the order of the reply.
-    pub const ALL: [Section; 18] = [
+    pub const ALL: [Section; 19] = [
         Section::Server,
         Section::Clients,
         Section::Memory,
@@ -65,6 +65,7 @@ impl Section {
         Section::Group,
         Section::Keyspace,
         Section::Cores,
+        Section::Guards,
         Section::Search,
         Section::Debug,
     ];
@@ -87,6 +88,7 @@ impl Section {
             Section::Group => "Group",
             Section::Keyspace => "Keyspace",
             Section::Cores => "Cores",
+            Section::Guards => "Guards",
             Section::Search => "Search",
             Section::Debug => "Debug",
         }
@@ -95,7 +97,10 @@ impl Section {
     /// Shown by INFO without arguments: what Redis shows then, and `Group` on a member of a failover group.
     pub const fn is_default(self) -> bool {
         self.is_in_all()
-            && !matches!(self, Section::Commandstats | Section::Latencystats | Section::ClusterInfo | Section::Cores)
+            && !matches!(
+                self,
+                Section::Commandstats | Section::Latencystats | Section::ClusterInfo | Section::Cores | Section::Guards
+            )
     }
 
     /// Shown by `all` and `everything`.
@@ -310,7 +315,8 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "lazyfreed_objects", |f, n| n.format(f.keyspace.lazyfreed_objects)),
     integer(Memory, "used_memory_data", |f, n| n.format(f.data_bytes())),
     integer(Memory, "used_memory_work", |f, n| n.format(f.work_bytes())),
-    integer(Memory, "maxmemory_work", |f, n| n.format(budget_bytes(f.config).unwrap_or(0))),
+    integer(Memory, "maxmemory_work", |f, n| n.format(f.common.work_budget_bytes)),
+    integer(Memory, "available_memory", |f, n| n.format(f.common.room_bytes)),
     integer(Memory, "packing_in_progress", |f, n| n.format(u8::from(f.packing.has_work))),
     integer(Memory, "value_compression", |f, n| n.format(u8::from(f.config.compresses()))),
     integer(Memory, "compressed_values", |f, n| n.format(f.packing.compressed_count)),
@@ -601,6 +607,8 @@ pub const FIELDS: &[Field] = &[
     integer(Cores, "active_cores_changes", |f, n| n.format(f.stats.active_cores_changes)),
     is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),
     //
+    lines(Guards, "guard", guards),
+    //
     integer(Search, "search_number_of_indexes", |f, n| n.format(f.search.indexes_count)),
     integer(Search, "search_used_memory_indexes", |f, n| n.format(f.search.sizes.memory_bytes())),
     is(Search, "search_used_memory_indexes_human", |f| human(f.search.sizes.memory_bytes() as u64)),
@@ -633,10 +641,10 @@ fn role(f: &Figures<'_>) -> String {
 }
 
 fn paused_reason(f: &Figures<'_>) -> &'static str {
-    match f.common.stalls.has(Stall::Handover) {
+    match f.common.stalls.has(Guard::Handover) {
         true if f.replication.leaves_in_ms.is_some() => "shutdown_in_progress",
         true => "failover_in_progress",
-        false if f.common.present_stalls.has(Stall::Migration) => "slot_migration_in_progress",
+        false if f.common.present_stalls.has(Guard::Migration) => "slot_migration_in_progress",
         false if f.common.stalls.client_pause_left_ms(f.clock.unix()).is_some() => "client_pause",
         false => "none",
     }
@@ -646,7 +654,7 @@ fn paused_actions(f: &Figures<'_>) -> &'static str {
     match [false, true].map(|writes| f.common.stalls.pauses_late(writes, f.clock.unix())) {
         [true, _] => "all",
         [false, true] => "write",
-        [false, false] if f.common.present_stalls.has(Stall::Migration) => "write",
+        [false, false] if f.common.present_stalls.has(Guard::Migration) => "write",
         [false, false] => "none",
     }
 }
@@ -726,6 +734,22 @@ fn command_stats(f: &Figures<'_>) -> Vec<String> {
 fn error_stats(f: &Figures<'_>) -> Vec<Vec<u8>> {
     let line = |(code, count)| [b"errorstat_", &safe(code)[..], format!(":count={count}").as_bytes()].concat();
     f.stats.errors().into_iter().map(line).collect()
+}
+
+fn guards(f: &Figures<'_>) -> Vec<String> {
+    let line = |guard: &Guard| {
+        let (row, figures) = (guard.row(), f.stats.guards.of(*guard));
+        let loads: Vec<&str> = row.expected.iter().map(|load| load.name()).collect();
+        format!(
+            "guard_{}:count={},usec={},active={},expected={}",
+            row.name,
+            figures.count,
+            figures.delay_us,
+            u8::from(figures.is_active(f.clock.monotonic_us())),
+            if loads.is_empty() { "none".to_owned() } else { loads.join("+") }
+        )
+    };
+    Guard::ALL.iter().map(line).collect()
 }
 
 fn latency_stats(f: &Figures<'_>) -> Vec<String> {

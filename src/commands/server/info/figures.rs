@@ -3,6 +3,7 @@
 use super::common::CommonFigures;
 use crate::base::account;
 use crate::base::clock::Clock;
+use crate::base::guards::GuardSet;
 use crate::base::immutable::Immutable;
 use crate::base::leadership::Condition;
 use crate::base::verdict::Verdict;
@@ -20,7 +21,7 @@ use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::search::SearchFigures;
 use crate::engine::spec::Part;
-use crate::engine::stalls::{self, StallSet};
+use crate::engine::stalls;
 use crate::engine::stats::{CommandStats, CoreStats};
 use crate::engine::table::table;
 use crate::engine::verdict;
@@ -84,7 +85,7 @@ struct KeyspaceFigures {
 #[derive(Clone)]
 pub struct Share {
     pub verdict: Verdict,
-    stalls: StallSet,
+    stalls: GuardSet,
     stats: CoreStats,
     /// Of a resting core: the counters of the commands that it has run, by `CommandId`. They no longer change.
     calls: Option<Immutable<[(usize, CommandStats)]>>,
@@ -303,7 +304,7 @@ impl Share {
         share.databases = Vec::new();
         if !share.append.is_stalled {
             share.verdict = Verdict::default();
-            share.stalls = StallSet::default();
+            share.stalls = GuardSet::default();
         }
         let commands = core.stats.commands.iter().cloned().enumerate();
         let last = last.filter(|last| last.resets_count() == share.resets_count());

@@ -164,8 +164,8 @@ mod tests {
         assert_eq!(titles(&[]), titles(&["default"]));
         assert_eq!(titles(&[]).len(), 12);
         assert_eq!(titles(&["all", "search"]), titles(&["everything"]));
-        assert_eq!(titles(&["all", "cpu"]).len(), 16);
-        assert_eq!(titles(&["all", "debug"]).len(), 17);
+        assert_eq!(titles(&["all", "cpu"]).len(), 17);
+        assert_eq!(titles(&["all", "debug"]).len(), 18);
         assert_eq!(titles(&["CORES"]), ["Cores"]);
         assert_eq!(titles(&["default", "commandstats"]).len(), 13);
         assert_eq!(titles(&["sentinel"]), Vec::<&str>::new());

@@ -33,6 +33,7 @@ use super::host::Announcements;
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::clock::Clock;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::{
     Action, Event as ClusterEvent, Fact, LinkId, Machine, Now, SetSlot, harmless_standstill_ms, standstill_ms,
@@ -50,7 +51,6 @@ use crate::engine::flush;
 use crate::engine::liveness::Watchdog;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
-use crate::engine::stalls::Stall;
 use crate::replication::history::HistoryFacts;
 use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::runtime::net::peer_socket::IoOrder;
@@ -118,7 +118,7 @@ impl Feature for BusDriver {
     #[inline]
     fn after_poll(host: &mut impl Host) {
         if std::mem::take(&mut state_mut(host).hears_first_again) {
-            host.core_mut().stalls.set(Stall::CutOff, false);
+            host.core_mut().stalls.set(Guard::CutOff, false);
             host.resume_paused_clients();
         }
     }
@@ -310,9 +310,9 @@ fn look_for_standstill(host: &mut impl Host) {
 fn listen_to_first(host: &mut impl Host) {
     let is_silent = if host.core().id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
     let (core, own) = host.split::<BusDriver>();
-    if is_silent != core.stalls.has(Stall::CutOff) {
+    if is_silent != core.stalls.has(Guard::CutOff) {
         match is_silent {
-            true => _ = core.stalls.set(Stall::CutOff, true),
+            true => _ = core.stalls.set(Guard::CutOff, true),
             // What it has said by now is heard first: this node may have been replaced.
             false => own.hears_first_again = true,
         }

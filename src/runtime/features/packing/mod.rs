@@ -13,12 +13,12 @@ use trainer::Trainer;
 
 use super::defragmentation;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::engine::compression::{budget, limit_bytes, setting, survey_bytes};
 use crate::engine::core::Core;
 use crate::engine::memory_limit::counted_bytes;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::settings::pack_settings;
-use crate::engine::stalls::Stall;
 use crate::keyspace::packing::{Encoder, Progress, Sample};
 use crate::runtime::features::{Driver, Feature, FirstHost, Host};
 use crate::runtime::process::pages;
@@ -147,7 +147,7 @@ impl Feature for PackingDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         // Other cores do not say when they have made room.
-        host.core().stalls.has(Stall::Compression)
+        host.core().stalls.has(Guard::Compression)
     }
 
     #[inline]

@@ -5,7 +5,7 @@
 //! may be core 0.
 
 use super::state_mut;
-use crate::engine::stalls::Stall;
+use crate::base::guards::Guard;
 use crate::runtime::cores::heartbeat::SILENCE_MAX_MS;
 use crate::runtime::features::Host;
 
@@ -15,7 +15,7 @@ const CHECK_EVERY_MS: u64 = 20;
 /// Lets this core's writes wait or go on. Call it before the requests of a turn, and again soon while writes wait.
 #[inline]
 pub(super) fn watch(host: &mut impl Host) {
-    if host.core().stalls.has(Stall::SlowCore) || has_merged_log(host) && host.now_ms() >= state_mut(host).lag_check_ms
+    if host.core().stalls.has(Guard::SlowCore) || has_merged_log(host) && host.now_ms() >= state_mut(host).lag_check_ms
     {
         check(host);
     }
@@ -30,7 +30,7 @@ fn has_merged_log(host: &impl Host) -> bool {
 fn check(host: &mut impl Host) {
     state_mut(host).lag_check_ms = host.now_ms() + CHECK_EVERY_MS;
     let is_behind = has_merged_log(host) && host.watermark_lag_ms() > SILENCE_MAX_MS;
-    if host.core_mut().stalls.set(Stall::SlowCore, is_behind) && !is_behind {
+    if host.core_mut().stalls.set(Guard::SlowCore, is_behind) && !is_behind {
         host.resume_paused_clients();
     }
 }

@@ -35,10 +35,10 @@ use super::aof::writer;
 use super::host::First;
 use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::guards::Guard;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
-use crate::engine::stalls::Stall;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
@@ -238,7 +238,7 @@ impl Feature for ReplicationDriver {
             // Queued bytes may be waiting for an index, which they do only for a short time.
             || !state(host).dealer.queue.is_empty()
             || state(host).link.is_buffering()
-            || host.core().stalls.has(Stall::SlowCore)
+            || host.core().stalls.has(Guard::SlowCore)
     }
 
     #[inline]

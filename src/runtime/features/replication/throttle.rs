@@ -1,8 +1,8 @@
 //! One core's share of the limit that a slow replica sets for writes (`replication::throttle`).
 
 use super::{ReplicationDriver, state, state_mut};
+use crate::base::guards::Guard;
 use crate::engine::core::Core;
-use crate::engine::stalls::Stall;
 use crate::replication::throttle::{Allowances, WriteBudget};
 use crate::runtime::features::Host;
 
@@ -36,13 +36,13 @@ pub(super) fn set_limit(host: &mut impl Host, rate: Option<u64>) {
         (Some(own), Some(share)) => own.budget.set_rate(share, now_us),
         (own, _) => *own = share.map(begin),
     }
-    host.core_mut().stalls.set(Stall::Replica, rate.is_some());
+    host.core_mut().stalls.set(Guard::Replica, rate.is_some());
 }
 
 /// Whether writes are limited. Each write must then be followed by [`slows_writer`].
 #[inline]
 pub fn is_on(host: &impl Host) -> bool {
-    host.core().stalls.has(Stall::Replica)
+    host.core().stalls.has(Guard::Replica)
 }
 
 /// Keeps what background work has recorded from counting for the next client.

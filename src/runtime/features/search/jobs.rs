@@ -8,6 +8,7 @@ use super::links::{self, Ask};
 use super::tasks::{self, Assigned};
 use super::{SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::engine::core::Core;
 use crate::engine::execute::{Call, OwnedCall};
 use crate::engine::gate::span;
@@ -253,7 +254,8 @@ pub fn tick(host: &mut impl FirstHost) {
     let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
     cursors.expire(now_ms, |index| catalog.definitions().get(index).is_some());
     if is_too_much {
-        cursors.close_oldest_streams();
+        let count = cursors.close_oldest_streams();
+        host.core_mut().note_guard(Guard::OldCursor, count);
     }
 }
 

@@ -22,6 +22,7 @@ use super::host::{FirstHost, Host};
 use super::{Driver, Feature};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
 use crate::engine::search::{Task, views};
@@ -105,7 +106,11 @@ impl Feature for SearchDriver {
         if !state(host).is_used {
             return;
         }
-        delta_mut(&mut host.core_mut().keyspace).into_iter().for_each(|delta| delta.review_versions());
+        if let Some(delta) = delta_mut(&mut host.core_mut().keyspace) {
+            let lost_count = delta.take_lost_count();
+            delta.review_versions();
+            host.core_mut().note_guard(Guard::OldValues, lost_count);
+        }
         if let Some(host) = &mut host.first() {
             indexing::tick(host);
             graph_files::tick(host);

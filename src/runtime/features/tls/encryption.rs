@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use super::loan::Loan;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
+use crate::base::guards::Guard;
 use crate::engine::accounts;
 use crate::engine::client::{Client, CloseReason};
 use crate::runtime::features::retired::Reporter;
@@ -88,6 +89,7 @@ pub fn input(host: &mut impl Host, index: u32, received: &[u8]) {
         encryption.waiting.extend_from_slice(received);
         open_waiting(host, index);
     } else {
+        host.core_mut().note_guard(Guard::TlsHandshake, usize::from(!is_lent));
         host.close(index, CloseReason::QueryBufferLimit);
     }
 }

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use super::super::script::encode;
 use super::{BUDGET_BYTES, Cache, MIB};
+use crate::guards::{Guard, assert_acted, assert_silent};
 
 const REFUSAL: &str = "OOM command needs more memory than 'maxmemory-work' allows (5242880 bytes)";
+/// Its reply leaves less than an eighth of the budget to the other clients.
+const NEARLY_ALL: &str = "SRANDMEMBER set -18500";
 
 fn full_caches(keys: &[&str]) -> impl Iterator<Item = Cache> {
     [1, 3].into_iter().map(|cores_count| {
@@ -14,14 +17,6 @@ fn full_caches(keys: &[&str]) -> impl Iterator<Item = Cache> {
         cache.fill_up();
         cache
     })
-}
-
-impl Cache {
-    /// The start of the reply to the last of these requests.
-    fn last_reply(&mut self, lines: &str) -> String {
-        self.node.send(self.control, lines);
-        self.read(&[self.control], lines.lines().count())[0].to_string().chars().take(200).collect()
-    }
 }
 
 #[test]
@@ -125,6 +120,7 @@ fn large_reads_take_turns_if_the_container_has_less_room_than_the_budget() {
         }
         assert!(cache.read(&readers, 1).iter().all(|reply| reply.items().len() == 10_000));
         assert!(cache.peak_bytes - cache.limit_bytes < 8 * MIB, "{cores_count}: {}", cache.peak_bytes);
+        assert_acted(Guard::WorkMemory, &cache.guards());
     }
 }
 
@@ -188,6 +184,7 @@ fn large_arguments_take_turns() {
         clients.iter().for_each(|client| cache.node.send_bytes(*client, &request));
         cache.read(&clients, 1);
         assert!(cache.peak_bytes - cache.limit_bytes < 32 << 20, "{}", cache.peak_bytes);
+        assert_acted(Guard::LargeUpload, &cache.guards());
     }
 }
 
@@ -214,7 +211,7 @@ fn a_long_read_times_out_while_it_waits_for_memory() {
     cache.run_code("vectors", &format!("for i = 1, 5000 do {add} end"));
     let [reader, stuck] = cache.connect(2)[..] else { unreachable!() };
     cache.fill_up();
-    cache.node.send(stuck, "SRANDMEMBER set -13000");
+    cache.node.send(stuck, NEARLY_ALL);
     cache.run();
     cache.node.send(reader, "VSIM vectors VALUES 2 1 1 COUNT 4500");
     cache.node.advance(Duration::from_millis(200));
@@ -231,6 +228,7 @@ fn a_pipeline_whose_replies_exceed_the_budget_runs_as_they_are_read() {
             assert_eq!(cache.read(&[client], 1500)[0].items().len(), 40);
             assert_eq!(cache.fault(), None);
         }
+        assert_acted(Guard::UnreadOutput, &cache.guards());
     }
 }
 
@@ -260,10 +258,24 @@ fn pipelines_that_are_not_read_are_received_one_at_a_time() {
 }
 
 #[test]
-fn a_client_that_does_not_read_delays_only_large_requests_and_is_closed_for_them() {
-    for mut cache in full_caches(&["set", "list"]) {
+fn a_client_that_does_not_read_delays_nobody_while_it_leaves_room() {
+    for mut cache in full_caches(&["set"]) {
         let [other, stuck] = cache.connect(2)[..] else { unreachable!() };
         cache.node.send(stuck, "SRANDMEMBER set -13000");
+        cache.node.advance(Duration::from_secs(20));
+        cache.node.send(other, "SMEMBERS set");
+        assert_eq!(cache.read(&[other], 1)[0].items().len(), 2000);
+        assert!(!cache.node.is_closed(stuck));
+        assert_silent(Guard::WorkMemory, &cache.guards());
+        assert_eq!(cache.fault(), None);
+    }
+}
+
+#[test]
+fn a_client_that_leaves_no_room_delays_only_large_requests_and_is_closed_for_them() {
+    for mut cache in full_caches(&["set", "list"]) {
+        let [other, stuck] = cache.connect(2)[..] else { unreachable!() };
+        cache.node.send(stuck, NEARLY_ALL);
         cache.node.advance(Duration::from_secs(20));
         assert_eq!(cache.must("LRANGE list 0 9").items().len(), 10);
         cache.must("LPUSH list new");
@@ -273,7 +285,9 @@ fn a_client_that_does_not_read_delays_only_large_requests_and_is_closed_for_them
         assert!(cache.node.take_output(other).is_empty() && cache.must("INFO").text().contains("work_memory"));
         assert_eq!(cache.read(&[other], 1)[0].items().len(), 2000);
         assert!(cache.node.is_closed(stuck));
-        assert_eq!((cache.info("keyspace_hits"), cache.fault()), (3, None));
+        assert_eq!([cache.info("keyspace_hits"), cache.info("evicted_keys")], [3, 0]);
+        assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{}", cache.peak_bytes);
+        assert_acted(Guard::WorkClose, &cache.guards());
     }
 }
 

@@ -4,6 +4,8 @@ mod accounts;
 mod budget;
 pub mod peak;
 mod pipelines;
+mod room;
+mod slow_clients;
 mod sweep;
 pub mod values;
 
@@ -46,6 +48,17 @@ impl Cache {
         let text = self.must("INFO memory stats").text();
         let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         value.expect("INFO has the field").parse().expect("the field is a number")
+    }
+
+    /// The text of `INFO guards`.
+    fn guards(&mut self) -> String {
+        self.must("INFO guards").text()
+    }
+
+    /// The start of the reply to the last of these requests.
+    fn last_reply(&mut self, lines: &str) -> String {
+        self.node.send(self.control, lines);
+        self.read(&[self.control], lines.lines().count())[0].to_string().chars().take(200).collect()
     }
 
     fn connect(&mut self, count: usize) -> Vec<ClientId> {

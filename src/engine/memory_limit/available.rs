@@ -1,0 +1,59 @@
+//! How much memory the container, or else the machine, has *room* for.
+//!
+//! Core 0 measures what is available from time to time, so the memory of other processes counts. That and the node's own
+//! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
+
+use super::account::counted_bytes;
+use crate::engine::core::Core;
+
+/// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
+const KERNEL_BYTES: usize = 16 << 20;
+/// The resident size is measured at each tick if `maxmemory` is above this fraction of the container or machine.
+const TIGHT_DIVISOR: u64 = 4;
+
+/// The bytes that the node could allocate now, beside what it has.
+pub fn room_bytes(core: &Core) -> usize {
+    room_beside(core, size(core.ledger.settle(core.allocated_bytes())))
+}
+
+/// The bytes that all work together could take now, with what it has.
+pub(super) fn room_for_work_bytes(core: &Core) -> usize {
+    room_beside(core, size(counted_bytes(core)))
+}
+
+/// What the capacity leaves beside so many allocated bytes.
+#[inline]
+pub(super) fn room_beside(core: &Core, allocated_bytes: usize) -> usize {
+    match core.ledger.capacity_bytes() {
+        Some(bytes) => bytes.saturating_sub(KERNEL_BYTES + allocated_bytes),
+        None => unshared_room_beside(core, allocated_bytes),
+    }
+}
+
+/// The same if no other process used the container or the machine.
+#[inline]
+pub(super) fn unshared_room_beside(core: &Core, allocated_bytes: usize) -> usize {
+    let taken_bytes = KERNEL_BYTES + allocated_bytes + core.ledger.resident_waste_bytes();
+    (core.memory.system_bytes as usize).saturating_sub(taken_bytes)
+}
+
+/// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).
+pub fn note_available(core: &Core, available_bytes: u64, resident_bytes: u64) {
+    // Allocated pages that were never touched are still part of what is available.
+    let own_bytes = size(core.ledger.settle(core.allocated_bytes())).min(resident_bytes as usize);
+    core.ledger.enter_capacity(available_bytes as usize + own_bytes);
+}
+
+/// Periodic work of core 0: measures the resident memory that is not allocated, unless the machine or container has ample room.
+pub fn measure_waste(core: &Core, anonymous_bytes: impl FnOnce() -> Option<u64>) {
+    let matters = core.memory.work.is_on() && core.config.maxmemory.bytes > core.memory.system_bytes / TIGHT_DIVISOR;
+    let allocated_bytes = size(core.ledger.settle(core.allocated_bytes()));
+    let resident_bytes = matters.then(anonymous_bytes).flatten().unwrap_or(0) as usize;
+    core.ledger.enter_resident_waste(resident_bytes.saturating_sub(allocated_bytes));
+}
+
+/// A sum of the ledger as a size. It can be negative for a moment.
+#[inline]
+pub(super) fn size(bytes: i64) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}

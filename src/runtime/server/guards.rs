@@ -1,0 +1,57 @@
+//! Says which guard a wait counts for (`base::guards`), and writes the guards that have acted to the log.
+
+use super::waits::Until;
+use crate::base::guards::{Effect, Guard};
+use crate::engine::core::Core;
+use crate::engine::stalls;
+use crate::runtime::cores::census::Census;
+
+/// The log names each guard at most so often.
+const LOG_EVERY_MS: u64 = 600_000;
+
+/// The guard that a wait which begins now counts for. `None` if the wait only keeps requests in order, or if Redis would
+/// make the client wait too.
+#[inline]
+pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
+    match until {
+        Until::PauseEnds => Some(stalls::pausing_guard(core)),
+        Until::KeysAreUnlocked => Some(Guard::Migration),
+        Until::ValuesAreSaved => Some(Guard::Snapshot),
+        Until::QueueHasRoom(_) => Some(Guard::CoreQueue),
+        Until::MergeHasRoom => Some(Guard::Merge),
+        Until::IndexesHaveRoom => Some(Guard::Search),
+        Until::WritesAreAllowed => Some(Guard::Replica),
+        Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),
+        Until::WritesHaveRoom => Some(Guard::Compression),
+        Until::OutputIsRead => Some(Guard::UnreadOutput),
+        Until::WorkHasRoom => Some(Guard::WorkMemory),
+        Until::KeysAreListed => core.memory.work.is_congested().then_some(Guard::WorkMemory),
+        Until::UploadHasRoom => Some(Guard::LargeUpload),
+        // `held_output` counts the output that waits for too long.
+        Until::OutputIsReleased
+        | Until::RequestsHaveRun
+        | Until::RepliesHaveArrived
+        | Until::MergeHasCaughtUp
+        | Until::LogHasCaughtUp
+        | Until::Barrier
+        | Until::SlotsHaveMoved
+        | Until::ScriptEnds
+        | Until::DetourEnds
+        | Until::RerunEnds
+        | Until::NextTurn
+        | Until::NextTick => None,
+    }
+}
+
+/// Periodic work: logs the guards that have acted on this core.
+pub fn log_recent(core: &mut Core, census: &Census) {
+    let now_ms = core.clock.monotonic_us() / 1000;
+    for guard in core.stats.guards.take_recent().iter() {
+        // CLIENT PAUSE is no news to the one who has sent it.
+        if guard != Guard::ClientPause && census.may_log_guard(guard, now_ms, now_ms + LOG_EVERY_MS) {
+            let row = guard.row();
+            let line = format!("The guard {} has acted. {} {}", row.name, row.cause, row.remedy).replace('`', "'");
+            if row.effect == Effect::Delays { tracing::info!("{line}") } else { tracing::warn!("{line}") }
+        }
+    }
+}

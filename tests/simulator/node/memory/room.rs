@@ -1,0 +1,165 @@
+//! With `maxmemory-work auto`, only a lack of room refuses a request or discards what is in use.
+
+use std::time::Duration;
+
+use super::{Cache, MIB};
+use crate::guards::{Guard, assert_acted, assert_silent};
+
+const AMPLE_BYTES: u64 = 1 << 30;
+/// Less than the node leaves to the kernel.
+const NO_ROOM_BYTES: u64 = 1 << 20;
+/// A list of 24 MB, which is half again of the smallest budget.
+const LONG_LIST: &str = "for i = 1, 2400 do r('RPUSH', string.rep('x', 10000)) end";
+
+/// A node with the default budget, on a machine that has so many bytes available.
+fn default_cache(cores_count: usize, available_bytes: u64, fill: impl FnOnce(&mut Cache)) -> Cache {
+    let mut cache = Cache::new(cores_count, "maxmemory-work auto\nsearch-timeout 0");
+    cache.node.set_system_bytes(4 * AMPLE_BYTES);
+    fill(&mut cache);
+    cache.fill_up();
+    cache.node.set_available_bytes(available_bytes);
+    cache.rest();
+    cache
+}
+
+#[test]
+fn a_full_node_is_drained_if_there_is_room_for_the_reply() {
+    let script = "local all = redis.call('LRANGE', KEYS[1], 0, -1) redis.call('DEL', KEYS[1]) return all";
+    for request in ["MULTI\nLRANGE list 0 -1\nDEL list\nEXEC", &format!("EVAL \"{script}\" 1 list")] {
+        for cores_count in [1, 3] {
+            let mut cache = default_cache(cores_count, NO_ROOM_BYTES, |cache| cache.run_code("list", LONG_LIST));
+            assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
+            assert_acted(Guard::WorkRefusal, &cache.guards());
+            // Another process has ended.
+            cache.node.set_available_bytes(AMPLE_BYTES);
+            cache.must("CONFIG RESETSTAT");
+            assert!(cache.last_reply(request).contains("xxxx"), "{request}");
+            assert_eq!((cache.must("DBSIZE").integer(), cache.info("evicted_keys")), (0, 0));
+            assert_silent(Guard::WorkRefusal, &cache.guards());
+        }
+    }
+}
+
+#[test]
+fn one_reply_may_take_most_of_the_room() {
+    for (room_mib, is_served) in [(30, true), (22, false)] {
+        let mut cache = default_cache(1, (16 + room_mib) << 20, |cache| cache.run_code("list", LONG_LIST));
+        for request in ["LRANGE list 0 -1", "MULTI\nLRANGE list 0 -1\nLRANGE list 0 9\nEXEC"] {
+            assert_eq!(cache.last_reply(request).contains("xxxx"), is_served, "{room_mib} MiB: {request}");
+        }
+    }
+}
+
+#[test]
+fn a_budget_that_the_user_has_set_ignores_the_room() {
+    let mut cache = default_cache(1, AMPLE_BYTES, |cache| cache.run_code("list", LONG_LIST));
+    assert!(cache.info("maxmemory_work") > 400 * MIB && cache.info("available_memory") > 900 * MIB);
+    for budget in ["15%", "16mb"] {
+        cache.must(&format!("CONFIG SET maxmemory-work {budget}"));
+        assert!(cache.last_reply("LRANGE list 0 -1").contains("(16777216 bytes)"), "{budget}");
+    }
+}
+
+#[test]
+fn without_room_the_default_allows_what_fifteen_percent_do() {
+    let mut cache = default_cache(1, NO_ROOM_BYTES, |cache| cache.run_code("list", LONG_LIST));
+    assert_eq!(cache.info("maxmemory_work"), 16 * MIB);
+    assert!(cache.last_reply("LRANGE list 0 1499").contains("xxxx"));
+}
+
+#[test]
+fn large_reads_and_unread_pipelines_run_at_once_while_there_is_room() {
+    for cores_count in [1, 3] {
+        let mut cache = default_cache(cores_count, AMPLE_BYTES, |cache| cache.create("list"));
+        let clients = cache.connect(6);
+        clients.iter().for_each(|client| cache.node.send(*client, &"LRANGE list 0 -1\n".repeat(15)));
+        cache.node.advance(Duration::from_secs(1));
+        assert_eq!(cache.info("keyspace_hits"), 6 * 15);
+        cache.read(&clients, 15);
+        assert_silent(Guard::WorkMemory, &cache.guards());
+        assert_silent(Guard::UnreadOutput, &cache.guards());
+    }
+}
+
+#[test]
+fn tracked_keys_stay_while_there_is_room() {
+    const COUNT: i64 = 80_000;
+    for (cores_count, available_bytes) in [(1, AMPLE_BYTES), (3, AMPLE_BYTES), (3, NO_ROOM_BYTES)] {
+        let mut cache = default_cache(cores_count, available_bytes, |cache| cache.create("list"));
+        let reader = cache.connect(1)[0];
+        ["HELLO 3", "CLIENT TRACKING ON"].into_iter().for_each(|line| _ = cache.node.call(reader, line));
+        for first in (0..COUNT).step_by(2000) {
+            let keys: Vec<String> = (first..first + 2000).map(|number| format!("{{one}}{number}")).collect();
+            cache.node.send(reader, &format!("EXISTS {}", keys.join(" ")));
+            cache.run();
+            cache.node.frames(reader);
+        }
+        cache.rest();
+        let count = cache.info("tracking_total_keys");
+        if available_bytes == AMPLE_BYTES {
+            assert_eq!(count, COUNT);
+            cache.must("CONFIG SET tracking-table-max-keys 1000");
+            cache.rest();
+            assert_eq!(cache.info("tracking_total_keys"), 1000);
+            assert_silent(Guard::TrackedKeys, &cache.guards());
+        } else {
+            // One core has all keys, and may take the room of all.
+            assert!((COUNT * 3 / 4..COUNT).contains(&count), "{count}");
+            assert_acted(Guard::TrackedKeys, &cache.guards());
+        }
+    }
+}
+
+/// Reads a cursor over 16 MB of documents, and changes each one that it gets. Returns the guards, and how many rows it got.
+fn update_through_a_cursor(available_bytes: u64, schema: &str) -> (String, usize) {
+    let mut cache = default_cache(1, available_bytes, |cache| {
+        cache.must(&format!("FT.CREATE i SCHEMA {schema}"));
+        let store = "redis.call('HSET', 'd' .. i, 'state', 'new', 'text', m:rep(32))";
+        cache.run_code("none", &format!("each(function(i, m) {store} end)"));
+    });
+    // Updates need room for data.
+    cache.must(&format!("CONFIG SET maxmemory {} maxmemory-policy noeviction", cache.limit_bytes + 4 * MIB));
+    let mut reply = cache.must("FT.AGGREGATE i * LOAD 2 @__key @state WITHCURSOR COUNT 50");
+    let mut rows_count = 0;
+    while !reply.is_error() {
+        for row in &reply.items()[0].items()[1..] {
+            cache.must(&format!("HSET {} state done text short", row.items()[1].text()));
+            rows_count += 1;
+        }
+        cache.node.advance(Duration::from_millis(200));
+        match reply.items()[1].integer() {
+            0 => break,
+            cursor => reply = cache.node.call(cache.control, &format!("FT.CURSOR READ i {cursor}")),
+        }
+    }
+    (cache.guards(), rows_count)
+}
+
+#[test]
+fn a_cursor_whose_job_updates_each_document_lasts_while_there_is_room() {
+    let schema = "state TAG text TAG SORTABLE UNF";
+    let (guards, rows_count) = update_through_a_cursor(AMPLE_BYTES, schema);
+    assert_eq!(rows_count, 2000);
+    assert_silent(Guard::OldCursor, &guards);
+    let (guards, rows_count) = update_through_a_cursor(NO_ROOM_BYTES, schema);
+    assert!(rows_count < 2000);
+    assert_acted(Guard::OldCursor, &guards);
+}
+
+#[test]
+fn a_cursor_keeps_the_earlier_values_while_there_is_room() {
+    assert_silent(Guard::OldValues, &update_through_a_cursor(AMPLE_BYTES, "state TAG").0);
+    assert_acted(Guard::OldValues, &update_through_a_cursor(NO_ROOM_BYTES, "state TAG").0);
+}
+
+#[test]
+fn no_cursor_is_opened_beyond_the_most_that_a_node_has() {
+    let mut cache = Cache::new(1, "");
+    cache.must("FT.CREATE i SCHEMA n NUMERIC");
+    (0..3).for_each(|number| _ = cache.must(&format!("HSET d{number} n 1")));
+    let open = "FT.AGGREGATE i * WITHCURSOR COUNT 1";
+    (0..1024).for_each(|_| _ = cache.must(open));
+    assert_silent(Guard::CursorLimit, &cache.guards());
+    assert!(cache.node.call(cache.control, open).is_error());
+    assert_acted(Guard::CursorLimit, &cache.guards());
+}

@@ -1,0 +1,109 @@
+//! Only the owner of the bytes waits, even under a small `maxmemory-work`.
+
+use std::time::Duration;
+
+use slotcore::runtime::simulation::ClientId;
+
+use super::super::script::encode;
+use super::{Cache, MIB};
+use crate::guards::{Guard, assert_acted, assert_silent, figure};
+
+fn full_caches() -> impl Iterator<Item = Cache> {
+    [1, 3].into_iter().map(|cores_count| {
+        let mut cache = Cache::new(cores_count, "maxmemory-work 16mb");
+        ["list", "hash"].into_iter().for_each(|key| cache.create(key));
+        cache.fill_up();
+        cache
+    })
+}
+
+/// A request with an argument of so many bytes, which stores nothing.
+fn upload(bytes: i64) -> Vec<u8> {
+    encode(&["SISMEMBER", "none", &"x".repeat(bytes as usize)])
+}
+
+impl Cache {
+    /// Sends large requests of each kind, and checks that all are answered without a wait for memory.
+    #[track_caller]
+    fn expect_service(&mut self, client: ClientId) {
+        let script = "return redis.call('HGET', KEYS[1], 1)";
+        let reads =
+            [&["EVAL", script, "1", "hash"][..], &["SCAN", "0", "COUNT", "1000"], &["LRANGE", "list", "0", "-1"]];
+        for request in reads.map(encode).into_iter().chain([upload(300_000)]) {
+            self.node.send_bytes(client, &request);
+            assert!(!self.read(&[client], 1)[0].is_error());
+        }
+        assert_silent(Guard::WorkMemory, &self.guards());
+    }
+
+    #[track_caller]
+    fn expect_that_nobody_has_waited(&mut self) {
+        let guards = self.guards();
+        assert_silent(Guard::LargeUpload, &guards);
+        assert_silent(Guard::WorkClose, &guards);
+    }
+}
+
+#[test]
+fn a_slow_upload_holds_up_nobody() {
+    for mut cache in full_caches() {
+        let [slow, other] = cache.connect(2)[..] else { unreachable!() };
+        for part in upload(10 * MIB).chunks(500_000) {
+            cache.node.send_bytes(slow, part);
+            cache.node.advance(Duration::from_secs(1));
+            cache.expect_service(other);
+        }
+        assert_eq!(cache.node.reply(slow).integer(), 0);
+        cache.expect_that_nobody_has_waited();
+    }
+}
+
+#[test]
+fn arguments_that_are_only_announced_reserve_nothing() {
+    for mut cache in full_caches() {
+        for client in cache.connect(40) {
+            cache.node.send_bytes(client, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000000\r\nx");
+        }
+        cache.node.advance(Duration::from_secs(20));
+        let other = cache.connect(1)[0];
+        cache.expect_service(other);
+        cache.node.send_bytes(other, &upload(12 * MIB));
+        assert_eq!(cache.read(&[other], 1)[0].integer(), 0);
+        cache.expect_that_nobody_has_waited();
+    }
+}
+
+#[test]
+fn a_slow_reader_holds_up_nobody() {
+    for mut cache in full_caches() {
+        let [slow, other] = cache.connect(2)[..] else { unreachable!() };
+        cache.node.send(slow, "HRANDFIELD hash -38000 WITHVALUES");
+        for _ in 0..20 {
+            cache.node.advance(Duration::from_secs(1));
+            cache.expect_service(other);
+        }
+        assert!(cache.info("used_memory_work") > 9 * MIB);
+        assert_eq!(cache.read(&[slow], 1)[0].items().len(), 2 * 38000);
+        cache.expect_that_nobody_has_waited();
+    }
+}
+
+#[test]
+fn an_upload_that_does_not_fit_beside_a_silent_one_waits_until_that_is_closed() {
+    for mut cache in full_caches() {
+        let [silent, large, other] = cache.connect(3)[..] else { unreachable!() };
+        let request = upload(12 * MIB);
+        cache.node.send_bytes(silent, &request[..10 << 20]);
+        cache.node.advance(Duration::from_secs(10));
+        cache.node.send_bytes(large, &request);
+        cache.node.advance(Duration::from_millis(500));
+        assert!(cache.node.frames(large).is_empty() && !cache.node.is_closed(silent));
+        assert_eq!(figure(Guard::LargeUpload, &cache.guards(), "active"), 1);
+        cache.expect_service(other);
+        assert_eq!(cache.read(&[large], 1)[0].integer(), 0);
+        assert!(cache.node.is_closed(silent));
+        let guards = cache.guards();
+        assert!((1_000_000..2_000_000).contains(&figure(Guard::LargeUpload, &guards, "usec")), "{guards}");
+        assert_acted(Guard::WorkClose, &guards);
+    }
+}

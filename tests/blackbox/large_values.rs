@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+use crate::guard_counts::{Guard, assert_acted, assert_silent};
 use crate::support::client::{encode, split_line};
 use crate::support::{Client, Server, holds_within};
 
@@ -70,9 +71,25 @@ fn writes_keep_their_order_and_the_file_has_the_old_values() {
             assert_eq!(String::from_utf8_lossy(&reply.raw), format!("{expected}\r\n"), "{line}");
         }
         assert_eq!(client.info_number("rdb_bgsave_in_progress"), 1);
+        assert_acted(Guard::Snapshot, &client.must("INFO guards").text());
         assert_eq!(digest_of_file(&mut client), before);
         assert_eq!(client.must("XPENDING {e}stream group").items()[0].integer(), ELEMENTS_COUNT as i64);
     }
+}
+
+#[test]
+fn reads_of_large_values_and_writes_to_small_ones_do_not_wait() {
+    let (_server, mut client) = filled(true);
+    client.must(&format!("SADD {{b}}small {}", (0..200).map(|number| format!("m{number} ")).collect::<String>()));
+    client.must("SET {a}text old");
+    let before = client.must("DEBUG DIGEST").text();
+    client.must("BGSAVE");
+    for line in ["HGETALL {a}hash", "SMEMBERS {b}set", "SADD {b}small new", "APPEND {a}text new", "SET {a}new v"] {
+        client.must(line);
+    }
+    assert_eq!(client.info_number("rdb_bgsave_in_progress"), 1);
+    assert_silent(Guard::Snapshot, &client.must("INFO guards").text());
+    assert_eq!(digest_of_file(&mut client), before);
 }
 
 #[test]

@@ -37,6 +37,8 @@ mod frozen_files;
 mod full_disk;
 mod geo;
 mod groups;
+#[path = "../support/guards.rs"]
+mod guard_counts;
 mod guards;
 mod hashes;
 mod history;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cluster::group::{GROUP_PORT, NAME, SENTINEL_PORT};
 use crate::cluster::script::{sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, slot_of, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{self, Disk};
 use crate::run::simulate;
 
@@ -150,6 +151,9 @@ fn writes_wait_before_they_run_when_their_budget_is_used_up() {
         node.host.set_disk(Disk::default());
         writers.into_iter().for_each(|writer| _ = writer.join().unwrap());
         assert_eq!(node.ask("GET b"), "'300'");
+        let guards = node.guards();
+        assert_acted(Guard::Disk, &guards);
+        assert_silent(Guard::StalledDisk, &guards);
     });
 }
 
@@ -199,6 +203,7 @@ fn clients_that_give_up_on_a_stalled_disk_are_dropped() {
             sleep_ms(300);
         }
         wait_until("only the asking client is left", || node.info("connected_clients") == "1");
+        assert_acted(Guard::StalledDisk, &node.guards());
     });
 }
 

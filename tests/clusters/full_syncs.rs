@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{PATIENT, with_cores};
 use crate::cluster::{Cluster, Node, PORT, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux;
 use crate::replication::{follow, on_two_nodes, settle};
 use crate::run::simulate;
@@ -209,5 +210,16 @@ fn requests_wait_while_a_small_snapshot_is_loaded() {
         follow(replica, primary.host);
         let reply = (0..100_000).map(|_| client.ask("GET k").to_string()).find(|reply| reply != "nil");
         assert_eq!(reply.as_deref(), Some("'new'"));
+        assert_acted(Guard::Loading, &replica.guards());
+    });
+}
+
+#[test]
+fn no_request_waits_for_a_load_beside_the_old_data() {
+    simulate(3, |seed| {
+        let [_, replica] = pair_in_async_load(seed, false);
+        assert_eq!(value_of_a(&replica), "'old'");
+        wait_until("the load ends", || value_of_a(&replica) == "'new'");
+        assert_silent(Guard::Loading, &replica.guards());
     });
 }

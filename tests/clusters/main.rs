@@ -18,6 +18,8 @@ mod files;
 mod full_syncs;
 mod group_users;
 mod groups;
+#[path = "../support/guards.rs"]
+mod guards;
 mod handovers;
 mod host_names;
 mod interrupted_moves;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Client, Cluster, Node, PORT, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::run::simulate;
 
 const OPTIONS: &str = "--cluster-enabled no --repl-timeout 3 --repl-ping-replica-period 1";
@@ -256,5 +257,21 @@ fn client_unpause_leaves_the_hold_of_a_failover_in_force() {
         check_is_still_held(&mut writer);
         primary.must("FAILOVER ABORT");
         assert_eq!(writer.receive().unwrap(), "+OK");
+    });
+}
+
+#[test]
+fn a_failover_that_waits_for_its_replica_holds_writes_and_no_reads() {
+    on_pairs(|primary, replica| {
+        replica.must(PAUSE);
+        primary.must("SET a 1");
+        primary.must("FAILOVER");
+        wait_until("writes are held", || primary.info("paused_reason") == "failover_in_progress");
+        assert_eq!(primary.ask("GET a"), "'1'");
+        assert_silent(Guard::Handover, &primary.guards());
+        let mut writer = held_writer(primary);
+        primary.must("FAILOVER ABORT");
+        assert_eq!(writer.receive().unwrap(), "+OK");
+        assert_acted(Guard::Handover, &primary.guards());
     });
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::script::{PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, slot_of, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::run::simulate;
 
 const LIMITS: &str = "CONFIG SET repl-backlog-size 16kb client-output-buffer-limit \"replica 2mb 0 0\"";
@@ -90,6 +91,26 @@ fn writers_are_slowed_down_so_that_a_slow_replica_keeps_its_link() {
         assert!(replica.join().unwrap() >= all_bytes);
         wait_until("the limit ends", || primary.info("repl_write_limit_bytes_per_sec") == "0");
         wait_until("all cores know that", || primary.info("write_stalls") == "none");
+        assert_acted(Guard::Replica, &primary.guards());
+    });
+}
+
+#[test]
+fn bursts_that_a_slow_replica_reads_in_time_are_not_slowed_down() {
+    const BURSTS_COUNT: usize = 10;
+    const WRITES_COUNT: usize = 20;
+    simulate(3, |seed| {
+        let (primary, link) = primary_and_link(seed, "");
+        let all_bytes = BURSTS_COUNT * WRITES_COUNT * VALUE_BYTES;
+        let (replica, mut writer) = (read_slowly(link, all_bytes), primary.client());
+        let writes = Vec::from_iter((0..WRITES_COUNT).map(|key| format!("SET {key} {}", "x".repeat(VALUE_BYTES))));
+        // That is 80 % of what the replica can read.
+        for _ in 0..BURSTS_COUNT {
+            assert!(writer.ask_all(&writes).iter().all(|reply| *reply == "+OK"));
+            sleep_ms(500);
+        }
+        assert!(replica.join().unwrap() >= all_bytes);
+        assert_silent(Guard::Replica, &primary.guards());
     });
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cluster::load::{MixedLoad, Router};
 use crate::cluster::script::{DURABLE, sleep_ms, with_cores};
 use crate::cluster::{Client, Cluster, Node, PORT, slot_of, tool, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{self, Disk, Link};
 use crate::run::simulate;
 
@@ -84,6 +85,7 @@ fn no_reply_or_push_shows_a_write_before_the_replica_has_it() {
         assert_eq!(subscriber.receive().unwrap().items()[2], "'set'");
         assert_eq!(popper.receive().unwrap().items()[1], "'x'");
         assert!(primary.info("sync_waits_usec").parse::<u64>().unwrap() > 100_000);
+        assert_silent(Guard::InSyncSet, &primary.guards());
     });
 }
 
@@ -102,6 +104,9 @@ fn replies_that_tell_of_a_write_in_other_ways_wait_too() {
         assert_eq!(watcher.try_ask("EXEC").unwrap_err().kind(), ErrorKind::TimedOut);
         set_link(primary, replica, false);
         clients.iter_mut().for_each(|client| assert!(!client.receive().unwrap().is_error()));
+        let guards = primary.guards();
+        assert_acted(Guard::InSyncSet, &guards);
+        assert_silent(Guard::UnknownOutcome, &guards);
     });
 }
 
@@ -165,6 +170,7 @@ fn a_primary_that_is_cut_off_answers_nothing_and_closes_its_writers() {
         assert!(!primary.try_ask("GET b").is_ok_and(|reply| !reply.is_error()));
         assert_closed(writer);
         assert_ne!(primary.info("sync_closed_clients"), "0");
+        assert_acted(Guard::UnknownOutcome, &primary.guards());
 
         isolate(cluster, primary, false);
         primary.wait_for_data_of(replica);
@@ -358,6 +364,7 @@ fn handovers_and_a_rolling_restart_close_no_client() {
         for node in cluster.nodes() {
             load.hurry();
             assert_eq!(closed_clients_count(cluster), 0);
+            assert_silent(Guard::UnknownOutcome, &node.guards());
             node.shut_down();
             node.restart();
             wait_for(&node, "readiness", "ready");

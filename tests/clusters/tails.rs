@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{self, Disk};
 use crate::run::simulate;
 
@@ -129,8 +130,10 @@ fn a_slow_fsync_holds_a_writer_only_beyond_the_limit_that_is_set() {
             sleep_ms(50);
         }
         assert!(node.info("aof_unsynced_age_ms").parse::<u64>().unwrap() > 7000);
+        assert_silent(Guard::Disk, &node.guards());
         node.must("CONFIG SET aof-max-unsynced-ms 2000");
         assert!(!is_answered(&node, "INCR a"));
+        assert_acted(Guard::Disk, &node.guards());
     });
 }
 

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use slotcore::base::system_memory::kib_line;
 
+use crate::guard_counts::{Guard, assert_acted, assert_silent};
 use crate::support::{Server, check};
 
 #[test]
@@ -23,11 +24,21 @@ fn a_filter_that_does_not_fit_is_refused_before_it_is_allocated() {
         assert!(client.line(line).is_error(), "{line}");
     }
     assert_eq!(client.must("DBSIZE").integer(), 0);
+    assert_acted(Guard::LargeAllocation, &client.must("INFO guards").text());
     client.must("BF.RESERVE k 0.000001 32768 EXPANSION 32768");
     let items: String = (0..32769).map(|number| format!(" {number}")).collect();
     let replies = client.must(&format!("BF.MADD k{items}"));
     assert!(replies.items()[32768].is_error() && client.must("BF.CARD k").integer() == 32768);
     assert!(client.info_number("used_memory_peak") < 200 << 20);
+}
+
+#[test]
+fn a_filter_that_takes_most_of_the_memory_is_allocated() {
+    let server = Server::slotcore(&["--maxmemory", "100mb"]);
+    let mut client = server.connect();
+    client.must("BF.RESERVE k 0.001 35000000");
+    assert!(client.must("MEMORY USAGE k").integer() > 60 << 20);
+    assert_silent(Guard::LargeAllocation, &client.must("INFO guards").text());
 }
 
 #[test]
@@ -77,6 +88,19 @@ fn depth_size_and_work_have_limits() {
         ("JSON.GET k $[0,0,0,0]".to_owned(), "-ERR the reply would exceed proto-max-bulk-len"),
     ];
     check(&mut server.connect(), &table.each_ref().map(|(line, reply)| (line.as_str(), *reply)));
+    assert_acted(Guard::SizeLimit, &server.connect().must("INFO guards").text());
+}
+
+#[test]
+fn a_document_and_a_reply_just_below_the_limit_are_served() {
+    let server = Server::slotcore(&["--proto-max-bulk-len", "1mb"]);
+    let mut client = server.connect();
+    client.must("JSON.SET k $ [[],[]]");
+    client.must(&format!(r#"JSON.ARRAPPEND k $[*] '"{}"'"#, "v".repeat(500_000)));
+    for path in ["$", "$[0,1]", "$..[0][0]"] {
+        assert!(client.must(&format!("JSON.GET k {path}")).bytes().len() > 500_000, "{path}");
+    }
+    assert_silent(Guard::SizeLimit, &client.must("INFO guards").text());
 }
 
 #[test]

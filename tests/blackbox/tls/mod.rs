@@ -12,6 +12,7 @@ use std::time::Duration;
 use authority::{Authority, P256};
 use rustls::StreamOwned;
 
+use crate::guard_counts::{Guard, assert_silent};
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::server::cores;
@@ -37,6 +38,7 @@ fn long_values_and_pipelines_pass_in_both_directions() {
         values.iter().cycle().take(30).for_each(|value| assert!(client.read().value.bytes() == value));
     }
     assert!(node.server.connect().info("listener2").is_some_and(|line| line.starts_with("name=tls,")));
+    assert_silent(Guard::TlsHandshake, &node.server.connect().must("INFO guards").text());
 }
 
 #[test]

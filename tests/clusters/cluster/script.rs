@@ -120,6 +120,12 @@ impl Node {
         self.field("INFO", name).unwrap_or_default()
     }
 
+    /// The text of `INFO guards`.
+    #[track_caller]
+    pub fn guards(&self) -> String {
+        self.must("INFO guards").text()
+    }
+
     /// Waits until the latest process has logged `text`.
     pub fn wait_for_log(&self, text: &str) {
         wait_until(&format!("{self} logs '{text}'"), || self.process().output().contains(text));

@@ -3,6 +3,7 @@
 use super::{KEYS_COUNT, TAG, assert_has_all_keys, fill};
 use crate::cluster::script::{PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::run::simulate;
 
 const EXPORTING: &str = "-ERR Slot export in progress.";
@@ -35,6 +36,11 @@ fn finish(source: &Node, target: &Node) {
     source.must("DEBUG SLOTMIGRATION PREVENT-PAUSE 0");
     target.must("DEBUG SLOTMIGRATION PREVENT-FAILOVER 0");
     wait_for_state(source, "success");
+}
+
+/// A script with one call. It declares the key `b`, whose slot stays on the source.
+fn script(arguments: &str) -> String {
+    format!("EVAL \"return redis.call({arguments})\" 1 b")
 }
 
 #[test]
@@ -73,6 +79,46 @@ fn both_ends_refuse_orders_about_a_moving_slot_and_open_no_other() {
         assert_has_all_keys(&target);
         assert_eq!(source.info("paused_reason"), "none");
         target.must(&format!("CLUSTER SETSLOT 0 MIGRATING {}", ids[2]));
+    });
+}
+
+#[test]
+fn writes_wait_only_for_their_own_slot_and_only_while_it_changes_hands() {
+    simulate(3, |seed| {
+        let [source, target] = Cluster::joined(3, &[], &with_cores(seed, PATIENT)).first();
+        let write = format!("SET {TAG}0 new");
+        begin_stalled(&source, &target);
+        source.must(&write);
+        advance_to_grant(&source, &target);
+        source.client().check(&[
+            (&format!("GET {TAG}0"), "'new'"),
+            ("INCR b", ":1"),
+            (&script("'INCR', KEYS[1]"), ":2"),
+        ]);
+        assert_silent(Guard::Migration, &source.guards());
+
+        let mut writer = source.client();
+        writer.send(&[write]).unwrap();
+        wait_until("the write is held", || source.info("blocked_clients") == "1");
+        finish(&source, &target);
+        assert!(writer.receive().unwrap().to_string().starts_with("-MOVED"));
+        assert_acted(Guard::Migration, &source.guards());
+    });
+}
+
+/// The node has one core. With more, such a script is undone, and waits before it runs again with all keys.
+#[test]
+fn a_script_is_refused_only_if_it_writes_an_undeclared_key_whose_slot_changes_hands() {
+    simulate(1, |_| {
+        let [source, target] = Cluster::joined(3, &[], PATIENT).first();
+        let write = script(&format!("'SET', '{TAG}0', 'new'"));
+        begin_stalled(&source, &target);
+        source.must(&write);
+        advance_to_grant(&source, &target);
+        source.client().check(&[(&script(&format!("'GET', '{TAG}0'")), "'new'"), (&script("'INCR', 'f'"), ":1")]);
+        assert_silent(Guard::MovingKey, &source.guards());
+        assert!(source.refuses(&write, "TRYAGAIN"));
+        assert_acted(Guard::MovingKey, &source.guards());
     });
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{PATIENT, sleep_ms};
 use crate::cluster::{Client, Cluster, Node, PORT, slot_of, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux;
 use crate::run::simulate;
 use crate::slow_scripts::SPIN;
@@ -60,6 +61,36 @@ fn writes_wait_while_a_slow_core_keeps_them_from_the_replica() {
         let count = count_until_held(&mut clients[other], &key);
         assert!(count <= 45, "{count} writes were acknowledged");
         assert_eq!(clients[other].receive().unwrap().integer(), count + 1);
+        replica.wait_for_data_of(&primary);
+        // In a cluster, a slow core 0 is cut off as well.
+        if is_standalone || slow != 0 {
+            assert_acted(Guard::SlowCore, &primary.guards());
+        }
+    });
+}
+
+#[test]
+fn a_command_of_a_quarter_second_holds_no_write_and_a_long_one_on_core_0_cuts_the_node_off() {
+    simulate(3, |_| {
+        let [primary, replica] = Cluster::joined(1, &[0], &format!("{CORES} {PATIENT}")).first();
+        let mut clients = clients_by_core(&primary);
+        for slow in 0..3 {
+            let other = (slow + 1) % 3;
+            clients[slow].send(&["DEBUG SLEEP 0.25"]).unwrap();
+            for count in 1..=40 {
+                assert_eq!(clients[other].ask(&format!("INCR {}", key_on(other))).integer(), count);
+                sleep_ms(10);
+            }
+            assert_eq!(clients[slow].receive().unwrap(), "+OK");
+        }
+        let guards = primary.guards();
+        assert_silent(Guard::SlowCore, &guards);
+        assert_silent(Guard::CutOff, &guards);
+
+        clients[0].send(&["DEBUG SLEEP 2"]).unwrap();
+        sleep_ms(1000);
+        assert_eq!(clients[1].ask(&format!("INCR {}", key_on(1))), ":41");
+        assert_acted(Guard::CutOff, &primary.guards());
         replica.wait_for_data_of(&primary);
     });
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use slotcore::runtime::simulation::ClientId;
 
 use super::script::TestNode;
+use crate::guards::{Guard, assert_acted, assert_silent};
 
 const CORES_COUNT: usize = 3;
 /// Core 1 takes over within this time.
@@ -106,6 +107,8 @@ fn a_client_that_never_begins_its_handshake_is_closed_after_a_minute() {
     let silent = node.arrive_with(None, true);
     node.advance(Duration::from_secs(59));
     assert!(!node.is_closed(silent));
+    assert_silent(Guard::TlsHandshake, &node.guards());
     node.advance(Duration::from_secs(3));
     assert!(node.is_closed(silent) && !node.is_closed(plain));
+    assert_acted(Guard::TlsHandshake, &node.guards());
 }

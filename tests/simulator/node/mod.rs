@@ -10,6 +10,7 @@ mod barrier;
 mod blocking;
 mod buffers;
 mod eviction;
+mod guards;
 mod large_arguments;
 pub mod memory;
 mod oracle;

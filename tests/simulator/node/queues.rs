@@ -1,6 +1,7 @@
 //! The limits of the queues between cores, and of what waits for a client.
 
 use super::script::{TestNode, encode};
+use crate::guards::{Guard, assert_acted, assert_silent};
 
 const MESSAGE_BYTES: usize = 100_000;
 /// The limit of a queue between two cores, in such messages.
@@ -24,6 +25,27 @@ fn a_publisher_waits_for_the_slow_core_of_a_subscriber() {
     node.release(1);
     (0..100).for_each(|_| _ = node.reply(subscriber));
     assert_eq!(node.frames(publisher).len(), 100 - published_count);
+    let guards = node.guards();
+    assert_acted(Guard::CoreQueue, &guards);
+    assert_silent(Guard::PushOverrun, &guards);
+}
+
+#[test]
+fn bursts_that_fit_into_the_queue_to_a_slow_core_do_not_wait() {
+    let mut node = TestNode::new(2, "");
+    let (publisher, subscriber) = (node.client(0), node.client(1));
+    node.call(subscriber, "SUBSCRIBE news");
+    let burst_count = QUEUE_MESSAGES * 9 / 10;
+    for _ in 0..3 {
+        node.hold(1);
+        node.send_bytes(publisher, &publish().repeat(burst_count));
+        node.settle();
+        assert_eq!(node.frames(publisher).len(), burst_count);
+        node.release(1);
+        (0..burst_count).for_each(|_| _ = node.reply(subscriber));
+        node.settle();
+    }
+    assert_silent(Guard::CoreQueue, &node.guards());
 }
 
 #[test]
@@ -44,6 +66,7 @@ fn many_publishers_take_a_subscriber_behind_a_full_queue_to_its_limit() {
     node.release(1);
     node.settle();
     assert!(node.is_closed(subscriber));
+    assert_acted(Guard::PushOverrun, &node.guards());
 }
 
 #[test]
@@ -163,4 +186,25 @@ fn writers_that_are_faster_than_the_merge_share_one_limit() {
     assert_eq!(replies_count, writers.len() * WRITES_COUNT);
     // The limit of 8 MiB, 1 MiB of waiting input for each writer, 2 MiB of one round, and a write of the file.
     assert!((8 << 20..20 << 20).contains(&(unanswered_max * VALUE_BYTES)), "{unanswered_max}");
+    assert_acted(Guard::Merge, &node.guards());
+}
+
+#[test]
+fn bursts_below_the_limit_of_the_merge_do_not_wait() {
+    /// Six writers have 7 MiB together.
+    const WRITES_COUNT: usize = 150;
+    let mut node = TestNode::new(7, "cluster-enabled no\nappendonly yes\nauto-aof-rewrite-percentage 0");
+    let writers: Vec<_> = (1..7).map(|core| (core, node.client(core))).collect();
+    for round in 1..=2 {
+        node.hold(0);
+        for &(core, writer) in &writers {
+            let write = encode(&["SET", &node.key(core, "k"), &"x".repeat(8 << 10)]);
+            node.send_bytes(writer, &write.repeat(WRITES_COUNT));
+        }
+        node.settle();
+        assert_eq!(node.changes_count() as usize, round * writers.len() * WRITES_COUNT);
+        node.release(0);
+        writers.iter().for_each(|&(_, writer)| node.expect(writer, "", &["+OK"; WRITES_COUNT]));
+    }
+    assert_silent(Guard::Merge, &node.guards());
 }

@@ -103,6 +103,13 @@ impl TestNode {
         }
         assert_eq!(got, frames, "after {lines:?}");
     }
+
+    /// The text of `INFO guards`, for a new client. No core may be held.
+    #[track_caller]
+    pub fn guards(&mut self) -> String {
+        let client = self.client(0);
+        self.call(client, "INFO guards").text()
+    }
 }
 
 impl Deref for TestNode {

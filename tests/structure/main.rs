@@ -5,6 +5,7 @@
 
 mod command_names;
 mod drivers;
+mod guards;
 mod imports;
 mod ownership;
 mod sizes;

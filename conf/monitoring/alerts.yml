@@ -59,6 +59,16 @@ groups:
           summary: "{{ $labels.instance }} delays requests: {{ $labels.reason }}"
           description: "Check its replicas, or the target of its migration."
 
+      - alert: SlotcoreGuardActs
+        expr: |
+          rate(slotcore_guard_delay_seconds_total{guard!="client_pause"}[2m]) > 0.25
+          or increase(slotcore_guard_actions_total{effect!="delays"}[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The guard {{ $labels.guard }} of {{ $labels.instance }} {{ $labels.effect }} the work of clients"
+          description: "The node's log and the manual's page on guards have its cause and its remedy."
+
       - alert: SlotcoreClusterDown
         expr: count by (job, cluster) (slotcore_cluster_ok == 0 and slotcore_cluster_size > 0)
         for: 30s

@@ -4,14 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::model::{
-    BusAuthentication, Compression, Core, Failures, Group, GroupMember, Load, MemoryAccounts, ProcessMemory, Stats,
-    SyncSet,
+    BusAuthentication, Compression, Core, Failures, Group, GroupMember, GuardActions, Load, MemoryAccounts,
+    ProcessMemory, Stats, SyncSet,
 };
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::admin::trees::CollectTree;
+use crate::base::guards::Guard;
 use crate::base::sorting::CompactSort;
 
+/// More than any version has.
+const GUARDS_MAX: usize = 128;
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
 const NOT_REQUESTS: [&str; 10] =
     ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping"];
@@ -198,9 +201,31 @@ impl Info {
                 has_save_failed: self.text("rdb_last_bgsave_status") == "err",
                 has_aof_write_failed: self.text("aof_last_write_status") == "err",
                 errors,
+                guards: self.guards(),
             },
             bus: self.bus_authentication(),
         }
+    }
+
+    /// Returns the guards that have acted, the active ones first.
+    fn guards(&self) -> Vec<GuardActions> {
+        let actions = |(name, line): (&str, &str)| {
+            let row = Guard::named(name).map(Guard::row);
+            GuardActions {
+                name: printable(name.as_bytes()),
+                effect: row.map_or("", |row| row.effect.name()),
+                cause: row.map_or("", |row| row.cause),
+                directive: row.map_or("", |row| row.directive),
+                remedy: row.map_or("", |row| row.remedy),
+                count: count(line, "count"),
+                delay_us: count(line, "usec"),
+                is_active: count(line, "active") > 0,
+            }
+        };
+        let acted = self.starting_with("guard_").map(actions).filter(|guard| guard.count > 0 || guard.is_active);
+        let mut guards: Vec<GuardActions> = acted.take(GUARDS_MAX).collect();
+        guards.compact_sort_by_key(|guard| !guard.is_active);
+        guards
     }
 
     /// Reads the fields of a group's member in INFO, or those of a cluster node in CLUSTER INFO.

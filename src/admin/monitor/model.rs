@@ -280,6 +280,22 @@ pub struct Stats {
     pub bus: BusAuthentication,
 }
 
+/// What one guard of a node has done, with its row of the table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct GuardActions {
+    pub name: String,
+    /// This and the next three are empty for a guard that only a newer version knows.
+    pub effect: &'static str,
+    pub cause: &'static str,
+    pub directive: &'static str,
+    pub remedy: &'static str,
+    pub count: u64,
+    /// The sum of the waits that it has caused.
+    pub delay_us: u64,
+    /// Whether it has acted in the last second.
+    pub is_active: bool,
+}
+
 impl Stats {
     /// The memory that the node compares with `maxmemory`.
     pub fn counted_bytes(&self) -> Option<f64> {
@@ -355,6 +371,8 @@ pub struct Failures {
     pub has_aof_write_failed: bool,
     /// The codes of error replies, each with its count since the statistics were reset. Redirections are left out.
     pub errors: Vec<(String, u64)>,
+    /// The guards that have acted since then.
+    pub guards: Vec<GuardActions>,
 }
 
 /// The values of the charts, over the last second. `None` means that there is nothing to measure.

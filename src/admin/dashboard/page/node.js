@@ -78,6 +78,7 @@ export class NodePage {
       facts(node, shard, snapshot.is_cluster),
       charts(history, stats?.load),
       stats && [
+        stats.failures.guards.length > 0 && guards(stats.failures.guards),
         stats.cores.length > 0 && cores(stats.cores),
         snapshot.is_cluster && heatMap(this.slots),
         h("div.pair", { key: "keys" }, largestKeys(this.largest, allows_data), hottestKeys(this.hottest, allows_data)),
@@ -143,6 +144,26 @@ function facts(node, shard, isCluster) {
   ];
   const items = rows.map(([name, value]) => value && h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)));
   return h("dl.facts.panel", { key: "facts" }, items);
+}
+
+/** @param {GuardActions[]} all */
+function guards(all) {
+  const withCode = (/** @type {string} */ text) =>
+    text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+  const rows = all.map(({ name, effect, cause, directive, remedy, count, delay_us, is_active }) => [
+    h("code", {}, name),
+    is_active ? h("strong", {}, `${effect} now`) : effect,
+    exact(count),
+    effect === "delays" && microseconds(delay_us),
+    h("div.prose", {}, withCode(`${cause} ${remedy}`)),
+    directive && h("code", {}, directive),
+  ]);
+  return panel(
+    "guards",
+    "Guards",
+    hint("Why clients have waited, or were refused or closed"),
+    table("Guards", ["Guard", "Effect", ">Times", ">All waits", "Cause and remedy", "Directive"], rows),
+  );
 }
 
 /** @param {Core[]} all */

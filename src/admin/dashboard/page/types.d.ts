@@ -93,7 +93,18 @@ interface Stats {
   cpu_percent: number | null;
   load: Load;
   cores: Core[];
-  failures: { errors: [code: string, replies: number][] };
+  failures: { errors: [code: string, replies: number][]; guards: GuardActions[] };
+}
+
+interface GuardActions {
+  name: string;
+  effect: string;
+  cause: string;
+  directive: string;
+  remedy: string;
+  count: number;
+  delay_us: number;
+  is_active: boolean;
 }
 
 interface SyncSet {

@@ -17,6 +17,7 @@ class Occasion(enum.StrEnum):
     FAILOVER = enum.auto()
     MIGRATION = enum.auto()
     BULK_WRITES = enum.auto()
+    LARGE_VALUES = enum.auto()
 
 
 @dataclass(frozen=True)

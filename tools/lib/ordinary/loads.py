@@ -113,7 +113,7 @@ def cache(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     expect(shard.primary.admin.dbsize() == 0, "keys are left")
 
 
-@load("allkeys-lru")
+@load("allkeys-lru", Occasion.LARGE_VALUES)
 def clear_by_keys(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     """cachelib, as under Flask-Caching, clears a full cache with KEYS and one DEL."""
     prices = cachelib.RedisCache(cleanup.enter_context(shard.primary.client()), key_prefix="prices:")
@@ -123,7 +123,7 @@ def clear_by_keys(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]
     expect(shard.primary.admin.dbsize() == 0, "keys are left")
 
 
-@load("allkeys-lru")
+@load("allkeys-lru", Occasion.LARGE_VALUES)
 def clear_by_transaction(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     """django-redis clears a full cache with SCAN and one transaction of DELs."""
     prices = django_cache(shard, cleanup)
@@ -190,7 +190,7 @@ def queue(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     expect(jobs.count == 0 and jobs.failed_job_registry.count == 0, "jobs are left, or have failed")
 
 
-@load("volatile-lru")
+@load("volatile-lru", Occasion.LARGE_VALUES, filling=(Occasion.BULK_WRITES, Occasion.LARGE_VALUES))
 def drain_by_transaction(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     """redis-py takes a list of 60 % of the memory with MULTI, LRANGE, DEL and EXEC."""
     client = cleanup.enter_context(shard.primary.client())
@@ -199,7 +199,7 @@ def drain_by_transaction(shard: Shard, cleanup: contextlib.ExitStack) -> Iterato
     expect(client.pipeline().lrange("events", 0, -1).delete("events").execute() == [events, 1], "the events are wrong")
 
 
-@load("volatile-lru")
+@load("volatile-lru", Occasion.LARGE_VALUES, filling=(Occasion.BULK_WRITES, Occasion.LARGE_VALUES))
 def drain_by_script(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     """A script takes such a list."""
     client = cleanup.enter_context(shard.primary.client())
@@ -212,7 +212,7 @@ def drain_by_script(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[Non
     expect(not client.exists("events"), "the list is left")
 
 
-@load("volatile-lru")
+@load("volatile-lru", Occasion.LARGE_VALUES)
 def slow_upload(shard: Shard, cleanup: contextlib.ExitStack) -> Iterator[None]:
     """One client uploads 10 MiB in parts. After each part, another one's scripts, scans and writes are answered."""
     other = cleanup.enter_context(shard.primary.client())

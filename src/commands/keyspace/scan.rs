@@ -9,7 +9,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::keyspace::ScanCursor;
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, Reply, ReplyBuffer};
 
 /// Keys that SCAN looks at when it is not told.
 const COUNT_DEFAULT: usize = 10;
@@ -17,7 +17,8 @@ const COUNT_DEFAULT: usize = 10;
 /// Keys found on one core, in order of their slots, as the bulk strings of a reply.
 #[derive(Default)]
 struct Found {
-    bulks: Vec<u8>,
+    /// They are never copied: all keys of a node can take a good part of its memory.
+    bulks: ReplyBuffer,
     slots: Vec<FoundInSlot>,
 }
 
@@ -33,12 +34,14 @@ impl Found {
     fn with_room(keys_count: usize) -> Found {
         const BULK_BYTES: usize = 64;
         let keys_count = keys_count.min(128);
-        Found { bulks: Vec::with_capacity(keys_count * BULK_BYTES), slots: Vec::with_capacity(keys_count) }
+        let mut bulks = ReplyBuffer::new();
+        bulks.append(|bytes| bytes.reserve(keys_count * BULK_BYTES));
+        Found { bulks, slots: Vec::with_capacity(keys_count) }
     }
 
     fn push(&mut self, slot: Slot, key: &[u8]) {
-        Reply::append_bulk(&mut self.bulks, key);
-        let end = self.bulks.len();
+        self.bulks.append(|bytes| Reply::append_bulk(bytes, key));
+        let end = self.bulks.len_bytes();
         match self.slots.last_mut() {
             Some(last) if last.slot == slot => {
                 last.keys_count += 1;
@@ -52,7 +55,7 @@ impl Found {
     fn cut_at(&mut self, slot: usize) {
         let kept = self.slots.partition_point(|found| found.slot.index() < slot);
         self.slots.truncate(kept);
-        self.bulks.truncate(self.slots.last().map_or(0, |last| last.end));
+        self.bulks.drop_last(self.bulks.len_bytes() - self.slots.last().map_or(0, |last| last.end));
     }
 
     fn keys_count(&self) -> usize {
@@ -60,9 +63,9 @@ impl Found {
     }
 }
 
-fn reply_found<'a>(reply: &mut Reply<'_>, all: impl Iterator<Item = &'a Found> + Clone) {
-    reply.array(all.clone().map(Found::keys_count).sum());
-    all.for_each(|found| reply.raw(&found.bulks));
+fn reply_found<T>(reply: &mut Reply<'_>, shares: &mut [T], found: impl Fn(&mut T) -> &mut Found) {
+    reply.array(shares.iter_mut().map(|share| found(share).keys_count()).sum());
+    shares.iter_mut().for_each(|share| reply.append(&mut found(share).bulks));
 }
 
 /// SCAN's arguments.
@@ -143,7 +146,7 @@ fn scan_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRe
     }
     cx.reply.array(2);
     cx.reply.bulk_integer(next.get() as i64);
-    reply_found(&mut cx.reply, shares.iter().map(|share| &share.found));
+    reply_found(&mut cx.reply, &mut shares, |share| &mut share.found);
     Ok(())
 }
 
@@ -153,9 +156,9 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let all = pattern == b"*";
     let mut found = Found::default();
     let work = &cx.core.memory.work;
-    let bytes_max = if work.may_refuse(&cx.caller) { work.limit_bytes() } else { usize::MAX };
+    let bytes_max = if work.may_refuse(&cx.caller) { work.request_bytes_max() } else { usize::MAX };
     let mut visit = |slot: Slot, key: &[u8]| {
-        if found.bulks.len() <= bytes_max && (all || glob::matches(pattern, key, false)) {
+        if found.bulks.len_bytes() <= bytes_max && (all || glob::matches(pattern, key, false)) {
             found.push(slot, key);
         }
     };
@@ -166,12 +169,12 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
         None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
     }
-    if found.bulks.len() > bytes_max { Err(work.refusal()) } else { Ok(Part::new(found)) }
+    if found.bulks.len_bytes() > bytes_max { Err(work.refusal()) } else { Ok(Part::new(found)) }
 }
 
 fn keys_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let found: Vec<Found> = parts.into_iter().map(Part::take).collect();
-    reply_found(&mut cx.reply, found.iter());
+    let mut found: Vec<Found> = parts.into_iter().map(Part::take).collect();
+    reply_found(&mut cx.reply, &mut found, |found| found);
     Ok(())
 }
 
@@ -296,6 +299,6 @@ mod tests {
         found.cut_at(2);
         assert_eq!(found.keys_count(), 2);
         found.cut_at(0);
-        assert_eq!((found.keys_count(), found.bulks.len()), (0, 0));
+        assert_eq!((found.keys_count(), found.bulks.len_bytes()), (0, 0));
     }
 }

@@ -355,7 +355,7 @@ fn timed(
         && let Some(overrun) = output.end_allowance()
         && outcome.is_ok()
     {
-        outcome = memory_limit::handle_overrun(core, &call.caller, call.command, overrun);
+        outcome = memory_limit::read_again(core, call, output, mark, overrun);
     }
     let failed = outcome.is_err();
     if let Err(error) = outcome {

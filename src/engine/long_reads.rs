@@ -186,7 +186,7 @@ pub fn run_slice(core: &mut Core) {
     running.memory_bytes = running.memory_bytes.saturating_add_signed(memory.work_bytes() - before_bytes);
     stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
     let is_overdue = running.is_overdue(now_ns);
-    let failure = || memory.work.check(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
+    let failure = || memory.work.check_job(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
     let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
     reads.discard(running.read);
     let result = result.and_then(|mut reply| match reply.end_allowance() {

@@ -39,7 +39,7 @@ pub use jobs::may_job_grow;
 pub use ledger::{CutContents, Ledger};
 pub use pressure::Transit;
 pub use queues::{is_queue_full, queued_bytes};
-pub use replies::{allowance_of, charge_reply, handle_overrun};
+pub use replies::{allowance_of, charge_reply, handle_overrun, read_again};
 pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};

@@ -342,7 +342,7 @@ fn run_series(core: &mut Core, task: &mut SeriesTask, end_ns: u64, end_bytes: is
 /// # Errors
 /// A query whose rows take so many bytes exceeds `maxmemory-work`.
 pub fn check_rows(core: &Core, bytes: usize) -> Result<(), SearchError> {
-    core.memory.work.check(bytes).map_err(|error| SearchError(error.text().into_owned()))
+    core.memory.work.check_job(bytes).map_err(|error| SearchError(error.text().into_owned()))
 }
 
 /// The slots that a core has keys of now, or with `None` the node.

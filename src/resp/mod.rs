@@ -11,7 +11,7 @@ mod request;
 mod write;
 
 pub use args::{Args, ArgsBuf, Span, wire_bytes};
-pub use buffer::{Allowance, Overrun, ReplyBuffer, SHARED_BYTES_MIN};
+pub use buffer::{Allowance, Mark, Overrun, ReplyBuffer, SHARED_BYTES_MIN};
 pub use lookahead::{LOOKAHEAD_MAX, Lookahead, Stopped, small_number};
 pub use reply::{Deferred, Reply, RespVersion};
 pub use request::{LARGE_BYTES_MIN, Parse, ProtocolError, REQUEST_BYTES_MAX, RequestLimits, RequestParser};

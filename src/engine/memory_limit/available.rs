@@ -3,7 +3,6 @@
 //! Core 0 measures what is available from time to time, so the memory of other processes counts. That and the node's own
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
-use super::account::counted_bytes;
 use crate::engine::core::Core;
 
 /// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
@@ -16,14 +15,16 @@ pub fn room_bytes(core: &Core) -> usize {
     room_beside(core, size(core.ledger.settle(core.allocated_bytes())))
 }
 
-/// The bytes that all work together could take now, with what it has.
-pub(super) fn room_for_work_bytes(core: &Core) -> usize {
-    room_beside(core, size(counted_bytes(core)))
+/// The bytes that all work together could take now, with what it has. Data keep their room up to `maxmemory`, because small
+/// writes never wait.
+#[inline]
+pub(super) fn room_for_work_bytes(core: &Core, data_bytes: usize) -> usize {
+    room_beside(core, data_bytes.max(core.config.maxmemory.bytes as usize))
 }
 
 /// What the capacity leaves beside so many allocated bytes.
 #[inline]
-pub(super) fn room_beside(core: &Core, allocated_bytes: usize) -> usize {
+fn room_beside(core: &Core, allocated_bytes: usize) -> usize {
     match core.ledger.capacity_bytes() {
         Some(bytes) => bytes.saturating_sub(KERNEL_BYTES + allocated_bytes),
         None => unshared_room_beside(core, allocated_bytes),
@@ -44,7 +45,7 @@ pub fn note_available(core: &Core, available_bytes: u64, resident_bytes: u64) {
     core.ledger.enter_capacity(available_bytes as usize + own_bytes);
 }
 
-/// Periodic work of core 0: measures the resident memory that is not allocated, unless the machine or container has ample room.
+/// Measures the resident memory that is not allocated, unless the machine or container has ample room.
 pub fn measure_waste(core: &Core, anonymous_bytes: impl FnOnce() -> Option<u64>) {
     let matters = core.memory.work.is_on() && core.config.maxmemory.bytes > core.memory.system_bytes / TIGHT_DIVISOR;
     let allocated_bytes = size(core.ledger.settle(core.allocated_bytes()));

@@ -35,6 +35,9 @@ pub trait Ledger {
     /// As `settle`, for the large requests and replies in transit.
     fn settle_transit(&self, own: Transit) -> Transit;
 
+    /// As `settle`, for the memory that replies which are being made have claimed (`replies`).
+    fn settle_claimed(&self, own_bytes: i64) -> i64;
+
     /// Enters the large arguments that this core's clients are sending.
     fn enter_uploads(&self, own: Uploads);
 
@@ -47,7 +50,7 @@ pub trait Ledger {
     /// `None` before the first measurement.
     fn capacity_bytes(&self) -> Option<usize>;
 
-    /// Enters how many bytes of the process are resident although they are not allocated (core 0).
+    /// Enters how many bytes of the process are resident although they are not allocated.
     fn enter_resident_waste(&self, bytes: usize);
 
     fn resident_waste_bytes(&self) -> usize;

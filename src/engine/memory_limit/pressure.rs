@@ -97,6 +97,12 @@ impl Figures {
         self.base_bytes.max(self.auto_room_bytes / 2)
     }
 
+    /// The part of the room that is free, less a margin for waste.
+    #[inline]
+    pub fn spare_bytes(&self) -> usize {
+        (self.auto_room_bytes - self.auto_room_bytes / 8).saturating_sub(self.used_bytes)
+    }
+
     /// What the levels are for, if slow clients have so many bytes.
     #[inline]
     fn pool_bytes(&self, slow_bytes: usize) -> usize {
@@ -125,6 +131,8 @@ pub(super) struct Pressure {
     pub free_bytes: usize,
     pub level: Level,
     pub is_scarce: bool,
+    /// The bytes of slow clients are no part of the pool.
+    pub sets_slow_aside: bool,
     /// The node is congested, or memory is scarce.
     pub screens_requests: bool,
 }
@@ -136,8 +144,8 @@ impl Pressure {
         let is_scarce = figures.used_bytes + cores_count * UNSEEN_BYTES_PER_CORE > room_bytes;
         let slow_bytes = size(transit.slow_bytes);
         let staying_bytes = figures.used_bytes.saturating_sub(size(transit.bytes()));
-        let has_room = !is_scarce && figures.pool_bytes(slow_bytes) >= staying_bytes + paced_bytes / 8;
-        let aside_bytes = if has_room { slow_bytes } else { 0 };
+        let sets_slow_aside = !is_scarce && figures.pool_bytes(slow_bytes) >= staying_bytes + paced_bytes / 8;
+        let aside_bytes = if sets_slow_aside { slow_bytes } else { 0 };
         let pool_bytes = figures.pool_bytes(aside_bytes);
         let used_bytes = figures.used_bytes.saturating_sub(aside_bytes);
         let transit_bytes = size(transit.bytes()).saturating_sub(aside_bytes);
@@ -148,7 +156,8 @@ impl Pressure {
             () => Level::Short,
         };
         let free_bytes = (pool_bytes - pool_bytes / 8).saturating_sub(used_bytes);
-        Pressure { paced_bytes, free_bytes, level, is_scarce, screens_requests: is_scarce || level == Level::Congested }
+        let screens_requests = is_scarce || level == Level::Congested;
+        Pressure { paced_bytes, free_bytes, level, is_scarce, sets_slow_aside, screens_requests }
     }
 }
 

@@ -26,5 +26,5 @@ pub fn is_queue_full(core: &Core, client: &Client, args: &Args<'_>) -> bool {
     }
     let own_bytes = own.memory_bytes() - own.largest_bytes;
     let others_bytes = usize::try_from(core.ledger.queued_bytes() - client.charge.queued_bytes).unwrap_or(0);
-    own_bytes > work.limit_bytes() || own_bytes + others_bytes > hard_limit_bytes(core)
+    work.is_exceeded_by(own_bytes) || own_bytes + others_bytes > hard_limit_bytes(core)
 }

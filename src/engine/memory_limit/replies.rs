@@ -1,15 +1,18 @@
 //! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients`, `maxmemory-work`, and
 //! CLIENT REPLY BOUNDED.
 
+use super::available::size;
 use super::clients::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, keeps_reply};
 use super::work::{pipeline_limit_bytes, update_budget};
 use crate::engine::client::Caller;
+use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
-use crate::engine::spec::Flags;
+use crate::engine::spec::{Flags, Run};
 use crate::engine::table::CommandId;
-use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Overrun, REPLY_TOO_LONG, ReplyBuffer};
+use crate::keyspace::NotesWanted;
+use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Mark, Overrun, REPLY_TOO_LONG, Reply, ReplyBuffer};
 
 /// The client is closed before it gets this, but every request needs a reply.
 const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds maxmemory-clients");
@@ -18,7 +21,11 @@ const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds m
 #[inline]
 pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
     let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
-    let memory_bytes = if may_refuse(core, call) { core.memory.work.reply_bytes_max() } else { usize::MAX };
+    let memory_bytes = match call.command.spec().run {
+        _ if !may_refuse(core, call) => usize::MAX,
+        Run::OnKeys(_) => core.memory.work.share_bytes(),
+        _ => core.memory.work.request_bytes_max(),
+    };
     let mut length_bytes = output_bytes.min(client_bytes_max(core, &call.caller));
     if is_bounded(core, &call.caller, call.command) {
         length_bytes = length_bytes.min(BOUNDED_REPLY_BYTES);
@@ -35,7 +42,59 @@ fn is_bounded(core: &Core, caller: &Caller, command: CommandId) -> bool {
         && !core.journal.ordering.is_in_part()
 }
 
-/// Handles a reply that has outgrown [`allowance_of`]. For a limit of clients, its client is closed.
+/// Handles the reply to a call that has outgrown [`allowance_of`], and begins at `mark`.
+///
+/// Each core has only its share of the spare room, because it cannot tell the others of a reply that is growing. A read that
+/// needs more claims it in the ledger, and runs again. Each claim is four times the last, so few bytes are written twice.
+///
+/// # Errors
+/// As [`handle_overrun`].
+#[cold]
+#[inline(never)]
+pub fn read_again(
+    core: &mut Core,
+    call: &Call<'_>,
+    output: &mut ReplyBuffer,
+    mark: Mark,
+    overrun: Overrun,
+) -> Result<(), CommandError> {
+    let Run::OnKeys(handler) = call.command.spec().run else {
+        return handle_overrun(core, &call.caller, call.command, overrun);
+    };
+    let (mut allowance, mut outcome) = (allowance_of(core, call), Ok(Some(overrun)));
+    // The first run has counted and announced the hits and misses.
+    let (stats, wanted) = (core.keyspace.stats, core.keyspace.notes_wanted());
+    core.keyspace.set_notes(NotesWanted { missed: false, ..wanted });
+    while matches!(outcome, Ok(Some(Overrun::Memory))) {
+        output.truncate_to(mark);
+        let Some(bytes) = claim(core, allowance.memory_bytes) else { break };
+        allowance.memory_bytes = bytes;
+        output.allow(allowance);
+        let reply = Reply::new(output, call.caller.resp);
+        let result = handler(&mut Context::new(core, call.caller, call.slot, reply).data(), &call.args);
+        let overrun = output.end_allowance();
+        outcome = result.map(|()| overrun);
+    }
+    core.keyspace.set_notes(wanted);
+    (core.keyspace.stats.hits, core.keyspace.stats.misses) = (stats.hits, stats.misses);
+    // The other cores learn of the reply before its claim ends.
+    update_budget(core);
+    core.ledger.settle_claimed(0);
+    outcome?.map_or(Ok(()), |overrun| handle_overrun(core, &call.caller, call.command, overrun))
+}
+
+/// Claims more memory for a reply that has outgrown `bytes`, and returns its new limit. All claims together get the half of
+/// the spare room that is in no core's share.
+fn claim(core: &mut Core, bytes: usize) -> Option<usize> {
+    update_budget(core);
+    let spare_bytes = core.memory.work.spare_bytes();
+    let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.active_cores);
+    let wanted_bytes = bytes.saturating_mul(4).min(pool_bytes);
+    let others_bytes = size(core.ledger.settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
+    Some(wanted_bytes.min(pool_bytes.saturating_sub(others_bytes))).filter(|granted_bytes| *granted_bytes > bytes)
+}
+
+/// Handles a reply that has outgrown its allowance for good. For a limit of clients, its client is closed.
 ///
 /// # Errors
 /// What replaces the reply.
@@ -92,9 +151,7 @@ pub fn charge_reply(
 fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
     let work = &core.memory.work;
     let bytes = work.recent_bytes_of(caller.client.id);
-    bytes > work.limit_bytes()
-        && work.spare_bytes() == 0
-        && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
+    bytes > work.base_bytes() && work.spare_bytes() == 0 && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.

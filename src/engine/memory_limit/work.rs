@@ -10,7 +10,7 @@
 use std::cell::Cell;
 
 use super::account::counted_bytes;
-use super::available::{room_beside, room_for_work_bytes, size, unshared_room_beside};
+use super::available::{room_for_work_bytes, size, unshared_room_beside};
 use super::jobs;
 use super::ledger::Ledger;
 use super::pressure::{Figures, Level, Pressure, Transit};
@@ -69,7 +69,7 @@ pub struct WorkBudget {
     budget_bytes: usize,
     /// The node's figures at the last [`update_budget`].
     figures: Figures,
-    limit_bytes: usize,
+    share_bytes: usize,
     pressure: Pressure,
     /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
     /// copy of a buffer that grows.
@@ -112,11 +112,10 @@ impl WorkBudget {
         self.budget_bytes != 0
     }
 
-    /// The most bytes that all work may take now. A single request that needs more is refused, but see
-    /// [`WorkBudget::reply_bytes_max`].
+    /// The most bytes that all work may take now.
     #[inline]
     pub fn limit_bytes(&self) -> usize {
-        if self.is_on() { self.limit_bytes } else { usize::MAX }
+        if self.is_on() { self.figures.limit_bytes() } else { usize::MAX }
     }
 
     /// The budget as users see it: the setting in bytes, or with `auto` what the room allows now. 0 without a budget.
@@ -129,17 +128,40 @@ impl WorkBudget {
         self.limit_bytes().saturating_sub(self.figures.used_bytes)
     }
 
+    /// What any request may take, however little is free.
+    #[inline]
+    pub fn base_bytes(&self) -> usize {
+        if self.is_on() { self.figures.base_bytes } else { usize::MAX }
+    }
+
     /// With `auto`, the room that is free, less a margin for waste. Otherwise 0.
     #[inline]
     pub fn spare_bytes(&self) -> usize {
-        let Figures { auto_room_bytes, used_bytes, .. } = self.figures;
-        (auto_room_bytes - auto_room_bytes / 8).saturating_sub(used_bytes)
+        self.figures.spare_bytes()
     }
 
-    /// The most memory of one reply. It is never copied while it grows, so it may take all that is spare.
+    /// The most that a new reply or copy may take which needs as much again, such as the reply of a script.
     #[inline]
-    pub fn reply_bytes_max(&self) -> usize {
-        self.limit_bytes().max(self.spare_bytes())
+    pub fn request_bytes_max(&self) -> usize {
+        self.base_bytes().max(self.spare_bytes() / 2)
+    }
+
+    /// The same for work that all cores may begin at the same moment. A reply can claim more (`replies`).
+    #[inline]
+    pub fn share_bytes(&self) -> usize {
+        if self.is_on() { self.share_bytes } else { usize::MAX }
+    }
+
+    /// Whether work that has grown to so many bytes must end.
+    #[inline]
+    pub fn is_exceeded_by(&self, bytes: usize) -> bool {
+        bytes > self.base_bytes() && (bytes > self.limit_bytes() || self.spare_bytes() == 0)
+    }
+
+    /// Whether slow clients leave enough room, so that nobody needs to wait for them.
+    #[inline]
+    pub fn sets_slow_aside(&self) -> bool {
+        self.pressure.sets_slow_aside
     }
 
     /// Whether all work, with that of slow clients, takes more than a quarter of what it may. The buffers of uploads may
@@ -261,10 +283,17 @@ impl WorkBudget {
     }
 
     /// # Errors
-    /// Work of this size does not fit even if it runs alone.
+    /// A new copy of this size does not fit.
     #[inline]
     pub fn check(&self, bytes: usize) -> Result<(), CommandError> {
-        if bytes > self.limit_bytes() { Err(self.refusal()) } else { Ok(()) }
+        if bytes > self.share_bytes() { Err(self.refusal()) } else { Ok(()) }
+    }
+
+    /// # Errors
+    /// A query or a long read that has grown to so many bytes must end.
+    #[inline]
+    pub fn check_job(&self, bytes: usize) -> Result<(), CommandError> {
+        if self.is_exceeded_by(bytes) { Err(self.refusal()) } else { Ok(()) }
     }
 
     /// The error for work that does not fit.
@@ -278,7 +307,11 @@ impl WorkBudget {
 
 /// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
 pub fn unbudgeted_room_bytes(core: &Core) -> usize {
-    if core.memory.work.is_on() && core.config.maxmemory_work.is_some() { 0 } else { room_for_work_bytes(core) }
+    if core.memory.work.is_on() && core.config.maxmemory_work.is_some() {
+        0
+    } else {
+        room_for_work_bytes(core, size(counted_bytes(core)))
+    }
 }
 
 /// The limit for work that cannot fail cleanly, because some of its writes have run. It is higher, by up to `maxmemory`, if
@@ -346,7 +379,7 @@ pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
     let allocated_bytes = core.ledger.settle(core.allocated_bytes());
     let data_bytes = size(counted_bytes);
-    let auto_room_bytes = if core.config.maxmemory_work.is_none() { room_beside(core, data_bytes) } else { 0 };
+    let auto_room_bytes = if core.config.maxmemory_work.is_none() { room_for_work_bytes(core, data_bytes) } else { 0 };
     let unshared_room_bytes = unshared_room_beside(core, data_bytes);
     let work = &mut core.memory.work;
     work.own_transit.moving_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
@@ -356,7 +389,7 @@ pub fn update_budget(core: &mut Core) {
     let base_bytes =
         work.budget_bytes.saturating_add((core.config.maxmemory.bytes as usize).saturating_sub(data_bytes));
     work.figures = Figures { used_bytes, base_bytes, auto_room_bytes, unshared_room_bytes };
-    work.limit_bytes = work.figures.limit_bytes();
+    work.share_bytes = base_bytes.max(work.spare_bytes() / (2 * core.active_cores));
     work.is_system_short = used_bytes > (core.memory.system_bytes as usize).saturating_sub(data_bytes) / 2;
     work.pressure =
         if work.is_on() { Pressure::of(&work.figures, transit, core.active_cores) } else { Pressure::default() };
@@ -365,7 +398,7 @@ pub fn update_budget(core: &mut Core) {
         jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);
         core.stats.guards.note_poll(Guard::WorkMemory, core.clock.monotonic_us(), JOB_POLL_US_MAX);
     }
-    let waiter_id = work.waiter_id.get().filter(|_| work.is_congested() || work.has_waiting_uploads);
+    let waiter_id = work.waiter_id.get().filter(|_| work.is_congested() || work.has_waiting_uploads && work.is_on());
     work.waiter_id.set(waiter_id);
     let has_changed = core.stalls.set(Guard::WorkMemory, waiter_id.is_some());
     if has_changed {

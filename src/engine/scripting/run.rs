@@ -167,7 +167,7 @@ impl Script {
                         Supply::GoOn
                     }
                 },
-                Demand::ReplyBudget if self.run.may_be_refused() => Supply::Bytes(core.memory.work.limit_bytes()),
+                Demand::ReplyBudget if self.run.may_be_refused() => Supply::Bytes(core.memory.work.request_bytes_max()),
                 Demand::ReplyBudget => Supply::GoOn,
                 Demand::Check(args) => self.run.check(core, &args),
                 Demand::Call(command) => match self.run.call(core, command) {

@@ -26,12 +26,12 @@ pub struct Claims {
     pub granted: Vec<(u64, Option<View>)>,
 }
 
-/// The most bytes that views may keep of old values, and again of old segments. Together they leave a third of the room.
+/// The most bytes that views may keep of old values, and again of old segments. Together they take at most half of the room.
 pub fn pinned_bytes_max(core: &Core) -> usize {
     let of_system =
         usize::try_from(core.memory.system_bytes / 16).unwrap_or(usize::MAX).max(UNLIMITED_PINNED_BYTES_MIN);
     let of_budget = (core.memory.work.limit_bytes() / 4).clamp(PINNED_BYTES_MIN, of_system);
-    of_budget.max(memory_limit::unbudgeted_room_bytes(core) / 3)
+    of_budget.max(memory_limit::unbudgeted_room_bytes(core) / 4)
 }
 
 /// Gives new definitions to the deltas at hand, and on core 0 to the indexes.

@@ -23,6 +23,7 @@ pub struct NodeLedger {
     counted_bytes: AtomicI64,
     /// The moving, the slow and the unfilled bytes of [`Transit`].
     transit_bytes: [AtomicI64; 3],
+    claimed_bytes: AtomicI64,
     queued_bytes: AtomicI64,
     resident_waste_bytes: AtomicU64,
     /// `u64::MAX` before the first measurement.
@@ -128,6 +129,7 @@ impl NodeLedger {
             clients_bytes: AtomicI64::new(0),
             counted_bytes: AtomicI64::new(0),
             transit_bytes: Default::default(),
+            claimed_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
             resident_waste_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
@@ -151,6 +153,7 @@ pub struct CoreLedger {
     allocated: Entered,
     counted: Entered,
     transit: [Entered; 3],
+    claimed: Entered,
     queued: Entered,
     clients: Entered,
     excess_trend: ExcessTrend,
@@ -164,6 +167,7 @@ impl CoreLedger {
             allocated: Entered::default(),
             counted: Entered::default(),
             transit: Default::default(),
+            claimed: Entered::default(),
             queued: Entered::default(),
             clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
@@ -217,6 +221,10 @@ impl Ledger for CoreLedger {
             slow_bytes: settle(1, own.slow_bytes),
             unfilled_bytes: settle(2, own.unfilled_bytes),
         }
+    }
+
+    fn settle_claimed(&self, own_bytes: i64) -> i64 {
+        self.claimed.settle(&self.node.claimed_bytes, own_bytes, 1)
     }
 
     fn enter_uploads(&self, own: Uploads) {

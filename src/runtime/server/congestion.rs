@@ -103,7 +103,8 @@ pub fn transit_of(client: &Client, connection: &Connection, now: MonotonicMillis
     let bytes = transit_bytes(client, connection) as i64;
     let sent_bytes = client.traffic.sent_bytes;
     let age = (bytes > 0).then(|| {
-        let earlier = client.charge.transit_age.filter(|age| sent_bytes < age.until_sent_bytes);
+        let has_upload_ended = bytes < client.charge.transit.bytes() && unread_bytes(connection) < LARGE_WORK_BYTES;
+        let earlier = client.charge.transit_age.filter(|age| sent_bytes < age.until_sent_bytes && !has_upload_ended);
         earlier.unwrap_or(TransitAge { since: now, until_sent_bytes: sent_bytes + bytes.unsigned_abs() })
     });
     let slow_bytes = if age.is_some_and(|age| now.since(age.since) >= SLOW_MS) { bytes } else { 0 };
@@ -172,7 +173,7 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
         let wait_ms = if is_silent { PATIENCE_MS } else { WAIT_MS_MAX };
         let is_awaited = || match work.is_congested() {
             true => connection.is_stalled || uploads::has_upload(connection),
-            false => uploads::is_largest(core, client.caller(core.id).client, connection),
+            false => uploads::is_largest(core, client, connection),
         };
         // Others may have waited for other clients before.
         client.charge.transit_age.is_some_and(|age| core.clock.monotonic().since(age.since) >= wait_ms as i64)

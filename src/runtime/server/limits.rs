@@ -19,6 +19,8 @@ use crate::runtime::process::pages::EagerRelease;
 
 /// The available memory is measured so often, and at each tick while the work takes much of it.
 const MEASURE_EVERY_MS: u64 = 1000;
+/// The resident size of a tight container is also measured when an upload has grown by so much.
+const WASTE_STEP_BYTES: usize = 1 << 20;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -247,6 +249,10 @@ fn note_upload(server: &mut CoreServer, client: ClientRef) {
         server.limits.uploaders.add(client);
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
         let arrived_bytes = server.connections.at(client.index).input.parser.collected_bytes();
+        // A large value that replaces small ones cannot use their pages, so the waste can grow much faster than ticks come.
+        if arrived_bytes / WASTE_STEP_BYTES != charged_bytes / WASTE_STEP_BYTES && !simulated::must_repeat() {
+            memory_limit::measure_waste(&server.core, system_memory::anonymous_bytes);
+        }
         if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
             measure_work(server);
         }

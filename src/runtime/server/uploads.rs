@@ -1,11 +1,13 @@
 //! Clients that are sending a large argument.
 //!
 //! An upload takes only the memory of the bytes that have arrived. While the uploads of the node do not fit together, those
-//! that do not fit wait for the largest one (`WorkBudget::admits_upload`). A slow upload holds up nobody else.
+//! that do not fit wait for the largest one (`WorkBudget::admits_upload`). A slow upload takes no part in that while there is
+//! room for it, so it holds up nobody.
 
 use super::connections::Connections;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
+use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::memory_limit::{LARGE_REQUEST_BYTES, Uploads};
 use crate::runtime::net::connection::Connection;
@@ -36,9 +38,10 @@ impl Uploaders {
             let found = core.clients.get(client.index as usize).filter(|it| it.id == client.id && !it.is_gone());
             let connection = connections.get(client.index).filter(|connection| has_upload(connection));
             let Some((found, connection)) = found.zip(connection) else { return false };
-            // Nobody waits for a client that cannot be closed, or that waits for something else.
-            if !found.no_evict && waits.get(client.id).is_none_or(|wait| wait.until == Until::UploadHasRoom) {
-                own = own.and(upload_of(*client, connection));
+            // Nobody waits for a client that is slow, that cannot be closed, or that waits for something else.
+            let may_be_awaited = !(found.no_evict || is_set_aside(core, found));
+            if may_be_awaited && waits.get(client.id).is_none_or(|wait| wait.until == Until::UploadHasRoom) {
+                own = own.and(upload_of(client.id, connection));
             }
             true
         });
@@ -55,7 +58,8 @@ pub fn has_upload(connection: &Connection) -> bool {
 /// Whether a client of this core may send more of its request.
 pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> bool {
     connections.get(client.index).filter(|connection| has_upload(connection)).is_none_or(|connection| {
-        core.memory.work.admits_upload(&*core.ledger, upload_of(client, connection), total_bytes(connection))
+        is_set_aside(core, &core.clients[client.index as usize])
+            || core.memory.work.admits_upload(&*core.ledger, upload_of(client.id, connection), total_bytes(connection))
     })
 }
 
@@ -67,12 +71,17 @@ pub fn end_waits(core: &Core, connections: &Connections, waits: &mut Waits) {
 }
 
 /// Whether this is the upload for which the others wait.
-pub fn is_largest(core: &Core, client: ClientRef, connection: &Connection) -> bool {
-    has_upload(connection) && upload_of(client, connection).highest_rank >= core.ledger.uploads().highest_rank
+pub fn is_largest(core: &Core, client: &Client, connection: &Connection) -> bool {
+    let rank = || upload_of(client.id, connection).highest_rank;
+    has_upload(connection) && !is_set_aside(core, client) && rank() >= core.ledger.uploads().highest_rank
 }
 
-fn upload_of(client: ClientRef, connection: &Connection) -> Uploads {
-    Uploads::of(client.id, connection.input.parser.collected_bytes())
+fn is_set_aside(core: &Core, client: &Client) -> bool {
+    client.charge.transit.slow_bytes > 0 && core.memory.work.sets_slow_aside()
+}
+
+fn upload_of(client_id: u64, connection: &Connection) -> Uploads {
+    Uploads::of(client_id, connection.input.parser.collected_bytes())
 }
 
 /// About what the large arguments of the request that is arriving will take.

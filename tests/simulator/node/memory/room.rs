@@ -42,12 +42,56 @@ fn a_full_node_is_drained_if_there_is_room_for_the_reply() {
 
 #[test]
 fn one_reply_may_take_most_of_the_room() {
-    for (room_mib, is_served) in [(30, true), (22, false)] {
+    for (room_mib, is_served) in [(32, true), (22, false)] {
         let mut cache = default_cache(1, (16 + room_mib) << 20, |cache| cache.run_code("list", LONG_LIST));
         for request in ["LRANGE list 0 -1", "MULTI\nLRANGE list 0 -1\nLRANGE list 0 9\nEXEC"] {
             assert_eq!(cache.last_reply(request).contains("xxxx"), is_served, "{room_mib} MiB: {request}");
         }
     }
+}
+
+#[test]
+fn unread_replies_together_stay_within_the_room() {
+    const ROOM_BYTES: i64 = 62 * MIB;
+    for cores_count in [1, 3] {
+        let available_bytes = (ROOM_BYTES + 16 * MIB).unsigned_abs();
+        let mut cache = default_cache(cores_count, available_bytes, |cache| cache.run_code("list", LONG_LIST));
+        let readers = cache.connect(3);
+        for reader in &readers {
+            cache.node.send(*reader, "LRANGE list 0 -1");
+            cache.run();
+            cache.rest();
+        }
+        let replies = cache.read(&readers, 1);
+        assert!(!replies[0].is_error() && replies[2].is_error(), "{cores_count}");
+        // A read that has run again counts once.
+        assert_eq!(cache.info("keyspace_hits"), 3);
+        let reply = cache.last_reply(&format!("MULTI\n{}EXEC", "LRANGE list 0 -1\n".repeat(3)));
+        assert!(reply.contains("'maxmemory-work'"), "{reply}");
+        assert!(cache.peak_bytes - cache.limit_bytes < ROOM_BYTES + 4 * MIB, "{}", cache.peak_bytes);
+    }
+}
+
+#[test]
+fn the_names_of_all_keys_take_their_memory_once() {
+    for cores_count in [1, 3] {
+        let fill =
+            |cache: &mut Cache| cache.run_code("none", "each(function(i, m) redis.call('SET', m:rep(24), 1) end)");
+        let mut cache = default_cache(cores_count, NO_ROOM_BYTES, fill);
+        assert!(cache.last_reply("KEYS *").contains("xxxx"));
+        assert!(cache.peak_bytes - cache.limit_bytes < 14 * MIB, "12 MB of names take {}", cache.peak_bytes);
+    }
+}
+
+#[test]
+fn work_leaves_the_room_that_data_may_still_take() {
+    let mut cache = default_cache(1, 100 << 20, |cache| cache.create("list"));
+    cache.must(&format!("SADD set {}", "x".repeat(10_000)));
+    let request = "SRANDMEMBER set -6200";
+    let reply = cache.last_reply(request);
+    assert!(reply.contains("xxxx"), "{reply}");
+    cache.must("CONFIG SET maxmemory 30mb");
+    assert!(cache.last_reply(request).contains("'maxmemory-work'"));
 }
 
 #[test]

@@ -41,6 +41,8 @@ impl Cache {
         let guards = self.guards();
         assert_silent(Guard::LargeUpload, &guards);
         assert_silent(Guard::WorkClose, &guards);
+        // A slow reader has sent no further request that could wait.
+        assert_silent(Guard::UnreadOutput, &guards);
     }
 }
 
@@ -74,6 +76,32 @@ fn arguments_that_are_only_announced_reserve_nothing() {
 }
 
 #[test]
+fn a_large_upload_does_not_wait_for_a_larger_slow_one_if_both_fit() {
+    for mut cache in full_caches() {
+        let [slow, other] = cache.connect(2)[..] else { unreachable!() };
+        cache.node.send_bytes(slow, &upload(8 * MIB)[..6 << 20]);
+        cache.node.advance(Duration::from_secs(1));
+        cache.node.send_bytes(other, &upload(5 * MIB));
+        assert_eq!(cache.read(&[other], 1)[0].integer(), 0);
+        cache.expect_that_nobody_has_waited();
+    }
+}
+
+#[test]
+fn no_stall_stays_when_the_limit_ends_while_an_upload_waits() {
+    let mut cache = full_caches().next().unwrap();
+    let [silent, waiting] = cache.connect(2)[..] else { unreachable!() };
+    cache.node.send_bytes(silent, &upload(16 * MIB)[..15 << 20]);
+    cache.node.advance(Duration::from_secs(1));
+    cache.node.send_bytes(waiting, &upload(12 * MIB)[..1000]);
+    cache.node.advance(Duration::from_millis(100));
+    assert!(cache.must("INFO clients").text().contains("write_stalls:work_memory"));
+    cache.must("CONFIG SET maxmemory 0");
+    cache.node.advance(Duration::from_millis(100));
+    assert!(cache.must("INFO clients").text().contains("write_stalls:none"));
+}
+
+#[test]
 fn a_slow_reader_holds_up_nobody() {
     for mut cache in full_caches() {
         let [slow, other] = cache.connect(2)[..] else { unreachable!() };
@@ -92,14 +120,14 @@ fn a_slow_reader_holds_up_nobody() {
 fn an_upload_that_does_not_fit_beside_a_silent_one_waits_until_that_is_closed() {
     for mut cache in full_caches() {
         let [silent, large, other] = cache.connect(3)[..] else { unreachable!() };
-        let request = upload(12 * MIB);
-        cache.node.send_bytes(silent, &request[..10 << 20]);
+        let request = upload(16 * MIB);
+        cache.node.send_bytes(silent, &request[..15 << 20]);
         cache.node.advance(Duration::from_secs(10));
         cache.node.send_bytes(large, &request);
         cache.node.advance(Duration::from_millis(500));
         assert!(cache.node.frames(large).is_empty() && !cache.node.is_closed(silent));
         assert_eq!(figure(Guard::LargeUpload, &cache.guards(), "active"), 1);
-        cache.expect_service(other);
+        assert_eq!(cache.node.call(other, "LLEN list").integer(), 2000);
         assert_eq!(cache.read(&[large], 1)[0].integer(), 0);
         assert!(cache.node.is_closed(silent));
         let guards = cache.guards();

@@ -345,21 +345,24 @@ tests:
           - {labels: '{alertname="SlotcoreRequestsDelayed", instance="slowed", reason="slow-replica"}', value: 1}
           - {labels: '{alertname="SlotcoreReplicaUnfit", instance="halted", reason="halted"}', value: 1}
 
-  - name: a guard alerts if it refuses anything, or delays for long
+  - name: a guard that no load calls for alerts if it refuses anything, or delays for long
     interval: 1m
     input_series:
-      - {series: 'slotcore_guard_actions_total{instance="a", effect="refuses", guard="work_refusal"}', values: 0 0 1x40}
-      - {series: 'slotcore_guard_actions_total{instance="a", effect="closes", guard="work_close"}', values: 7x40}
-      - {series: 'slotcore_guard_actions_total{instance="a", effect="delays", guard="merge"}', values: 0+100x40}
-      - {series: 'slotcore_guard_delay_seconds_total{instance="a", effect="delays", guard="merge"}', values: 0+1x40}
-      - {series: 'slotcore_guard_delay_seconds_total{instance="a", effect="delays", guard="disk"}', values: 0+60x40}
-      - {series: 'slotcore_guard_delay_seconds_total{instance="a", effect="delays", guard="client_pause"}', values: 0+60x40}
+      - {series: 'slotcore_guard_actions_total{instance="a", expected="none", effect="refuses", guard="work_refusal"}', values: 0 0 1x40}
+      - {series: 'slotcore_guard_actions_total{instance="a", expected="none", effect="closes", guard="work_close"}', values: 7x40}
+      - {series: 'slotcore_guard_actions_total{instance="a", expected="none", effect="delays", guard="large_upload"}', values: 0+100x40}
+      - {series: 'slotcore_guard_delay_seconds_total{instance="a", expected="none", effect="delays", guard="large_upload"}', values: 0+1x40}
+      - {series: 'slotcore_guard_delay_seconds_total{instance="a", expected="none", effect="delays", guard="work_memory"}', values: 0+60x40}
+      - {series: 'slotcore_guard_delay_seconds_total{instance="a", expected="none", effect="delays", guard="client_pause"}', values: 0+60x40}
+      - {series: 'slotcore_guard_delay_seconds_total{instance="a", expected="import", effect="delays", guard="search"}', values: 0+60x40}
+      - {series: 'slotcore_guard_actions_total{instance="a", expected="migration", effect="refuses", guard="moving_key"}', values: 0 0 1x40}
+      - {series: 'slotcore_guard_actions_total{instance="a", expected="none", effect="closes", guard="tls_handshake"}', values: 0 0 1x40}
     promql_expr_test:
       - expr: count by (alertname, guard) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="SlotcoreGuardActs", guard="work_refusal"}', value: 1}
-          - {labels: '{alertname="SlotcoreGuardActs", guard="disk"}', value: 1}
+          - {labels: '{alertname="SlotcoreGuardActs", guard="work_memory"}', value: 1}
 
   - name: releases whose pods have the same names are kept apart
     interval: 1m

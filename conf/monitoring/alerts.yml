@@ -61,8 +61,8 @@ groups:
 
       - alert: SlotcoreGuardActs
         expr: |
-          rate(slotcore_guard_delay_seconds_total{guard!="client_pause"}[2m]) > 0.25
-          or increase(slotcore_guard_actions_total{effect!="delays"}[10m]) > 0
+          rate(slotcore_guard_delay_seconds_total{expected="none", guard!="client_pause"}[2m]) > 0.25
+          or increase(slotcore_guard_actions_total{expected="none", effect!="delays", guard!="tls_handshake"}[10m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

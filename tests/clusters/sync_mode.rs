@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::cluster::load::{MixedLoad, Router};
 use crate::cluster::script::{DURABLE, sleep_ms, with_cores};
 use crate::cluster::{Client, Cluster, Node, PORT, slot_of, tool, wait_until};
-use crate::guards::{Guard, assert_acted, assert_silent};
+use crate::guards::{Guard, assert_acted, assert_silent, figure};
 use crate::linux::{self, Disk, Link};
 use crate::run::simulate;
 
@@ -106,6 +106,9 @@ fn replies_that_tell_of_a_write_in_other_ways_wait_too() {
         clients.iter_mut().for_each(|client| assert!(!client.receive().unwrap().is_error()));
         let guards = primary.guards();
         assert_acted(Guard::InSyncSet, &guards);
+        // Each client counts, with its whole wait.
+        let [count, delay_us] = ["count", "usec"].map(|field| figure(Guard::InSyncSet, &guards, field));
+        assert!(count >= 5 && delay_us >= count * 2_400_000, "{guards}");
         assert_silent(Guard::UnknownOutcome, &guards);
     });
 }

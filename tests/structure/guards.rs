@@ -49,7 +49,8 @@ fn the_errors_of_guards_are_those_that_the_node_sends() {
     let code = text_of(&["src"]);
     // Search makes these from the name of the limit.
     let is_sent = |start: &str| {
-        start.strip_prefix("ERR too many ").map_or(code.contains(start), |name| code.contains(&format!("(\"{name}\",")))
+        code.contains(start)
+            || start.strip_prefix("ERR too many ").is_some_and(|name| code.contains(&format!("(\"{name}\",")))
     };
     let wrong = ERRORS.iter().filter(|(start, _)| !is_sent(start)).map(|(start, _)| (*start).to_owned());
     assert_none("no code has these errors", &wrong.collect::<Vec<_>>());

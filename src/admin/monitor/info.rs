@@ -222,7 +222,7 @@ impl Info {
                 is_active: count(line, "active") > 0,
             }
         };
-        let acted = self.starting_with("guard_").map(actions).filter(|guard| guard.count > 0 || guard.is_active);
+        let acted = self.starting_with("guard_").map(actions).filter(|guard| guard.count > 0 || guard.delay_us > 0);
         let mut guards: Vec<GuardActions> = acted.take(GUARDS_MAX).collect();
         guards.compact_sort_by_key(|guard| !guard.is_active);
         guards

@@ -13,6 +13,8 @@ pub struct GuardCount {
     pub delay_us: u64,
     /// When it has last acted, in monotonic microseconds. 0 for never.
     last_us: u64,
+    /// The same for [`GuardCounts::note_poll`] alone.
+    polled_us: u64,
 }
 
 impl GuardCount {
@@ -57,9 +59,9 @@ impl GuardCounts {
         }
     }
 
-    /// Takes over what `delays` has. It comes at the end of each turn.
+    /// Takes over what `delays` has. It comes when waits have begun or ended, and at the end of each turn.
     #[inline]
-    pub fn end_turn(&mut self, delays: &mut Delays, now_us: u64) {
+    pub fn follow(&mut self, delays: &mut Delays, now_us: u64) {
         if !delays.unsettled.is_empty() {
             self.settle(delays, now_us);
         }
@@ -79,15 +81,16 @@ impl GuardCounts {
     /// Counts that a guard still holds work which asks again at least every `gap_us_max`. After a longer gap, a new wait begins.
     #[cold]
     pub fn note_poll(&mut self, guard: Guard, now_us: u64, gap_us_max: u64) {
-        let last_us = self.of(guard).last_us;
+        let last_us = std::mem::replace(&mut self.by_guard[guard as usize].polled_us, now_us);
         match now_us.saturating_sub(last_us) {
             gap_us if last_us != 0 && gap_us <= gap_us_max => self.add(guard, 0, gap_us, now_us),
             _ => self.add(guard, 1, 0, now_us),
         }
     }
 
+    /// Counts waits that have begun, and time that clients have waited.
     #[cold]
-    fn add(&mut self, guard: Guard, count: u64, delay_us: u64, now_us: u64) {
+    pub fn add(&mut self, guard: Guard, count: u64, delay_us: u64, now_us: u64) {
         let own = &mut self.by_guard[guard as usize];
         own.count += count;
         own.delay_us += delay_us;
@@ -104,7 +107,7 @@ impl GuardCounts {
     /// Adds the figures of another core.
     pub fn merge(&mut self, other: &GuardCounts) {
         for guard in other.acted.iter() {
-            let GuardCount { count, delay_us, last_us } = other.of(guard);
+            let GuardCount { count, delay_us, last_us, .. } = other.of(guard);
             self.add(guard, count, delay_us, last_us);
         }
     }
@@ -113,7 +116,7 @@ impl GuardCounts {
 /// The clients of one core that wait for guards.
 pub struct Delays {
     lines: [Line; Guard::COUNT],
-    /// The guards that have had a waiting client since the end of the last turn, and the time of that end.
+    /// The guards that have had a waiting client since the last [`GuardCounts::follow`], and the time of that.
     unsettled: GuardSet,
     settled_us: u64,
 }
@@ -121,7 +124,7 @@ pub struct Delays {
 #[derive(Clone, Copy, Default)]
 struct Line {
     waiting_count: u32,
-    /// The same at the end of the last turn, and the waits that have begun since.
+    /// The same at that time, and the waits that have begun since.
     settled_count: u32,
     begun_count: u32,
 }
@@ -133,11 +136,11 @@ impl Default for Delays {
 }
 
 impl Delays {
-    /// A client begins to wait.
-    pub fn begin(&mut self, guard: Guard) {
+    /// A client begins to wait. Unless `is_new`, it goes on with a wait that has been counted.
+    pub fn begin(&mut self, guard: Guard, is_new: bool) {
         let line = &mut self.lines[guard as usize];
         line.waiting_count += 1;
-        line.begun_count += 1;
+        line.begun_count += u32::from(is_new);
         self.unsettled.set(guard, true);
     }
 
@@ -158,15 +161,15 @@ mod tests {
     #[test]
     fn the_waits_of_all_clients_add_up_while_they_last() {
         let (mut counts, mut delays) = (GuardCounts::default(), Delays::default());
-        (0..2).for_each(|_| delays.begin(Guard::Disk));
-        counts.end_turn(&mut delays, 100);
+        (0..2).for_each(|_| delays.begin(Guard::Disk, true));
+        counts.follow(&mut delays, 100);
         delays.end(Guard::Disk);
-        counts.end_turn(&mut delays, 110);
+        counts.follow(&mut delays, 110);
         assert_eq!(figures(&counts, Guard::Disk), (2, 20));
         delays.end(Guard::Disk);
-        counts.end_turn(&mut delays, 115);
-        delays.begin(Guard::Merge);
-        counts.end_turn(&mut delays, 900);
+        counts.follow(&mut delays, 115);
+        delays.begin(Guard::Merge, true);
+        counts.follow(&mut delays, 900);
         assert_eq!([Guard::Disk, Guard::Merge].map(|guard| figures(&counts, guard)), [(2, 25), (1, 0)]);
         assert!(counts.of(Guard::Disk).is_active(ACTIVE_US) && !counts.of(Guard::Disk).is_active(2 * ACTIVE_US));
     }

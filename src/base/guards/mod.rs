@@ -7,7 +7,7 @@
 //! |---|---|
 //! | Refuses with an error of its own | A row of [`ERRORS`] |
 //! | Refuses otherwise, closes or discards | `Core::note_guard` |
-//! | Makes a client wait | The guard of its `Until`, in `runtime::server::guards` |
+//! | Makes a client wait | The guard of its `Until`, in `runtime::server::guards`, once the wait holds a request |
 //! | Holds work that asks again and again | [`GuardCounts::note_poll`] |
 //!
 //! States in which the whole node serves nothing are no guards, but reasons of its `verdict`.
@@ -47,7 +47,7 @@ pub enum Load {
     BulkWrites,
     /// The same into a search index.
     Import,
-    /// Values or single requests of many megabytes.
+    /// Values, requests or replies of many megabytes.
     LargeValues,
     Backup,
     NewReplica,

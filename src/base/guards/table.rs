@@ -18,6 +18,14 @@ pub struct Row {
     pub remedy: &'static str,
 }
 
+impl Row {
+    /// The names of the expected loads with `separator` between them, or `none`.
+    pub fn expected_names(&self, separator: &str) -> String {
+        let names: Vec<&str> = self.expected.iter().map(|load| load.name()).collect();
+        if names.is_empty() { "none".to_owned() } else { names.join(separator) }
+    }
+}
+
 macro_rules! guards {
     ($($guard:ident: $name:literal, $effect:ident, $directive:literal, [$($load:ident),*], $cause:literal, $remedy:literal;)*) => {
         /// Anything by which the node delays, refuses, closes or discards where Redis would serve.
@@ -78,10 +86,10 @@ guards! {
         "Split the value, or save less often.";
     WorkMemory: "work_memory", Delays, "maxmemory-work", [],
         "Large requests and queries take turns, because memory for work is short.",
-        "Give the node more memory, or read in smaller parts.";
+        "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";
     LargeUpload: "large_upload", Delays, "maxmemory-work", [],
         "Large arguments do not fit together, and wait for the largest one.",
-        "Give the node more memory, or send fewer at a time.";
+        "Add memory, raise a `maxmemory-work` that you have set, or send fewer at a time.";
     UnreadOutput: "unread_output", Delays, "maxmemory-work", [],
         "A client waits until it has read its replies, which take much of the memory for work.",
         "Use shorter pipelines.";
@@ -96,22 +104,25 @@ guards! {
         "Check the replicas and their links.";
     WorkRefusal: "work_refusal", Refuses, "maxmemory-work", [],
         "A read, script or transaction needs more memory than there is room for.",
-        "Give the node more memory, or read in smaller parts.";
+        "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";
     LargeAllocation: "large_allocation", Refuses, "maxmemory", [],
         "One command, such as `BF.RESERVE`, would allocate more than fits.",
         "Raise `maxmemory`, or reserve less.";
     CursorLimit: "cursor_limit", Refuses, "maxmemory-work", [],
         "There are too many search cursors, or their rows take too much memory.",
         "Read cursors to their end, or delete them.";
-    SizeLimit: "size_limit", Refuses, "proto-max-bulk-len", [],
-        "A JSON path or document, a query's rows, a script's reply or a fieldset exceeds the limit that its error names.",
+    SizeLimit: "size_limit", Refuses, "", [],
+        "A query, a JSON path, a script's reply or the like exceeds the limit that its error names.",
         "Ask for less at a time.";
     MovingKey: "moving_key", Refuses, "", [Migration],
         "A script uses an undeclared key that is moving to another node.",
         "Declare the key, or repeat the call.";
+    UnsafeMove: "unsafe_move", Refuses, "", [],
+        "Keys that move to this node stay on their source, because a replica or the disk has not taken them in time.",
+        "Check this node's replicas and its disk, and repeat the move.";
     WorkClose: "work_close", Closes, "maxmemory-work", [],
         "A client holds memory that others need, and does not read or finish its request.",
-        "Give the node more memory, or use `CLIENT NO-EVICT`.";
+        "Add memory, raise a `maxmemory-work` that you have set, or use `CLIENT NO-EVICT`.";
     PushOverrun: "push_overrun", Closes, "client-output-buffer-limit", [],
         "Messages for a client of a busy core exceed its output limit.",
         "Raise the limit, or look for the busy core.";
@@ -126,22 +137,23 @@ guards! {
         "Check that the client uses TLS.";
     TrackedKeys: "tracked_keys", Discards, "maxmemory-work", [],
         "Unchanged keys are invalidated, because their tracking takes half of the memory for work.",
-        "Give the node more memory, or lower `tracking-table-max-keys`.";
+        "Add memory, raise a `maxmemory-work` that you have set, or lower `tracking-table-max-keys`.";
     OldCursor: "old_cursor", Discards, "maxmemory-work", [],
         "The oldest cursors are closed, because they keep too much of earlier indexes.",
-        "Give the node more memory, or read cursors sooner.";
+        "Add memory, raise a `maxmemory-work` that you have set, or read cursors sooner.";
     OldValues: "old_values", Discards, "maxmemory-work", [],
         "Cursors show present values, because the earlier ones take too much memory.",
-        "Give the node more memory, or read cursors sooner.";
+        "Add memory, raise a `maxmemory-work` that you have set, or read cursors sooner.";
 }
 
 /// How the error replies begin by which guards refuse. They are counted where all errors are, because most come from code
-/// that sees no core.
+/// that sees no core. The first row that fits counts.
 pub const ERRORS: &[(&str, Guard)] = &[
     ("OOM command needs more memory than", Guard::WorkRefusal),
     ("ERR too many cursors", Guard::CursorLimit),
     ("ERR too many bytes in cursors", Guard::CursorLimit),
-    ("ERR too many bytes in the results", Guard::SizeLimit),
+    ("ERR too many ", Guard::SizeLimit),
+    ("ERR TSDB: too many ", Guard::SizeLimit),
     ("ERR TSDB: the result is too large", Guard::SizeLimit),
     ("ERR the path takes too much work", Guard::SizeLimit),
     ("ERR the reply would exceed proto-max-bulk-len", Guard::SizeLimit),

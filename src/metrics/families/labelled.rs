@@ -258,7 +258,11 @@ fn errors(scrape: &Scrape<'_>, out: &mut Samples) {
 fn by_guard(out: &mut Samples, value: impl Fn(Guard) -> Option<f64>) {
     for guard in Guard::ALL {
         if let Some(value) = value(*guard) {
-            out.add(&[("effect", guard.row().effect.name()), ("guard", guard.row().name)], value);
+            let row = guard.row();
+            out.add(
+                &[("effect", row.effect.name()), ("expected", &row.expected_names("+")), ("guard", row.name)],
+                value,
+            );
         }
     }
 }

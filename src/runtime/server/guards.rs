@@ -1,7 +1,7 @@
 //! Says which guard a wait counts for (`base::guards`), and writes the guards that have acted to the log.
 
 use super::waits::Until;
-use crate::base::guards::{Effect, Guard};
+use crate::base::guards::{Effect, Guard, Row};
 use crate::engine::core::Core;
 use crate::engine::stalls;
 use crate::runtime::cores::census::Census;
@@ -22,13 +22,13 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
         Until::IndexesHaveRoom => Some(Guard::Search),
         Until::WritesAreAllowed => Some(Guard::Replica),
         Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),
-        Until::WritesHaveRoom => Some(Guard::Compression),
+        Until::WritesHaveRoom => core.stalls.lacks_room().then_some(Guard::Compression),
         Until::OutputIsRead => Some(Guard::UnreadOutput),
         Until::WorkHasRoom => Some(Guard::WorkMemory),
-        Until::KeysAreListed => core.memory.work.is_congested().then_some(Guard::WorkMemory),
         Until::UploadHasRoom => Some(Guard::LargeUpload),
-        // `held_output` counts the output that waits for too long.
+        // `held_output` counts the output that waits for too long, and the budget for work counts the second one as a job.
         Until::OutputIsReleased
+        | Until::KeysAreListed
         | Until::RequestsHaveRun
         | Until::RepliesHaveArrived
         | Until::MergeHasCaughtUp
@@ -50,8 +50,15 @@ pub fn log_recent(core: &mut Core, census: &Census) {
         // CLIENT PAUSE is no news to the one who has sent it.
         if guard != Guard::ClientPause && census.may_log_guard(guard, now_ms, now_ms + LOG_EVERY_MS) {
             let row = guard.row();
-            let line = format!("The guard {} has acted. {} {}", row.name, row.cause, row.remedy).replace('`', "'");
+            let line = format!("The guard {} has acted. {} {}", row.name, row.cause, advice(row)).replace('`', "'");
             if row.effect == Effect::Delays { tracing::info!("{line}") } else { tracing::warn!("{line}") }
         }
+    }
+}
+
+fn advice(row: &Row) -> String {
+    match row.expected {
+        [] => row.remedy.to_owned(),
+        _ => format!("That is normal under these loads: {}. Otherwise: {}", row.expected_names(", "), row.remedy),
     }
 }

@@ -200,9 +200,6 @@ impl HeldOutput<'_> {
         let mut indexes = std::mem::take(&mut self.awaiting.indexes);
         indexes.retain(|index| self.release_output_of(*index, point));
         self.awaiting.indexes = indexes;
-        if self.core.commits.is_stalled {
-            self.core.stats.guards.note_poll(Guard::InSyncSet, now_us, 2 * STALL_US);
-        }
     }
 
     /// Returns whether output of the connection still waits.
@@ -212,6 +209,13 @@ impl HeldOutput<'_> {
         let Some(held) = connection.and_then(|connection| connection.held.as_mut()) else { return false };
         let client = &mut self.core.clients[index as usize];
         let waited_us = held.oldest().map_or(0, |mark| now_us.saturating_sub(mark.since_us));
+        if held.awaits_commit() && waited_us > STALL_US {
+            let counted_until_us = held.counted_until_us.replace(now_us);
+            let delay_us = counted_until_us.map_or(waited_us, |until_us| now_us.saturating_sub(until_us));
+            self.core.stats.guards.add(Guard::InSyncSet, counted_until_us.is_none().into(), delay_us, now_us);
+        } else {
+            held.counted_until_us = None;
+        }
         let is_cut_off = !self.core.cluster.ok && waited_us / 1000 > self.core.config.cluster_node_timeout;
         if held.awaits_commit() && (is_cut_off || point.lacks_copies && client.writes.has_unanswered_write()) {
             self.close_uncommitted(index, Guard::UnknownOutcome);
@@ -231,6 +235,7 @@ impl HeldOutput<'_> {
             has_released = true;
         }
         held.is_listed = held.is_waiting();
+        held.counted_until_us.take_if(|_| !held.is_listed);
         let (is_listed, is_full) = (held.is_listed, held.is_full());
         self.core.commits.is_stalled |= held.awaits_commit() && !has_released && waited_us > STALL_US;
         if has_released {

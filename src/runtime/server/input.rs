@@ -133,6 +133,7 @@ impl CoreServer {
         if has_too_many {
             self.waiting().begin(client, Until::RepliesHaveArrived);
         }
+        self.waiting().charge_for_input(client);
         if input_bytes > 0 {
             if input_bytes as u64
                 > request_limit(&self.core.clients[index as usize], self.core.config.client_query_buffer_limit)

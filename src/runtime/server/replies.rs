@@ -5,7 +5,6 @@
 
 use super::CoreServer;
 use super::connections::Connections;
-use super::guards;
 use super::listeners::{Listeners, merges_pushes};
 use super::message::{Message, Progress};
 use super::waiting::Waiting;
@@ -148,11 +147,12 @@ impl Replies<'_> {
             self.waits.remove(client.id);
         }
         self.waiting().begin(client, until);
-        let (target, wait) = (work.target(), self.waits.begin(client, until, guards::guard_of(self.core, until)));
+        let (target, wait) = (work.target(), self.waits.begin(client, until));
         wait.work.push_back(work);
         if let Some(target) = target.filter(|_| wait.work.len() == 1) {
             self.report(target, Progress::Delayed);
         }
+        self.waiting().charge(client);
     }
 
     /// Tells the core of a client what has become of a request whose reply is not ready.

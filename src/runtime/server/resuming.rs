@@ -60,7 +60,9 @@ impl CoreServer {
         while self.waits.has_over()
             && let Some(wait) = self.waits.take_over()
         {
+            self.core.stats.guards.follow(&mut self.waits.delays, self.core.clock.monotonic_us());
             self.resume(wait);
+            self.waits.end_resumption();
         }
     }
 

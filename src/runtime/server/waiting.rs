@@ -6,6 +6,7 @@ use super::{CoreServer, guards};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
 use crate::engine::core::Core;
+use crate::runtime::net::connection::Connection;
 
 /// The parts of a core that a wait changes.
 pub struct Waiting<'a> {
@@ -24,13 +25,30 @@ impl CoreServer {
 impl Waiting<'_> {
     /// Lets no further request of a client begin on this core until the wait ends.
     pub fn begin(&mut self, client: ClientRef, until: Until) {
-        self.waits.begin(client, until, guards::guard_of(self.core, until));
+        self.waits.begin(client, until);
         let Some(connection) = self.connections.of(self.core, client) else { return };
         connection.is_waiting = true;
         if until == Until::PauseEnds && self.core.clients[client.index as usize].wait == WaitState::None {
             self.core.clients[client.index as usize].wait = WaitState::Paused;
         }
         self.end_for_requests(client);
+        self.charge_for_input(client);
+    }
+
+    /// Charges the wait of a client of this core if its input has a request. Otherwise the wait holds nothing yet.
+    #[inline]
+    pub fn charge_for_input(&mut self, client: ClientRef) {
+        let holds_input = |own: &Connection| own.input.has_requests() || own.input.parser.collected_bytes() > 0;
+        if self.connections.get(client.index).is_some_and(|own| own.is_waiting && holds_input(own)) {
+            self.charge(client);
+        }
+    }
+
+    /// Counts the wait of a client for its guard, if it has one.
+    pub fn charge(&mut self, client: ClientRef) {
+        let core = &mut *self.core;
+        self.waits.charge(client.id, |until| guards::guard_of(core, until));
+        core.stats.guards.follow(&mut self.waits.delays, core.clock.monotonic_us());
     }
 
     /// Ends the wait of a client of this core if that is for its own requests, and these have come far enough.

@@ -99,7 +99,7 @@ pub struct Wait {
     pub work: VecDeque<Work>,
     /// The client has sent its last request. If that one blocks, the client is closed.
     pub has_input_ended: bool,
-    /// The guard that makes it wait, until the wait is over.
+    /// The guard that holds a request of the client. It stays when the wait is over, but no longer counts.
     guard: Option<Guard>,
     /// The place in the line of its kind. `None` once the wait is over, until the client is resumed.
     ticket: Option<u64>,
@@ -123,12 +123,23 @@ pub struct Waits {
     /// How many of the clients are those of other cores.
     foreign_count: usize,
     pub delays: Delays,
+    /// The client that is being resumed from a pause, and its guard. A pause that changes resumes all, which then wait on.
+    resumed: Option<(u64, Guard)>,
 }
 
 impl Waits {
     pub fn new(core: CoreId) -> Waits {
         let (by_client, lines, over) = Default::default();
-        Waits { core, by_client, lines, over, last_ticket: 0, foreign_count: 0, delays: Delays::default() }
+        Waits {
+            core,
+            by_client,
+            lines,
+            over,
+            last_ticket: 0,
+            foreign_count: 0,
+            delays: Delays::default(),
+            resumed: None,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -189,15 +200,14 @@ impl Waits {
     }
 
     /// Lets a client wait. If it waits already, that wait stays, unless it holds no work and is over or only
-    /// backpressure. `guard` is the one that this wait counts for.
-    pub fn begin(&mut self, client: ClientRef, until: Until, guard: Option<Guard>) -> &mut Wait {
+    /// backpressure.
+    pub fn begin(&mut self, client: ClientRef, until: Until) -> &mut Wait {
         let is_replaced = |old: &Wait| old.work.is_empty() && (old.is_over() || old.until.is_backpressure());
         if self.get(client.id).is_none_or(is_replaced) {
-            // A wait for the same guard goes on.
-            let goes_on =
-                self.get_mut(client.id).is_some_and(|old| old.guard.take_if(|old| Some(*old) == guard).is_some());
+            // The same wait goes on, and stays charged.
+            let old = self.get_mut(client.id).filter(|old| old.until == until && !old.is_over());
+            let guard = old.and_then(|old| old.guard.take());
             self.remove(client.id);
-            guard.filter(|_| !goes_on).into_iter().for_each(|guard| self.delays.begin(guard));
             self.last_ticket += 1;
             if !until.is_own() {
                 self.lines.insert((until, self.last_ticket), client.id);
@@ -212,13 +222,25 @@ impl Waits {
         self.by_client.get_mut(&client.id).expect("the client waits now")
     }
 
+    /// Counts the wait of a client for the guard that `guard_of` names, unless that has been done.
+    pub fn charge(&mut self, client_id: u64, guard_of: impl FnOnce(Until) -> Option<Guard>) {
+        let Some(wait) = self.by_client.get_mut(&client_id).filter(|wait| wait.guard.is_none() && !wait.is_over())
+        else {
+            return;
+        };
+        wait.guard = guard_of(wait.until);
+        if let Some(guard) = wait.guard {
+            self.delays.begin(guard, self.resumed != Some((client_id, guard)));
+        }
+    }
+
     /// Ends the wait of a client. It stays in the table until [`Waits::take_over`] returns it.
     pub fn end(&mut self, client_id: u64) {
         if let Some(wait) = self.by_client.get_mut(&client_id)
             && let Some(ticket) = wait.ticket.take()
         {
             self.lines.remove(&(wait.until, ticket));
-            wait.guard.take().into_iter().for_each(|guard| self.delays.end(guard));
+            wait.guard.into_iter().for_each(|guard| self.delays.end(guard));
             self.over.push_back(client_id);
         }
     }
@@ -240,17 +262,24 @@ impl Waits {
     pub fn take_over(&mut self) -> Option<Wait> {
         while let Some(id) = self.over.pop_front() {
             if self.get(id).is_some_and(Wait::is_over) {
-                return self.remove(id);
+                let wait = self.remove(id)?;
+                self.resumed = wait.guard.filter(|_| wait.until == Until::PauseEnds).map(|guard| (id, guard));
+                return Some(wait);
             }
         }
         None
+    }
+
+    /// Comes when the client of the last [`Waits::take_over`] has been resumed.
+    pub fn end_resumption(&mut self) {
+        self.resumed = None;
     }
 
     /// Removes and returns the wait of a client, over or not.
     pub fn remove(&mut self, client_id: u64) -> Option<Wait> {
         let wait = self.by_client.remove(&client_id)?;
         wait.ticket.map(|ticket| self.lines.remove(&(wait.until, ticket)));
-        wait.guard.into_iter().for_each(|guard| self.delays.end(guard));
+        wait.ticket.and(wait.guard).into_iter().for_each(|guard| self.delays.end(guard));
         self.foreign_count -= usize::from(wait.client.core != self.core);
         self.by_client.shrink_if_sparse();
         Some(wait)
@@ -274,7 +303,7 @@ mod tests {
         let mut waits = Waits::new(CoreId::FIRST);
         let kinds = [Until::PauseEnds, Until::NextTick, Until::PauseEnds, Until::RequestsHaveRun, Until::PauseEnds];
         for (id, until) in [5, 4, 3, 2, 1].into_iter().zip(kinds) {
-            waits.begin(client(id), until, None);
+            waits.begin(client(id), until);
         }
         waits.end_all(|until| until != Until::NextTick);
         waits.remove(3);
@@ -288,11 +317,11 @@ mod tests {
     #[test]
     fn only_backpressure_or_a_wait_that_is_over_is_replaced() {
         let mut waits = Waits::new(CoreId::FIRST);
-        waits.begin(client(1), Until::NextTurn, None);
-        assert_eq!(waits.begin(client(1), Until::PauseEnds, None).until, Until::PauseEnds);
-        assert_eq!(waits.begin(client(1), Until::NextTurn, None).until, Until::PauseEnds);
+        waits.begin(client(1), Until::NextTurn);
+        assert_eq!(waits.begin(client(1), Until::PauseEnds).until, Until::PauseEnds);
+        assert_eq!(waits.begin(client(1), Until::NextTurn).until, Until::PauseEnds);
         waits.end(1);
-        assert_eq!(waits.begin(client(1), Until::Barrier, None).until, Until::Barrier);
+        assert_eq!(waits.begin(client(1), Until::Barrier).until, Until::Barrier);
         assert!(resumed(&mut waits).is_empty());
     }
 }

@@ -339,7 +339,7 @@ impl<B: Backend> Worker<B> {
         self.flush_connections();
         features::submit(&mut self.server, &mut self.backend);
         let CoreServer { core, waits, .. } = &mut self.server;
-        core.stats.guards.end_turn(&mut waits.delays, core.clock.monotonic_us());
+        core.stats.guards.follow(&mut waits.delays, core.clock.monotonic_us());
         if worked {
             self.server.core.stats.turn_ends();
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{DURABLE, PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, PORT, Value, tool, wait_until};
+use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{self, Disk, Link};
 use crate::run::simulate;
 
@@ -216,12 +217,14 @@ fn no_key_is_sent_to_a_target_whose_replica_has_stalled_since_its_last_acknowled
         fill(&source);
         open_slot(&source, &target);
         assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        assert_silent(Guard::UnsafeMove, &target.guards());
         let replica_id = replica.id();
         replica.process().pause();
         sleep_ms(10);
         target.must("CONFIG RESETSTAT");
         let reply = migrate(&source, &target, "", [1]).to_string();
         assert!(reply.contains("NOREPLICAS") && reply.contains(&replica_id), "{reply}");
+        assert_acted(Guard::UnsafeMove, &target.guards());
         assert!(!target.must("INFO commandstats").text().contains("restore"));
     });
 }

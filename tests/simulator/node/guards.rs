@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::script::{TestNode, encode};
-use crate::guards::{Guard, assert_acted, assert_silent};
+use crate::guards::{Guard, assert_acted, assert_silent, figure};
 
 #[test]
 fn a_pause_of_writes_counts_only_for_the_writes_that_it_holds() {
@@ -18,6 +18,36 @@ fn a_pause_of_writes_counts_only_for_the_writes_that_it_holds() {
     node.expect(admin, "CLIENT PAUSE 100 WRITE", &["+OK"]);
     node.expect(client, &format!("INCR {key}"), &[":2"]);
     assert_acted(Guard::ClientPause, &node.guards());
+}
+
+#[test]
+fn a_wait_counts_once_and_for_its_own_time() {
+    for cores_count in [1, 2] {
+        let mut node = TestNode::new(cores_count, "enable-debug-command yes");
+        let (admin, client) = (node.client(0), node.client(cores_count - 1));
+        node.expect(admin, "CLIENT PAUSE 100 WRITE", &["+OK"]);
+        node.send(client, "SET k v\nDEBUG SLEEP 2");
+        for _ in 0..4 {
+            node.advance(Duration::from_millis(50));
+            node.expect(admin, "CLIENT PAUSE 100 WRITE", &["+OK"]);
+        }
+        node.advance(Duration::from_secs(3));
+        node.expect(client, "", &["+OK", "+OK"]);
+        let guards = node.guards();
+        assert_eq!(figure(Guard::ClientPause, &guards, "count"), 1);
+        assert!((290_000..450_000).contains(&figure(Guard::ClientPause, &guards, "usec")), "{guards}");
+    }
+}
+
+#[test]
+fn each_fixed_limit_counts() {
+    let mut node = TestNode::new(1, "");
+    let client = node.client(0);
+    node.expect(client, "TS.ADD series 1 1\nTS.ADD series 999999999999 1", &[":1", ":999999999999"]);
+    let requests =
+        ["TS.RANGE series - + AGGREGATION avg 1 EMPTY".to_owned(), format!("FT.SUGADD s {} 1", "x".repeat(99_999))];
+    requests.iter().for_each(|request| assert!(node.call(client, request).to_string().contains("the limit is")));
+    assert_eq!(figure(Guard::SizeLimit, &node.guards(), "count"), 2);
 }
 
 #[test]

@@ -739,14 +739,13 @@ fn error_stats(f: &Figures<'_>) -> Vec<Vec<u8>> {
 fn guards(f: &Figures<'_>) -> Vec<String> {
     let line = |guard: &Guard| {
         let (row, figures) = (guard.row(), f.stats.guards.of(*guard));
-        let loads: Vec<&str> = row.expected.iter().map(|load| load.name()).collect();
         format!(
             "guard_{}:count={},usec={},active={},expected={}",
             row.name,
             figures.count,
             figures.delay_us,
             u8::from(figures.is_active(f.clock.monotonic_us())),
-            if loads.is_empty() { "none".to_owned() } else { loads.join("+") }
+            row.expected_names("+")
         )
     };
     Guard::ALL.iter().map(line).collect()

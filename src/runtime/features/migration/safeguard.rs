@@ -16,6 +16,7 @@
 use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, send, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::member::Member;
 use crate::base::number::parse_i64;
@@ -219,6 +220,7 @@ fn report_progress(host: &mut impl FirstHost, job: HexId) {
 }
 
 fn end(host: &mut impl FirstHost, name: HexId, purpose: Purpose, offset: u64, outcome: Result<(), Danger>) {
+    host.core_mut().note_guard(Guard::UnsafeMove, outcome.is_err().into());
     match (purpose, outcome) {
         (Purpose::Keys { client, .. }, Ok(())) => send(host, client, b"+OK\r\n".into()),
         (Purpose::Keys { client, limit_ms }, Err(danger)) => {

@@ -32,6 +32,8 @@ pub struct HeldOutput {
     uncommitted_count: usize,
     /// The connection is in its core's list of those that wait.
     pub is_listed: bool,
+    /// While the in-sync set keeps it waiting for long: up to when that has been counted, in monotonic microseconds.
+    pub counted_until_us: Option<u64>,
 }
 
 impl HeldOutput {

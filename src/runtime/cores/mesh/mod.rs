@@ -47,7 +47,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::process::allocator::measure;
 
-/// Envelopes in one ring of a queue. A queue that needs more continues in another ring.
+/// Envelopes in one ring of a queue. A queue that needs more continues in another ring. One that was never used has none.
 const RING_ENVELOPES: usize = 32;
 /// About the memory of an envelope without its content.
 const ENVELOPE_BYTES: usize = 2048;
@@ -286,9 +286,9 @@ impl<M: Mail> Mesh<M> {
 /// Returns the links of each of `count` cores to each.
 fn link_all<M>(count: usize) -> Vec<Vec<Link<M>>> {
     // By sender and receiver: the end of each that the sender has, and the end that the receiver has.
-    let (mut sending, mut receiving) = (Vec::new(), Vec::new());
+    let (mut sending, mut receiving) = (Vec::with_capacity(count * count), Vec::with_capacity(count * count));
     for _ in 0..count * count {
-        let (to, from) = queue::new(RING_ENVELOPES);
+        let (to, from) = queue::without_ring(RING_ENVELOPES);
         sending.push(Some(to));
         receiving.push(Some(from));
     }

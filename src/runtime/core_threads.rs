@@ -144,14 +144,15 @@ fn prepare(
         let epoll = Epoll::new(waker).map_err(|error| StartError::Other(format!("epoll could not be set up: {error}")));
         return epoll.map(Box::new).map(CoreBackend::Epoll);
     }
-    let ring = open_ring_with_retries().map_err(|error| StartError::NoRing(preflight::explain(&error, cores_count)));
+    let ring =
+        open_ring_with_retries(index).map_err(|error| StartError::NoRing(preflight::explain(&error, cores_count)));
     ring.map(Box::new).map(CoreBackend::Ring)
 }
 
-fn open_ring_with_retries() -> io::Result<Ring> {
+fn open_ring_with_retries(index: usize) -> io::Result<Ring> {
     let deadline = Instant::now() + RING_WAIT_MAX;
     loop {
-        match open_ring() {
+        match open_ring(index) {
             Err(error) if error.raw_os_error() == Some(libc::ENOMEM) && Instant::now() < deadline => {
                 std::thread::sleep(RING_RETRY_AFTER);
             }
@@ -161,8 +162,8 @@ fn open_ring_with_retries() -> io::Result<Ring> {
 }
 
 /// Makes a ring and enters it once, because a seccomp profile may allow only the first of these.
-fn open_ring() -> io::Result<Ring> {
-    let mut ring = Ring::new()?;
+fn open_ring(index: usize) -> io::Result<Ring> {
+    let mut ring = Ring::new(index)?;
     ring.submit(0)?;
     Ok(ring)
 }

@@ -262,6 +262,7 @@ fn run_core(
 ) -> Result<(), String> {
     let is_ready = first.is_some() && load.is_none();
     let worker = assembly::assemble_core(id, backend, setup, mesh, first, load, Random::from_entropy());
+    process::pages::release_stack();
     if is_ready {
         process::log_readiness(&setup.config);
         supervisor::ready();

@@ -161,6 +161,10 @@ pub trait Backend {
     /// Makes a receive buffer free again.
     fn recycle(&mut self, buffer: u16);
 
+    /// Returns the memory of the receive buffers to the system until they are used again. All of them must be free, and no
+    /// receive may be under way.
+    fn release_buffers(&mut self) {}
+
     /// Sends to a client. A connection has at most one send under way.
     ///
     /// # Safety

@@ -7,7 +7,7 @@ use nix::sys::prctl;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::getuid;
 
-use super::ring::{self, RING_BYTES};
+use super::ring;
 use crate::runtime::process::forbidden;
 
 /// The oldest kernel with multishot receive and `DEFER_TASKRUN`.
@@ -78,7 +78,7 @@ pub fn explain(error: &io::Error, cores_count: usize) -> String {
         Some(libc::ENOSYS) => "This kernel has no io_uring: use Linux 6.1 or newer built with CONFIG_IO_URING. A seccomp profile that forbids io_uring, such as Podman's, can give the same error.".to_owned(),
         Some(libc::EINVAL) => "This kernel's io_uring lacks a feature (SINGLE_ISSUER, DEFER_TASKRUN or provided buffer rings): use Linux 6.1 or newer.".to_owned(),
         Some(libc::ENOMEM) => {
-            let needed = cores_count * RING_BYTES / 1024;
+            let needed = ring::rings_bytes(cores_count) / 1024;
             let limit = getrlimit(Resource::RLIMIT_MEMLOCK).map_or(0, |(_, hard)| hard);
             if limit == RLIM_INFINITY {
                 return format!("Too little memory for io_uring: {needed} KiB are needed for {cores_count} core(s).");

@@ -36,7 +36,11 @@ const SUBMISSION_ENTRIES: u32 = 1024;
 const COMPLETION_ENTRIES: u32 = 8192;
 /// The kernel's memory for one ring, rounded up: both queues and the table of buffers. Since Linux 6.14 it counts against
 /// the limit of lockable memory, for all rings of a user together.
-pub const RING_BYTES: usize = 256 * 1024;
+const RING_BYTES: usize = 256 * 1024;
+/// The queues of a ring are resident even while its core rests. So only the first cores get the full size, and the others this
+/// part of it. They are active only beside all the first ones, which leaves each a small share of the clients.
+const FULL_RINGS_COUNT: usize = 8;
+const SMALL_RING_DIVISOR: u32 = 4;
 /// All timers, in the order of their declaration.
 const TIMERS: [Timer; 7] =
     [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick, Timer::Standby, Timer::Records, Timer::Append];
@@ -57,18 +61,19 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Sets the ring up on the calling thread, which becomes its only user.
+    /// Sets up the ring of the core with this index, on the calling thread, which becomes its only user.
     ///
     /// # Errors
     /// What the kernel says when io_uring is forbidden, too old or short of memory (see `preflight`).
-    pub fn new() -> io::Result<Ring> {
+    pub fn new(core_index: usize) -> io::Result<Ring> {
+        let divisor = size_divisor(core_index);
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_taskrun_flag()
             .setup_submit_all()
-            .setup_cqsize(COMPLETION_ENTRIES)
-            .build(SUBMISSION_ENTRIES)?;
+            .setup_cqsize(COMPLETION_ENTRIES / divisor)
+            .build(SUBMISSION_ENTRIES / divisor)?;
         let buffers = ReceiveBuffers::register(&ring)?;
         Ok(Ring {
             ring,
@@ -159,6 +164,12 @@ impl Backend for Ring {
     #[inline]
     fn recycle(&mut self, buffer: u16) {
         self.buffers.recycle(buffer);
+    }
+
+    fn release_buffers(&mut self) {
+        let bytes = usize::from(RECEIVE_BUFFERS_COUNT) * RECEIVE_BUFFER_BYTES;
+        // SAFETY: this is the whole mapping, and nothing borrows it. The kernel knows the buffers only by their addresses.
+        unsafe { libc::madvise(self.buffers.memory.as_ptr().cast(), bytes, libc::MADV_DONTNEED) };
     }
 
     #[inline]
@@ -279,6 +290,15 @@ impl Backend for Ring {
             self.renew_watches(&into[first..]);
         }
     }
+}
+
+/// The kernel's memory for the rings of so many cores.
+pub fn rings_bytes(cores_count: usize) -> usize {
+    (0..cores_count).map(|index| RING_BYTES / size_divisor(index) as usize).sum()
+}
+
+fn size_divisor(core_index: usize) -> u32 {
+    if core_index < FULL_RINGS_COUNT { 1 } else { SMALL_RING_DIVISOR }
 }
 
 /// Makes each system call of io_uring with arguments that the kernel refuses. Only a seccomp filter reacts to them.
@@ -433,7 +453,7 @@ mod tests {
 
     #[test]
     fn a_deferred_completion_shows_without_a_system_call() {
-        let mut ring = Ring::new().unwrap();
+        let mut ring = Ring::new(0).unwrap();
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         ring.receive(1, ours.as_raw_fd());
         ring.submit(0).unwrap();
@@ -443,9 +463,33 @@ mod tests {
     }
 
     #[test]
+    fn a_small_ring_loses_none_of_more_operations_than_its_queues_hold() {
+        let mut ring = Ring::new(FULL_RINGS_COUNT).unwrap();
+        (0..COMPLETION_ENTRIES).for_each(|_| ring.cancel(Operation::Accept));
+        ring.start_timer(Timer::Nap, Duration::ZERO);
+        let seen = until(&mut ring, |one| one.operation == Operation::Timer(Timer::Nap));
+        assert_eq!(seen.iter().filter(|one| one.operation == Operation::Cancel).count(), COMPLETION_ENTRIES as usize);
+    }
+
+    #[test]
+    fn released_buffers_receive_again() {
+        let mut ring = Ring::new(0).unwrap();
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        for byte in 1..=2 * FIRST_BUFFERS_COUNT as u8 {
+            theirs.write_all(&[byte]).unwrap();
+            ring.receive_once(1, ours.as_raw_fd());
+            let buffer = until(&mut ring, |one| one.buffer.is_some()).iter().find_map(|one| one.buffer).unwrap();
+            assert_eq!(ring.received(buffer, 1), [byte]);
+            ring.recycle(buffer);
+            ring.release_buffers();
+            assert_eq!(ring.received(buffer, 1), [0]);
+        }
+    }
+
+    #[test]
     fn a_watch_outlives_a_full_completion_queue() {
         for operation in [Operation::Wake, Operation::Signal] {
-            let mut ring = Ring::new().unwrap();
+            let mut ring = Ring::new(0).unwrap();
             let (mut ours, mut theirs) = UnixStream::pair().unwrap();
             ring.watch(operation, ours.as_raw_fd());
             (0..COMPLETION_ENTRIES).for_each(|_| ring.cancel(Operation::Accept));
@@ -463,7 +507,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_unix_socket_is_told_where_the_receive_misses_it() {
-        let mut ring = Ring::new().unwrap();
+        let mut ring = Ring::new(0).unwrap();
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         ring.receive(1, ours.as_raw_fd());
         ring.await_end(1, ours.as_raw_fd());

@@ -59,7 +59,7 @@ fn on_each_backend(test: impl Fn(&mut Fixture)) {
         let waker = wakers.waker(CoreId::FIRST);
         let mut backend: Box<dyn Backend> = match name {
             "epoll" => Box::new(Epoll::new(waker.clone()).unwrap()),
-            _ => Box::new(Ring::new().unwrap()),
+            _ => Box::new(Ring::new(0).unwrap()),
         };
         backend.watch(Operation::Wake, wakers.descriptor(CoreId::FIRST));
         backend.start_timer(Timer::Deadline, Duration::from_secs(60));

@@ -7,6 +7,7 @@
 
 use std::cell::OnceCell;
 use std::ffi::{c_long, c_void};
+use std::mem::MaybeUninit;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
@@ -175,6 +176,36 @@ pub fn purge() {
     collect_heaps(&[Account::Data, Account::Work], true);
 }
 
+/// Returns this thread's free pages of work to the system, and the part of its stack that is not in use.
+pub fn release_work() {
+    collect_heaps(&[Account::Work], true);
+    release_stack();
+}
+
+/// Returns the pages of this thread's stack that only earlier, deeper calls have used.
+#[inline(never)]
+pub fn release_stack() {
+    /// More than this function and those that it calls need.
+    const FRAMES_BYTES: usize = 4 << 10;
+    if simulated::must_repeat() {
+        return;
+    }
+    let (mut attributes, mut lowest, mut stack_bytes) = (MaybeUninit::uninit(), null_mut(), 0);
+    // SAFETY: the attributes are used only if they were filled. The stack grows downwards, so no frame is in the range.
+    unsafe {
+        if libc::pthread_getattr_np(libc::pthread_self(), attributes.as_mut_ptr()) != 0 {
+            return;
+        }
+        libc::pthread_attr_getstack(attributes.as_ptr(), &raw mut lowest, &raw mut stack_bytes);
+        libc::pthread_attr_destroy(attributes.as_mut_ptr());
+        let unused_bytes = attributes.as_ptr().addr().wrapping_sub(lowest.addr() + FRAMES_BYTES);
+        // A sanitizer may keep variables elsewhere.
+        if unused_bytes < stack_bytes {
+            discard(lowest.cast(), unused_bytes);
+        }
+    }
+}
+
 /// Prepares [`purge`] in steps. A purge walks each block that was freed since the last one, which takes 40 ms after a million
 /// deletions. A visit of a page does the same walk for that page alone.
 ///
@@ -296,6 +327,19 @@ mod tests {
         unsafe { discard(bytes.as_mut_ptr().add(100_001), 200_000) };
         assert!(!bytes[..100_001].contains(&0) && !bytes[300_001..].contains(&0));
         assert_eq!(bytes[200_000], 0);
+    }
+
+    #[test]
+    fn releasing_the_stack_keeps_the_frames_that_are_in_use() {
+        fn nest(depth: u8) {
+            let frame = std::hint::black_box([depth; 3000]);
+            if depth > 1 {
+                nest(depth - 1);
+            }
+            release_stack();
+            assert!(std::hint::black_box(&frame).iter().all(|byte| *byte == depth));
+        }
+        std::thread::spawn(|| nest(20)).join().unwrap();
     }
 
     #[test]

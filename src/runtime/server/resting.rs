@@ -6,6 +6,7 @@
 //! - A core that begins to rest forgets that, and hands its [`Records`] in to core 0.
 //! - A resting core shows its figures after each pass, and INFO reads them there.
 //! - It stops ticking when it has been left alone for some seconds, and ticks again when anything wakes it.
+//! - After some seconds it returns its receive buffers, its free pages and its deep stack to the system.
 //!
 //! The standby core begins to work while core 0 is stuck, when nobody can brief it. So it gets all announcements, but is not
 //! woken for them: it reads them at its ticks, which never stop. Resting cores still take part in what concerns the node's files, role and slots.
@@ -184,7 +185,19 @@ pub(super) fn is_left_alone(server: &CoreServer) -> bool {
 pub(super) fn count_tick(server: &mut CoreServer) -> bool {
     let ticks_count = if is_left_alone(server) { server.solitude.ticks_count + 1 } else { 0 };
     server.solitude = Solitude { ticks_count, envelopes_count: server.mesh.traffic.envelopes_count };
-    ticks_count < LAST_TICKS_S * server.core.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
+    ticks_count < last_ticks_count(server)
+}
+
+fn last_ticks_count(server: &CoreServer) -> u32 {
+    LAST_TICKS_S * server.core.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
+}
+
+/// Counts a tick in `rested_count`, which is how many the core has had since it began to rest. Returns true if the core must
+/// release its memory now: at its last tick, and once if it is never left alone for so long.
+pub(super) fn is_release_due(server: &CoreServer, rested_count: &mut u32, is_last_tick: bool) -> bool {
+    let is_unused = rests(server) && server.core.clients.is_empty();
+    *rested_count = if is_unused { rested_count.saturating_add(1) } else { 0 };
+    is_unused && (is_last_tick || *rested_count == last_ticks_count(server))
 }
 
 /// Frees the scripts that a resting core has had.

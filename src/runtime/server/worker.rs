@@ -40,6 +40,7 @@ use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::ReadBudgets;
 use crate::runtime::net::starved::Starved;
 use crate::runtime::net::stream_share::StreamShare;
+use crate::runtime::process::pages;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
@@ -100,6 +101,8 @@ struct Idle {
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
     polling: Polling,
+    /// The ticks since the core began to rest.
+    rested_ticks_count: u32,
 }
 
 /// One core and its backend.
@@ -141,7 +144,7 @@ impl<B: Backend> Worker<B> {
             server,
             acceptor,
             stopping: None,
-            completions: Vec::with_capacity(1024),
+            completions: Vec::new(),
             deferred: Vec::new(),
             later: Vec::new(),
             starved: Starved::default(),
@@ -424,6 +427,10 @@ impl<B: Backend> Worker<B> {
                     self.accept();
                 }
                 self.server.tick();
+                if resting::is_release_due(&self.server, &mut self.idle.rested_ticks_count, !self.timers.is_ticking) {
+                    self.backend.release_buffers();
+                    pages::release_work();
+                }
             }
             Operation::Timer(Timer::Deadline) => {
                 self.timers.deadlines.end();

@@ -240,6 +240,11 @@ impl Backend for Epoll {
         self.free_buffers.push(buffer);
     }
 
+    fn release_buffers(&mut self) {
+        // SAFETY: nothing borrows the buffers. If the call fails, they only stay resident.
+        unsafe { libc::madvise(self.buffers.as_mut_ptr().cast(), self.buffers.len(), libc::MADV_DONTNEED) };
+    }
+
     #[inline]
     unsafe fn send(&mut self, connection: u32, socket: RawFd, bytes: Outgoing<'_>, mode: SendMode) {
         let bytes = match bytes {

@@ -62,6 +62,7 @@ const UNSAFE_FILES: &[&str] = &[
     "search/vectors/avx2.rs",
     "runtime/cores/mailbox.rs",
     "runtime/process/allocator.rs",
+    "runtime/process/foreign_blocks.rs",
     "runtime/process/pages.rs",
     "runtime/net/connection/mod.rs",
     "runtime/net/connection/receive.rs",

@@ -99,14 +99,16 @@ fn store_account(address: usize, bytes: usize, account: Account) {
     count_data(if account == Account::Data { bytes as i64 } else { 0 });
 }
 
-/// Notes that a block is about to be freed.
+/// Notes that a block is about to be freed. Returns true if it is data, and not large.
 #[inline(always)]
-pub fn note_freed(address: usize, bytes: usize) {
+pub fn note_freed(address: usize, bytes: usize) -> bool {
     if bytes >= LARGE_BYTES_MIN {
         replace_record(address, Record(0));
     } else if known_flag(address) == Some(true) {
         count_data(-(bytes as i64));
+        return true;
     }
+    false
 }
 
 /// The account of a live block.

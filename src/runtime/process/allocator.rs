@@ -4,7 +4,7 @@
 //! sum over all threads is right. Counting costs an addition on a thread's own cache line.
 //!
 //! Each thread has a second heap for data (`base::account`). So a page has blocks of one account, and short-lived blocks
-//! leave no holes between the keys.
+//! leave no holes between the keys. A core that has taken over keys also uses their `foreign_blocks` again.
 //!
 //! `used_memory` leaves out what waits for the reader of a snapshot or for another node ([`Uncounted`]), and what Lua machines
 //! take (`script::memory`).
@@ -21,7 +21,7 @@ use libmimalloc_sys::{
     mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
 };
 
-use super::pages;
+use super::{foreign_blocks, pages};
 use crate::base::account::{self, Account};
 use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
@@ -124,8 +124,10 @@ fn allocate(layout: Layout, account: Account) -> *mut c_void {
 /// Takes a block of any layout from the current account, and counts it.
 #[inline(never)]
 fn allocate_any(layout: Layout) -> *mut u8 {
-    let account = Account::current();
-    count_allocated(allocate(layout, account), counted_layout(layout), account)
+    let (account, bytes) = (Account::current(), counted_layout(layout));
+    let kept =
+        if account == Account::Data && layout.align() <= PLAIN_ALIGN { foreign_blocks::take(bytes) } else { None };
+    count_allocated(kept.map_or_else(|| allocate(layout, account), <*mut u8>::cast), bytes, account)
 }
 
 /// Frees a block of any layout, and counts that.
@@ -134,9 +136,12 @@ fn allocate_any(layout: Layout) -> *mut u8 {
 /// As for `dealloc`.
 #[inline(never)]
 unsafe fn free_any(block: *mut u8, layout: Layout) {
-    count_freed(block, counted_layout(layout));
+    let bytes = counted_layout(layout);
     // SAFETY: the caller owns the block, and gives it up.
     unsafe {
+        if count_freed(block, bytes) && layout.align() <= PLAIN_ALIGN && foreign_blocks::keep(block, bytes) {
+            return;
+        }
         pages::discard_if_tight(block, layout.size());
         mi_free(block.cast());
     }
@@ -152,15 +157,16 @@ fn count_allocated(block: *mut c_void, bytes: usize, account: Account) -> *mut u
     block.cast()
 }
 
-/// Counts a block before it is freed. After that, another thread may have its address.
+/// Counts a block before it is freed. After that, another thread may have its address. Returns true if it is data, and not
+/// large.
 #[inline(always)]
-fn count_freed(block: *mut u8, bytes: usize) {
+fn count_freed(block: *mut u8, bytes: usize) -> bool {
     count((bytes as i64).wrapping_neg());
-    account::note_freed(block.addr(), bytes);
+    account::note_freed(block.addr(), bytes)
 }
 
 // SAFETY: every call is passed on to mimalloc, with a heap of this thread, for at least the size and the alignment that are
-// asked for. Counting does not use this allocator.
+// asked for. A kept block has that size and alignment too. Counting does not use this allocator.
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -170,7 +176,11 @@ unsafe impl GlobalAlloc for CountingAllocator {
             match Account::current() {
                 Account::Work => count_allocated(mi_malloc_small(bytes), bytes, Account::Work),
                 Account::Data => {
-                    count_allocated(mi_heap_malloc_small(heap_of(Account::Data), bytes), bytes, Account::Data)
+                    let block = match foreign_blocks::take(bytes) {
+                        Some(kept) => kept.cast(),
+                        None => mi_heap_malloc_small(heap_of(Account::Data), bytes),
+                    };
+                    count_allocated(block, bytes, Account::Data)
                 }
             }
         }
@@ -181,8 +191,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
         // SAFETY: the caller's contract is mimalloc's.
         unsafe {
             let Some(bytes) = small_block_bytes(layout) else { return free_any(pointer, layout) };
-            count_freed(pointer, bytes);
-            mi_free(pointer.cast());
+            if !(count_freed(pointer, bytes) && foreign_blocks::keep(pointer, bytes)) {
+                mi_free(pointer.cast());
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub mod allocator;
 pub mod forbidden;
+pub mod foreign_blocks;
 pub mod log;
 pub mod oom_score;
 pub mod open_files;

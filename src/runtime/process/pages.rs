@@ -20,6 +20,7 @@ use libmimalloc_sys::{
 };
 
 use super::allocator::heap_of;
+use super::foreign_blocks;
 use crate::base::account::Account;
 use crate::base::simulated;
 use crate::engine::defragmentation::FOREIGN_WINDOWS_COUNT;
@@ -173,6 +174,7 @@ impl EagerRelease {
 
 /// Returns this thread's free pages to the system (MEMORY PURGE).
 pub fn purge() {
+    foreign_blocks::release();
     collect_heaps(&[Account::Data, Account::Work], true);
 }
 
@@ -288,7 +290,7 @@ pub fn defragment(
         *deferred_count += u64::from(!is_due);
         is_due
     };
-    keyspace.defragment(budget, &mut picks, counts)
+    foreign_blocks::without_reuse(|| keyspace.defragment(budget, &mut picks, counts))
 }
 
 /// Whether at most `used_percent` of the block's page is used, and new blocks do not go there. The page must belong to

@@ -12,6 +12,7 @@ use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, loading, replication, shutdown, snapshots};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::simulated;
 use crate::base::slot::SlotSet;
 use crate::cluster::migration::End;
 use crate::engine::core::Core;
@@ -21,6 +22,7 @@ use crate::engine::relocation::orders::{Action, Context, Orders};
 use crate::engine::relocation::{self, Layout, Moved, Relocation, Transfers};
 use crate::persistence::aof::orders::SwitchKind;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::process::foreign_blocks;
 
 pub use parking::can_move;
 
@@ -91,7 +93,11 @@ impl Feature for RelocationDriver {
                     manager::cancel_relocation(host);
                 }
             }
-            RelocationMessage::Tables(moved) => moved.put(host.core_mut()),
+            RelocationMessage::Tables(moved) => {
+                moved.put(host.core_mut());
+                // The driver of scaling ends this when the core has no keys any more.
+                foreign_blocks::set_reuse(host.core().keyspace.total_len() > 0 && !simulated::must_repeat());
+            }
             RelocationMessage::Client(moving) => {
                 if let Some(client) = host.put_client(*moving) {
                     Self::send_to_working(host, || RelocationMessage::Arrived(client));

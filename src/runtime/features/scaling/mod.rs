@@ -13,9 +13,9 @@ use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
 use crate::engine::scheduler::{TimeSlice, Urgency};
-use crate::runtime::process::pages;
 use crate::runtime::process::scheduler::{self, IdleCpus};
 use crate::runtime::process::work_time::thread_work_ns;
+use crate::runtime::process::{foreign_blocks, pages};
 
 /// The shortest period. The first tick after it ends it.
 const PERIOD_MS: u64 = 80;
@@ -70,7 +70,7 @@ pub struct ScalingDriver {
     /// Where the search for idle clients goes on.
     next_stray_index: usize,
     has_had_slots: bool,
-    /// When the core last released empty pages, in monotonic milliseconds.
+    /// When the core last released empty pages or foreign blocks, in monotonic milliseconds.
     collected_ms: u64,
     // The rest is core 0's.
     /// By core: the loads of the period that is ending, and how many cores have not answered.
@@ -145,12 +145,20 @@ impl Feature for ScalingDriver {
 }
 
 /// A core that has given its slots away still owns the pages of their keys. It must release those that have become empty.
+/// A core that has taken slots gives back the foreign blocks that it has not used again.
 fn collect_memory(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     let has_slots = core.layout().cores_with_slots(&core.config).contains(&core.id.index());
     own.has_had_slots |= has_slots;
-    if own.has_had_slots && !has_slots && now_ms >= own.collected_ms + COLLECT_EVERY_MS {
-        own.collected_ms = now_ms;
+    if now_ms < own.collected_ms + COLLECT_EVERY_MS {
+        return;
+    }
+    own.collected_ms = now_ms;
+    match core.keyspace.total_len() {
+        0 => foreign_blocks::set_reuse(false),
+        _ => foreign_blocks::release(),
+    }
+    if own.has_had_slots && !has_slots {
         pages::collect();
     }
 }

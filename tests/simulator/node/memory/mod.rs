@@ -2,6 +2,7 @@
 
 mod accounts;
 mod budget;
+mod foreign_blocks;
 pub mod peak;
 mod pipelines;
 mod room;

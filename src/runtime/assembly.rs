@@ -40,6 +40,7 @@ use crate::engine::accounts::Accounts;
 use crate::engine::core::{Core, CoreMemory, NodeFacts};
 use crate::engine::node::Node;
 use crate::engine::relocation::Layout;
+use crate::engine::relocation::room::CoreRoom;
 use crate::engine::spec::Part;
 use crate::engine::stalls::Stalls;
 use crate::engine::stamps::Stamps;
@@ -52,8 +53,10 @@ use crate::replication::state::{Replication, ReplicationView, Role};
 use crate::replication::upstream::Upstream;
 use crate::tls::Credentials;
 
+/// With `active-cores auto`, files of this size are loaded by many cores. These gather afterwards.
+const PARALLEL_LOAD_MIN_BYTES: u64 = 64 << 20;
+
 /// What all cores of a node start from.
-#[derive(Clone)]
 pub struct NodeSetup {
     pub config: Config,
     users: Users,
@@ -64,8 +67,10 @@ pub struct NodeSetup {
     census: Arc<Census>,
     /// Whether data must be loaded first.
     pub loads: bool,
-    /// Whether these are so many that all cores should load them.
-    pub loads_much: bool,
+    /// The size of their files.
+    pub loaded_bytes: u64,
+    /// The limit of the container, or else the memory of the machine.
+    system_bytes: u64,
     /// Where the cores publish their figures. `None` without `metrics-port`.
     pub metrics: Option<Arc<Snapshots>>,
 }
@@ -90,15 +95,21 @@ impl NodeSetup {
             cluster,
             census,
             loads: false,
-            loads_much: false,
+            loaded_bytes: 0,
+            system_bytes: system_memory::usable_bytes().unwrap_or(u64::MAX),
             metrics: None,
         }
     }
 
     /// Which cores work at the start.
     fn layout(&self) -> Layout {
-        let is_spread = self.config.cluster_enabled && (self.loads_much || !Layout::may_move_slots(&self.config));
-        let active_cores = if is_spread { self.facts.usable_cores_count } else { 1 };
+        let room = CoreRoom::of_empty_node(self.system_bytes, self.loaded_bytes, self.facts.cores_count);
+        let loads_much = self.config.cluster_enabled && self.loaded_bytes >= PARALLEL_LOAD_MIN_BYTES;
+        let active_cores = match Layout::may_move_slots(&self.config) {
+            false => room.cores_count(&self.config).min(self.facts.usable_cores_count),
+            true if loads_much => room.loading_cores_count(&self.config, self.facts.usable_cores_count),
+            true => 1,
+        };
         let layout = Layout::fixed(&self.config, self.facts.cores_count).unwrap_or(Layout::of(active_cores));
         // Without cluster mode, a command of a file can have keys of any slots. The slots spread after the load.
         let loads_commands = self.loads && self.config.appendonly && !self.config.cluster_enabled;
@@ -292,11 +303,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         monitors: Vec::new(),
         stalls: Stalls::default(),
         debug: Default::default(),
-        memory: CoreMemory::new(
-            allocator::figures,
-            allocator::count,
-            system_memory::usable_bytes().unwrap_or(u64::MAX),
-        ),
+        memory: CoreMemory::new(allocator::figures, allocator::count, setup.system_bytes),
         limits_replies: false,
         running: Default::default(),
         is_at_barrier: false,

@@ -29,6 +29,8 @@ pub mod simulation;
 #[cfg(test)]
 pub(crate) use cores::ledger::{CoreLedger, NodeLedger};
 
+use std::sync::Arc;
+
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
@@ -67,9 +69,6 @@ use crate::tls::Credentials;
 pub use assembly::detached_core;
 pub use features::aof::check_aof;
 pub use io::preflight::postpone_huge_pages;
-
-/// With `active-cores auto`, files of this size are loaded by all cores. These gather afterwards.
-const PARALLEL_LOAD_MIN_BYTES: u64 = 64 << 20;
 
 /// Code that runs on a thread beside the cores and uses the node as a client does.
 pub type Companion = Box<dyn FnOnce() + Send>;
@@ -175,10 +174,10 @@ fn run(
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),
     };
     setup.loads = plan.is_some();
-    setup.loads_much = plan.as_ref().is_some_and(|plan| plan.total_bytes >= PARALLEL_LOAD_MIN_BYTES);
+    setup.loaded_bytes = plan.as_ref().map_or(0, |plan| plan.total_bytes);
     first.append_only = append_only;
     prepared();
-    run_cores(&setup, first, plan.map(|plan| (plan, folder)), wakers, core_threads)
+    run_cores(&Arc::new(setup), first, plan.map(|plan| (plan, folder)), wakers, core_threads)
 }
 
 /// Makes a panic on any thread end the process. If a core panics, the data of its slots are lost, and the node must not
@@ -218,7 +217,7 @@ fn writers_count(config: &Config, cores_count: usize) -> usize {
 }
 
 fn run_cores(
-    setup: &NodeSetup,
+    setup: &Arc<NodeSetup>,
     mut first: FirstCoreSetup<KernelAcceptor>,
     load: Option<(Plan, Option<(Folder, usize)>)>,
     wakers: Wakers,

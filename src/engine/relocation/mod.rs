@@ -19,12 +19,13 @@
 //! A slot takes along its keys, and the clients that wait for them, watch them or cache them. Every core has all
 //! subscriptions, tracked prefixes and scripts anyway. Candidates for eviction stay, because they are looked up again.
 //!
-//! `scaling` decides how many cores are active, `clients` which clients move, and `balance` which single slots do.
+//! `scaling` decides how many cores are active, within their `room`, `clients` which clients move, and `balance` which single slots do.
 
 pub mod balance;
 pub mod clients;
 pub mod load;
 pub mod orders;
+pub mod room;
 pub mod scaling;
 
 use std::ops::Range;

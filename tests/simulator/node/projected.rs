@@ -149,6 +149,19 @@ fn under_a_quota_more_cores_than_cpus_are_given_up() {
 }
 
 #[test]
+fn no_core_becomes_active_without_room_for_it() {
+    let mut projection = start(machine(), "auto");
+    apply(&mut projection, heavy());
+    for (room_mib, most_count) in [(7, 1), (20, 3)] {
+        projection.set_system_bytes((room_mib << 20) + cores_count() as u64 * (512 << 10));
+        let active_cores =
+            (0..15).map(|_| projection.run(Duration::from_millis(100)).map(|_| projection.layout().active_cores));
+        let counts: Vec<usize> = active_cores.collect::<Result<_, _>>().unwrap();
+        assert_eq!(counts.iter().max(), Some(&most_count), "{counts:?}");
+    }
+}
+
+#[test]
 fn a_core_that_waits_for_its_cpu_counts_as_saturated() {
     let mut projection = start_with(2, Machine { cpus: 0.4, ..machine() }, "auto");
     apply(&mut projection, heavy());

@@ -94,6 +94,8 @@ pub struct Context<'a> {
     pub layout: Layout,
     /// The most cores that may be active: no more than the process has CPUs.
     pub cores_max: usize,
+    /// For how many active cores the node has memory. Only a saturated node asks.
+    pub cores_with_room: &'a dyn Fn() -> usize,
     /// Whether the number of cores with slots may change.
     pub may_move_slots: bool,
     /// By core.
@@ -327,7 +329,9 @@ impl Scaler {
         let Layout { active_cores, slot_cores } = cx.layout;
         let may_spread_slots =
             cx.may_move_slots && cx.now_ms >= self.slots_resume_ms && !load.needs_all_keys(ALL_KEYS_SHARE_MAX);
-        let is_at_limit = active_cores >= cx.cores_max;
+        let cores_max =
+            if active_cores < cx.cores_max { cx.cores_max.min((cx.cores_with_room)()) } else { cx.cores_max };
+        let is_at_limit = active_cores >= cores_max;
         if may_spread_slots && slot_cores < active_cores && (is_at_limit || load.most_in_commands >= FULL_OF_COMMANDS) {
             let layout = Layout { active_cores, slot_cores: active_cores };
             return Some(Step { layout, reason: "requests queue up for the slots" });
@@ -340,7 +344,7 @@ impl Scaler {
         let may_leap = !self.lessons.is_near_limit && load.clients_count >= 4.0 * active_cores as f64;
         let added_max = if may_leap { 3 * active_cores } else { active_cores };
         let added = self.idle_cpus.map_or(added_max, |idle| (idle.ceil() as usize).clamp(1, added_max));
-        let active_cores = cx.cores_max.min(active_cores + added);
+        let active_cores = cores_max.min(active_cores + added);
         let needs_slots = active_cores > 2 || load.in_commands >= COMMANDS_DOMINATE * load.busy;
         let slot_cores = if may_spread_slots && needs_slots { active_cores } else { slot_cores };
         let is_of_use = slot_cores > cx.layout.slot_cores || load.clients_count > 0.0;

@@ -58,6 +58,7 @@ impl World {
                 now_ms: self.now_ms,
                 layout: self.layout,
                 cores_max: self.cores_max,
+                cores_with_room: &|| usize::MAX,
                 may_move_slots: true,
                 cores: &vec![core; count],
                 idle_cpus: self.scaler.needs_idle_cpus().then_some(self.idle_cpus),

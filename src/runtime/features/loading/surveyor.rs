@@ -1,4 +1,4 @@
-//! The survey of a snapshot that a primary sends (`rdb::Survey`), on as many threads as the node has cores.
+//! The survey of a snapshot that a primary sends (`rdb::Survey`), on as many threads as cores may load it.
 
 use crate::persistence::rdb::{KeyHashes, RdbError, Survey};
 use crate::runtime::process::threads::Pool;

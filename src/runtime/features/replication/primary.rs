@@ -11,6 +11,7 @@ use crate::base::user_data;
 use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::view::SyncRole;
 use crate::config::DisklessLoad;
+use crate::engine::relocation::room::CoreRoom;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
 use crate::persistence::snapshots::machine::Outcome;
@@ -205,6 +206,8 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
     let config = &host.core().config;
     let node = host.node();
     let Some(upstream) = &node.replication.upstream else { return };
+    let room = CoreRoom::of_empty_node(host.core().memory.system_bytes, 0, host.core().facts.cores_count);
+    let cores_count = room.loading_cores_count(config, host.core().facts.usable_cores_count);
     let own_port = if config.tls_replication && config.tls_port != 0 { config.tls_port } else { config.port };
     let settings = LinkSettings {
         host: upstream.host.clone(),
@@ -230,7 +233,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
         checksum: config.rdbchecksum,
         version_check: config.rdb_version_check,
         limits: LoadLimits::of(config),
-        cores_count: host.core().facts.usable_cores_count,
+        cores_count,
         databases: u64::from(config.databases_count()),
     };
     match PrimaryAttempt::begin(settings, host.waker()) {

@@ -5,11 +5,13 @@ use super::relocation::gathering;
 use super::relocation::{self, can_move};
 use super::{Driver, Feature, Host};
 use crate::base::core_id::CoreId;
+use crate::base::{simulated, system_memory};
 use crate::config::ActiveCores;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
+use crate::engine::relocation::room::CoreRoom;
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
 use crate::engine::scheduler::{TimeSlice, Urgency};
@@ -288,9 +290,29 @@ fn fixed_layout(host: &impl Host) -> Option<Layout> {
 fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
     let core = host.core();
     let transfer = core.node.as_ref()?.replication.upstream.as_ref()?.transfer;
-    let is_large = transfer.total_bytes.max(transfer.read_bytes) >= LARGE_SNAPSHOT_BYTES;
+    let snapshot_bytes = transfer.total_bytes.max(transfer.read_bytes);
     let may_spread = !core.disk.loading && Layout::may_move_slots(&core.config);
-    (is_large && may_spread).then(|| gathering::limit(host, Layout::of(core.facts.usable_cores_count)))
+    (snapshot_bytes >= LARGE_SNAPSHOT_BYTES && may_spread).then(|| {
+        let count = core_room(core, snapshot_bytes).loading_cores_count(&core.config, core.facts.usable_cores_count);
+        // The room falls while the snapshot comes, and the layout must not follow each step of that.
+        gathering::limit(host, Layout::of(count.max(core.active_cores)))
+    })
+}
+
+fn core_room(core: &Core, coming_bytes: u64) -> CoreRoom {
+    CoreRoom {
+        system_bytes: core.memory.system_bytes,
+        available_bytes: room_bytes(core) as u64,
+        coming_bytes,
+        all_cores_count: core.facts.cores_count,
+    }
+}
+
+/// The memory that the container, or else the machine, has available now.
+fn room_bytes(core: &Core) -> usize {
+    // Simulated nodes share one process, whose size tells nothing about them.
+    let resident_bytes = if simulated::must_repeat() { None } else { system_memory::anonymous_bytes() };
+    core.memory.system_bytes.saturating_sub(resident_bytes.unwrap_or(0)) as usize
 }
 
 /// All cores have answered. Orders what follows from the period.
@@ -314,6 +336,7 @@ fn decide(host: &mut impl Host) {
                 now_ms,
                 layout,
                 cores_max,
+                cores_with_room: &|| core_room(core, 0).cores_count(&core.config),
                 may_move_slots: Layout::may_move_slots(&core.config) && !is_gathered,
                 cores: &cores,
                 idle_cpus: own.idle_cpus.measure(is_of_interest),

@@ -413,7 +413,7 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     }
     let unwritten_bytes = machine(host).unwritten_bytes();
     let core = host.core_mut();
-    let window_bytes = (WINDOW_BYTES * 2 * core.facts.cores_count) as u64;
+    let window_bytes = (WINDOW_BYTES * 2 * core.owners.cores_count()) as u64;
     let ahead_bytes = unwritten_bytes.saturating_sub(window_bytes) + core.ledger.held_bytes();
     if ahead_bytes == 0 || core.config.maxmemory.bytes == 0 {
         return 0;

@@ -127,6 +127,11 @@ impl Projection {
         })
     }
 
+    /// Lets the primary act as if its machine had so much memory.
+    pub fn set_system_bytes(&mut self, bytes: u64) {
+        self.computers[0].node.set_system_bytes(bytes);
+    }
+
     pub fn machine(&self) -> Machine {
         self.machine
     }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::announced::ClientKind;
 use crate::base::core_id::CoreId;
+use crate::base::immutable::Immutable;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 
 /// Slots per stripe of the default table: any contiguous range that a cluster assigns is balanced over the cores,
@@ -26,12 +27,14 @@ pub fn owning_cores(cores_count: usize) -> Range<usize> {
 ///
 /// Each slot has a *home* among all cores. While the slots are spread over the first `n` cores, the owner is the home
 /// modulo `n`. If that is not one of the [`owning_cores`], the slot's number chooses among these, so all get equal shares.
-#[derive(Clone, PartialEq, Eq)]
+///
+/// Clones share the tables until one of them changes, so all cores together need them once.
+#[derive(Clone)]
 pub struct SlotOwners {
-    home: Box<[CoreId; SLOTS_COUNT]>,
-    owner: Box<[CoreId; SLOTS_COUNT]>,
+    home: Immutable<[CoreId; SLOTS_COUNT]>,
+    owner: Immutable<[CoreId; SLOTS_COUNT]>,
     /// The slots that [`SlotOwners::set_home`] has put on core 0. They stay there among any number of cores.
-    kept_on_first: Box<SlotSet>,
+    kept_on_first: Immutable<SlotSet>,
     cores_count: usize,
     /// The most cores that the slots can be spread over.
     cores_max: usize,
@@ -40,11 +43,11 @@ pub struct SlotOwners {
 impl SlotOwners {
     /// Stripes of homes dealt round-robin over the cores.
     pub fn striped(cores_count: usize) -> SlotOwners {
-        let mut home = Box::new([CoreId::FIRST; SLOTS_COUNT]);
-        for (stripe, core) in home.chunks_mut(STRIPE_SLOTS).zip((0..cores_count).cycle()) {
+        let mut home = Immutable::new([CoreId::FIRST; SLOTS_COUNT]);
+        for (stripe, core) in home.make_mut().chunks_mut(STRIPE_SLOTS).zip((0..cores_count).cycle()) {
             stripe.fill(CoreId::new(core));
         }
-        let kept_on_first = Box::default();
+        let kept_on_first = Immutable::default();
         let mut owners = SlotOwners { owner: home.clone(), home, kept_on_first, cores_count, cores_max: cores_count };
         owners.spread_over(cores_count);
         owners
@@ -70,7 +73,7 @@ impl SlotOwners {
 
     /// The owner of each slot.
     pub fn table(&self) -> Box<[CoreId; SLOTS_COUNT]> {
-        self.owner.clone()
+        Box::new(*self.owner)
     }
 
     /// The slot's home. Rules that clients can notice go by it, because it does not depend on the load.
@@ -100,26 +103,29 @@ impl SlotOwners {
     pub fn spread_over(&mut self, cores_count: usize) {
         self.cores_count = cores_count;
         let by_home: [CoreId; CoreId::COUNT_MAX] = std::array::from_fn(|home| CoreId::new(home % cores_count));
-        Slot::all().for_each(|slot| self.place(slot, by_home[self.home(slot).index()]));
+        let mut owner = Immutable::new([CoreId::FIRST; SLOTS_COUNT]);
+        for (slot, core) in Slot::all().zip(owner.make_mut()) {
+            *core = self.place(slot, by_home[self.home(slot).index()]);
+        }
+        self.owner = owner;
     }
 
     /// Gives a slot another home. With core 0, that core owns it from now on.
     pub fn set_home(&mut self, slot: Slot, home: CoreId) {
-        self.home[slot.index()] = home;
+        self.home.make_mut()[slot.index()] = home;
         match home {
-            CoreId::FIRST => self.kept_on_first.insert(slot),
-            _ => self.kept_on_first.remove(slot),
+            CoreId::FIRST => self.kept_on_first.make_mut().insert(slot),
+            _ => self.kept_on_first.make_mut().remove(slot),
         };
-        self.place(slot, CoreId::new(home.index() % self.cores_count));
+        self.owner.make_mut()[slot.index()] = self.place(slot, CoreId::new(home.index() % self.cores_count));
     }
 
-    /// Gives a slot to this core, or to another if this one gets no slots.
+    /// The owner of a slot: this core, or another if this one gets no slots.
     #[inline]
-    fn place(&mut self, slot: Slot, core: CoreId) {
+    fn place(&self, slot: Slot, core: CoreId) -> CoreId {
         let owning = owning_cores(self.cores_count);
         let is_dealt = core.index() < owning.start && !self.kept_on_first.contains(slot);
-        self.owner[slot.index()] =
-            if is_dealt { CoreId::new(owning.start + slot.index() % owning.len()) } else { core };
+        if is_dealt { CoreId::new(owning.start + slot.index() % owning.len()) } else { core }
     }
 }
 
@@ -223,8 +229,9 @@ pub struct ClusterView {
     pub group: GroupRole,
     /// The open slots are those of this node's primary.
     pub(super) is_replica: bool,
-    /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
-    nodes: Box<[ViewNode; SLOTS_COUNT]>,
+    /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain. Clones
+    /// share it until one of them changes.
+    nodes: Immutable<[ViewNode; SLOTS_COUNT]>,
     open: BTreeMap<Slot, OpenSlot>,
     /// `ip:port` of each node in the view, and of each core with a port of its own; this node is entry 0.
     addresses: Vec<Address>,
@@ -237,7 +244,7 @@ impl ClusterView {
     pub fn disabled() -> ClusterView {
         let mut view = ClusterView::unassigned("".into());
         (view.enabled, view.ok) = (false, true);
-        view.nodes.fill(ViewNode::MYSELF);
+        view.nodes.make_mut().fill(ViewNode::MYSELF);
         view
     }
 
@@ -252,11 +259,16 @@ impl ClusterView {
             sync: SyncRole::Off,
             group: GroupRole::Outside,
             is_replica: false,
-            nodes: Box::new([ViewNode::NOBODY; SLOTS_COUNT]),
+            nodes: Immutable::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),
             addresses: vec![address],
             primary: Vec::new(),
         }
+    }
+
+    /// Keeps the memory that this view shares with its clones.
+    pub fn shared_part(&self) -> Immutable<[ViewNode; SLOTS_COUNT]> {
+        self.nodes.clone()
     }
 
     /// Another node, reachable at `address`. At most as many as there are slots, twice.
@@ -270,7 +282,7 @@ impl ClusterView {
     /// Says whose a slot is.
     pub fn assign(&mut self, slot: Slot, owner: ViewNode) {
         assert!(!self.open.contains_key(&slot), "slots are assigned before they are opened");
-        self.nodes[slot.index()] = owner;
+        self.nodes.make_mut()[slot.index()] = owner;
     }
 
     /// Says that nobody serves a slot for the time being.
@@ -282,7 +294,7 @@ impl ClusterView {
     /// Lets this node serve nothing for a moment, in which it is decided whether it gives up its slots.
     pub fn close(&mut self) {
         self.is_closed = true;
-        self.nodes.fill(ViewNode::NOBODY);
+        self.nodes.make_mut().fill(ViewNode::NOBODY);
         self.open.clear();
     }
 
@@ -291,7 +303,8 @@ impl ClusterView {
         assert!(self.open.is_empty(), "slots are assigned before they are opened");
         let name = |owner: &u16| names.get(usize::from(*owner)).copied().flatten().unwrap_or(ViewNode::NOBODY);
         // Neighbours mostly have the same owner.
-        for (nodes, owners) in self.nodes.as_chunks_mut::<64>().0.iter_mut().zip(owners.as_chunks::<64>().0) {
+        for (nodes, owners) in self.nodes.make_mut().as_chunks_mut::<64>().0.iter_mut().zip(owners.as_chunks::<64>().0)
+        {
             match *owners == [owners[0]; 64] {
                 true => nodes.fill(name(&owners[0])),
                 false => *nodes = owners.each_ref().map(name),
@@ -315,7 +328,7 @@ impl ClusterView {
     }
 
     fn opened(&mut self, slot: Slot) -> &mut OpenSlot {
-        let owner = std::mem::replace(&mut self.nodes[slot.index()], ViewNode::OPEN);
+        let owner = std::mem::replace(&mut self.nodes.make_mut()[slot.index()], ViewNode::OPEN);
         self.open.entry(slot).or_insert(OpenSlot { owner, migrating_to: None, is_importing: false })
     }
 

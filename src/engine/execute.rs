@@ -208,11 +208,11 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
         return;
     }
     let mark = output.mark();
-    let failed_before = core.stats.commands[call.command.index()].failed;
+    let failed_before = core.stats.of(call.command).failed;
     core.keyspace.expires_nothing = true;
     timed(core, call, 0, output, true, |cx| handle(cx, call));
     core.keyspace.expires_nothing = core.hides_data();
-    if core.stats.commands[call.command.index()].failed != failed_before {
+    if core.stats.of(call.command).failed != failed_before {
         end_import(core, call);
     }
     output.truncate_to(mark);
@@ -304,7 +304,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
 /// Replies with an error to a request that has not run, and counts it as `rejected` for its command.
 pub fn refuse(core: &mut Core, command: Option<CommandId>, error: &CommandError, output: &mut ReplyBuffer) {
     if let Some(command) = command {
-        core.stats.commands[command.index()].rejected += 1;
+        core.stats.of(command).rejected += 1;
     }
     write_error(core, error, false, output);
 }

@@ -195,7 +195,7 @@ pub fn run_slice(core: &mut Core) {
     });
     let reply = Box::new(result.unwrap_or_else(|error| {
         let mut reply = ReplyBuffer::new();
-        core.stats.commands[running.command.index()].failed += 1;
+        core.stats.of(running.command).failed += 1;
         core.stats.error(error.line());
         Reply::new(&mut reply, RespVersion::V2).error(error.line());
         reply

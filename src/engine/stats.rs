@@ -4,7 +4,7 @@ use super::accounts::log::Reason;
 use super::core::Core;
 use super::defragmentation::DefragStats;
 use super::durations::{Buckets, Durations};
-use super::table::CommandId;
+use super::table::{CommandId, table};
 use crate::base::guards::{Guard, GuardCounts};
 use crate::base::hash::HashMap;
 use crate::base::sorting::CompactSort;
@@ -42,7 +42,7 @@ impl CommandStats {
 /// Counters of one core, or of the node once merged.
 #[derive(Clone, Default)]
 pub struct CoreStats {
-    /// By `CommandId`.
+    /// By `CommandId`. Empty on a core that has always rested: see [`CoreStats::of`].
     pub commands: Vec<CommandStats>,
     pub commands_processed: u64,
     pub connections_received: u64,
@@ -158,8 +158,8 @@ impl StatsBackup {
     }
 
     /// Must precede each call of a command.
-    pub fn save_command(&mut self, stats: &CoreStats, command: CommandId) {
-        let CommandStats { calls, rejected, failed, .. } = stats.commands[command.index()];
+    pub fn save_command(&mut self, stats: &mut CoreStats, command: CommandId) {
+        let CommandStats { calls, rejected, failed, .. } = *stats.of(command);
         if self.commands.iter().all(|(saved, _)| saved.index() != command.index()) {
             self.commands.push((command, [calls, rejected, failed]));
         }
@@ -175,7 +175,7 @@ impl StatsBackup {
         stats.commands_processed = self.commands_processed;
         stats.access_denied = self.access_denied;
         for (command, counts) in self.commands.drain(..) {
-            let counted = &mut stats.commands[command.index()];
+            let counted = stats.of(command);
             [counted.calls, counted.rejected, counted.failed] = counts;
         }
         if let Some(errors) = self.errors.take() {
@@ -314,12 +314,27 @@ impl CoreStats {
         CoreStats { commands: vec![CommandStats::default(); commands_count], ..CoreStats::default() }
     }
 
+    /// The counters of a command. Those of all commands are allocated when the first are needed.
+    #[inline(always)]
+    pub fn of(&mut self, command: CommandId) -> &mut CommandStats {
+        if command.index() >= self.commands.len() {
+            self.add_commands(table().len());
+        }
+        &mut self.commands[command.index()]
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn add_commands(&mut self, commands_count: usize) {
+        self.commands.resize_with(commands_count, CommandStats::default);
+    }
+
     /// Counts one finished call. `track` is latency-tracking.
     #[inline(always)]
     pub fn called(&mut self, command: CommandId, duration_ns: u64, failed: bool, track: bool) {
         self.commands_processed += 1;
         self.commands_ns += duration_ns;
-        let stats = &mut self.commands[command.index()];
+        let stats = self.of(command);
         stats.calls += 1;
         stats.duration_ns += duration_ns;
         stats.failed += failed as u64;
@@ -331,7 +346,7 @@ impl CoreStats {
     /// Adds to the time of a call that has been counted.
     pub fn add_time(&mut self, command: CommandId, duration_ns: u64) {
         self.commands_ns += duration_ns;
-        self.commands[command.index()].duration_ns += duration_ns;
+        self.of(command).duration_ns += duration_ns;
     }
 
     /// Counts an error reply under its code, the first word of its text.
@@ -369,6 +384,9 @@ impl CoreStats {
 
     /// Adds another core's counters to these.
     pub fn merge(&mut self, other: &CoreStats) {
+        if self.commands.len() < other.commands.len() {
+            self.add_commands(other.commands.len());
+        }
         for (ours, theirs) in self.commands.iter_mut().zip(&other.commands) {
             ours.merge(theirs);
         }

@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use slab::Slab;
 
@@ -64,6 +64,7 @@ pub struct NodeSetup {
     pub facts: NodeFacts,
     hash_seeds: [u64; 4],
     cluster: ClusterView,
+    owners: OnceLock<SlotOwners>,
     census: Arc<Census>,
     /// Whether data must be loaded first.
     pub loads: bool,
@@ -93,6 +94,7 @@ impl NodeSetup {
             facts,
             hash_seeds,
             cluster,
+            owners: OnceLock::new(),
             census,
             loads: false,
             loaded_bytes: 0,
@@ -116,8 +118,12 @@ impl NodeSetup {
         if loads_commands { Layout { slot_cores: 1, ..layout } } else { layout }
     }
 
-    /// The core that owns each slot at the start.
+    /// The core that owns each slot at the start. What the node loads must be known.
     pub fn slot_owners(&self) -> SlotOwners {
+        self.owners.get_or_init(|| self.first_owners()).clone()
+    }
+
+    fn first_owners(&self) -> SlotOwners {
         let mut owners = match self.config.core_ports && self.config.cluster_enabled {
             true => SlotOwners::for_core_ports(self.facts.cores_count),
             false => SlotOwners::striped(self.facts.cores_count),
@@ -264,6 +270,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     let databases = config.databases_count() as usize;
     let access = crate::engine::settings::access_policy(&config);
     let census = setup.census.clone();
+    let is_active = id.index() < setup.layout().active_cores;
     let mut core = Core {
         resting_figures: Box::new(move |working_count| Part::new(census.resting_figures(working_count))),
         id,
@@ -291,7 +298,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         order_time: None,
         nanos: NanoClock::new(),
         random,
-        stats: CoreStats::new(crate::engine::table::table().len()),
+        stats: CoreStats::new(if is_active { crate::engine::table::table().len() } else { 0 }),
         blocked: Default::default(),
         key_moves: Default::default(),
         long_reads: Default::default(),

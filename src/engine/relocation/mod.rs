@@ -105,6 +105,7 @@ pub struct Relocation {
 }
 
 /// What a relocation does to the slots.
+#[derive(Clone)]
 pub struct Transfers {
     /// The owners afterwards.
     pub owners: SlotOwners,

@@ -203,7 +203,7 @@ pub fn allows(core: &mut Core, command: CommandId, args: &Args<'_>) -> bool {
 #[inline]
 pub(super) fn note_command(core: &mut Core, command: CommandId) {
     if core.scripting.attempt.is_on() {
-        core.scripting.attempt.stats.save_command(&core.stats, command);
+        core.scripting.attempt.stats.save_command(&mut core.stats, command);
     }
 }
 

@@ -297,7 +297,7 @@ impl Run {
         match halt {
             Halt::Refused(text) => {
                 attempt::end_command(core);
-                core.stats.commands[command.index()].rejected += 1;
+                core.stats.of(command).rejected += 1;
                 Ok(refuse(core, text))
             }
             Halt::Undo => {

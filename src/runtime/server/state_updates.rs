@@ -152,7 +152,9 @@ impl CoreServer {
         let was_failing_over = self.core.replication.is_failing_over;
         let led_set = self.core.commits.is_on;
         let group_role = self.core.cluster.group;
+        let old_view = self.core.cluster.shared_part();
         self.core.apply(update);
+        self.mesh.drop_from(CoreId::FIRST, old_view);
         if led_set && !self.core.commits.is_on {
             self.with_held_output(|held| held.on_set_left());
         }

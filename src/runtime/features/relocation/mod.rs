@@ -15,6 +15,7 @@ use crate::base::core_id::CoreId;
 use crate::base::simulated;
 use crate::base::slot::SlotSet;
 use crate::cluster::migration::End;
+use crate::cluster::view::SlotOwners;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
@@ -39,7 +40,8 @@ pub enum RelocationMessage {
     },
     Refused(&'static str),
     // From core 0.
-    Prepare(u64, Relocation),
+    /// Core 0 works the transfers out, so that all cores share the new table of owners.
+    Prepare(u64, Relocation, Option<Transfers>),
     Park,
     Check,
     Apply,
@@ -69,6 +71,8 @@ pub struct RelocationDriver {
     parking: Parking,
     /// Core 0 only: the orders.
     orders: Orders<ReplyTarget>,
+    /// The owners before and after the last attempt. Core 0 has allocated their tables, and must be the one that frees them.
+    kept_owners: Option<Box<[SlotOwners; 2]>>,
 }
 
 impl Feature for RelocationDriver {
@@ -82,7 +86,7 @@ impl Feature for RelocationDriver {
                 step(host, |orders, cx| orders.on_parked(cx, number, has_any));
             }
             RelocationMessage::Refused(why) => state_mut(host).orders.on_refused(why),
-            RelocationMessage::Prepare(number, relocation) => prepare(host, number, relocation),
+            RelocationMessage::Prepare(number, relocation, transfers) => prepare(host, number, relocation, transfers),
             RelocationMessage::Park => parking::begin(host),
             RelocationMessage::Check => check(host),
             RelocationMessage::Apply => apply(host),
@@ -167,9 +171,8 @@ pub fn has_parked_clients(host: &impl Host) -> bool {
     state(host).parking.is_active()
 }
 
-fn prepare(host: &mut impl Host, number: u64, relocation: Relocation) {
+fn prepare(host: &mut impl Host, number: u64, relocation: Relocation, transfers: Option<Transfers>) {
     let core = host.core();
-    let transfers = relocation.transfers(core);
     let leaving = Box::new(transfers.as_ref().map_or_else(SlotSet::default, |transfers| transfers.leaving(core)));
     host.core_mut().keyspace.walk_first(&leaving);
     let attempt = Attempt { number, relocation, transfers, leaving, is_ready: false };
@@ -316,7 +319,11 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
         Action::Prepare(number) => {
             let mut relocation = state(host).orders.current().cloned().expect("an attempt has its order");
             relocation.layout = relocation.layout.map(|layout| gathering::limit(host, layout));
-            RelocationDriver::send_to_all(host, || RelocationMessage::Prepare(number, relocation.clone()));
+            let (core, own) = host.split::<RelocationDriver>();
+            let transfers = relocation.transfers(core);
+            own.kept_owners = transfers.as_ref().map(|new| Box::new([core.owners.clone(), new.owners.clone()]));
+            let message = || RelocationMessage::Prepare(number, relocation.clone(), transfers.clone());
+            RelocationDriver::send_to_all(host, message);
         }
         Action::Park(cores) => {
             cores.iter().for_each(|core| RelocationDriver::send(host, core, RelocationMessage::Park))

@@ -4,6 +4,8 @@ mod sweep;
 
 use std::time::Duration;
 
+use slotcore::runtime::process::allocator::measure;
+
 use super::memory::peak::allocations_in;
 use super::scaling::set_active;
 use super::script::TestNode;
@@ -111,6 +113,30 @@ fn cores_that_become_active_share_the_compiled_users() {
     set_active(&mut node, admin, 4);
     let each_bytes = (node.allocated_bytes() - before_bytes) / 100;
     assert!(each_bytes < PATTERN_BYTES as i64, "{each_bytes}");
+}
+
+#[test]
+fn a_resting_core_has_no_queues_to_the_other_resting_cores() {
+    let [among_few_bytes, among_many_bytes] = [16, 64].map(|cores_count| {
+        let (mut node, shared_bytes) = measure(|| TestNode::new(cores_count, "active-cores 1"));
+        node.advance(Duration::from_secs(5));
+        (shared_bytes + node.allocated_bytes()) / cores_count as i64
+    });
+    assert!(among_many_bytes < among_few_bytes + (24 << 10), "{among_many_bytes} for {among_few_bytes}");
+}
+
+#[test]
+fn resting_cores_share_the_tables_of_slots_also_after_these_have_changed() {
+    let [few_bytes, many_bytes] = [4, 24].map(|cores_count| {
+        let mut node = TestNode::new(cores_count, "cluster-enabled yes\nactive-cores 1");
+        let admin = node.client(0);
+        set_active(&mut node, admin, 2);
+        node.expect(admin, "CLUSTER DELSLOTS 1\nCLUSTER ADDSLOTS 1", &["+OK"; 2]);
+        node.advance(Duration::from_secs(5));
+        node.allocated_bytes()
+    });
+    let each_bytes = (many_bytes - few_bytes) / 20;
+    assert!(each_bytes < 32 << 10, "{each_bytes}");
 }
 
 /// The blocks that a node allocates while it goes from one active core to four, after it has got `line` for each number.

@@ -4,15 +4,20 @@
 at once. Each node has a cgroup with that limit if this user may make one, and the run fails if the kernel kills a node.
 The table shows the peak of the resident size, and how much of that is the program's own file, which the kernel can
 drop.
+
+With `--container-cpus`, the nodes see that many CPUs, as on a large host, and have the default `cores` and
+`active-cores`.
 """
 
 import argparse
 import itertools
+import pathlib
+import shlex
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from benchmark import programs
+from benchmark import load, programs
 from benchmark.memory import cgroup
 from benchmark.resp import request
 from benchmark.rounds import Report
@@ -37,6 +42,7 @@ TOP_TEN = "FT.AGGREGATE orders * GROUPBY 1 @user REDUCE COUNT 0 AS n SORTBY 2 @n
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("container")
     group.add_argument("--container-seconds", type=int, default=600, help="how long the loads last (default 600)")
+    group.add_argument("--container-cpus", type=int, help="CPUs to show to the nodes, in place of --cores")
 
 
 def copy_of(name: str, number: int) -> str:
@@ -84,12 +90,12 @@ def run_loads(server: Server, seconds: float) -> int:
     """Returns how many requests and pipelines were answered."""
     numbers, end = itertools.count(), time.monotonic() + seconds
 
-    def run(load: Callable[[int], bytes]) -> None:
+    def run(requests_of: Callable[[int], bytes]) -> None:
         with server.explained(), server.connect() as connection:
             while time.monotonic() < end:
-                connection.exchange(load(next(numbers)))
+                connection.exchange(requests_of(next(numbers)))
 
-    loads = [load for count, load in LOADS for _ in range(count)]
+    loads = [requests_of for count, requests_of in LOADS for _ in range(count)]
     with server.connect() as subscriber, ThreadPoolExecutor(len(loads)) as pool:
         subscriber.socket.sendall(request("SUBSCRIBE", *(f"user:{i}" for i in range(ORDERS_COUNT))))
         subscriber.receive_until(b":%d\r\n" % ORDERS_COUNT)
@@ -97,11 +103,20 @@ def run_loads(server: Server, seconds: float) -> int:
     return next(numbers)
 
 
+def templates(options: argparse.Namespace, slotcore: str) -> dict[int | str, str]:
+    """The command line of each row, by its active cores."""
+    if options.container_cpus is None:
+        return {count: f"{programs.with_all_cores_active(slotcore)} --cores {count}" for count in options.cores}
+    library = load.compiled(pathlib.Path(__file__).with_name("many_cpus.rs"), "--crate-type", "cdylib")
+    variables = f"LD_PRELOAD={shlex.quote(str(library))} SHOWN_CPUS={options.container_cpus}"
+    return {f"auto of {options.container_cpus}": f"env {variables} {slotcore} --cores auto"}
+
+
 def table(options: argparse.Namespace, slotcore: str) -> Report:
     titles = ("Active cores", "In a cgroup", "Peak, MiB", "Of the replica", "Program file", "Requests", "Rewrites")
     report: Report = ([titles], [])
-    for cores_count in options.cores:
-        template = f"{programs.with_all_cores_active(slotcore)} --cores {cores_count} {SETTINGS}"
+    for cores_count, words in templates(options, slotcore).items():
+        template = f"{words} {SETTINGS}"
         with (
             cgroup.limited(CONTAINER_BYTES) as in_first,
             cgroup.limited(CONTAINER_BYTES) as in_second,

@@ -10,6 +10,10 @@ use crate::config::Config;
 const CORE_BYTES: u64 = 8 << 20;
 /// What each core takes even while it rests, with the kernel's memory for its thread and its ring.
 const RESTING_CORE_BYTES: u64 = 512 << 10;
+/// What a container needs for the program, sockets and files on their way to the disk.
+const BASE_BYTES: u64 = 16 << 20;
+/// The requests of a full node need about this share of `maxmemory` beside its data.
+const WORK_PERCENT: u64 = 15;
 /// A load gets one core for so much of `maxmemory`. More would add their buffers and threads, and save only milliseconds.
 const LOADED_BYTES_PER_CORE: u64 = 16 << 20;
 
@@ -32,13 +36,13 @@ impl CoreRoom {
         CoreRoom { system_bytes, available_bytes: system_bytes, coming_bytes, all_cores_count }
     }
 
-    /// How many cores may be active, at least 1. What the data will grow to is no room.
+    /// How many cores may be active, at least 1. What the data and their work will grow to is no room.
     pub fn cores_count(self, config: &Config) -> usize {
         // A `maxmemory` that does not fit says nothing about the data to come.
         let fitting_bytes =
             Some(config.maxmemory.bytes).filter(|bytes| !is_maxmemory_unsafe(*bytes, self.system_bytes));
-        let data_bytes = self.coming_bytes.max(fitting_bytes.unwrap_or(0));
-        let taken_bytes = data_bytes.saturating_add(RESTING_CORE_BYTES * self.all_cores_count as u64);
+        let data_bytes = self.coming_bytes.max(fitting_bytes.map_or(0, |bytes| bytes + bytes / 100 * WORK_PERCENT));
+        let taken_bytes = data_bytes.saturating_add(BASE_BYTES + RESTING_CORE_BYTES * self.all_cores_count as u64);
         let room_bytes = self.available_bytes.min(self.system_bytes.saturating_sub(taken_bytes));
         1 + (room_bytes / CORE_BYTES) as usize
     }
@@ -72,14 +76,15 @@ mod tests {
 
     #[test]
     fn cores_leave_room_for_the_data_to_come_and_for_the_resting_cores() {
-        assert_eq!(counts(256, 250, 179, 0), (6, 6));
-        assert_eq!(counts(256, 250, 0, 200), (4, 4));
+        assert_eq!(counts(256, 250, 179, 0), (1, 1));
+        assert_eq!(counts(512, 500, 358, 0), (7, 7));
+        assert_eq!(counts(256, 250, 0, 200), (2, 2));
         assert_eq!(counts(256, 250, 0, 300), (1, 1));
     }
 
     #[test]
     fn a_full_container_has_room_for_one_core() {
-        assert_eq!(counts(256, 7, 179, 0), (1, 1));
+        assert_eq!(counts(512, 7, 358, 0), (1, 1));
     }
 
     #[test]

@@ -152,8 +152,9 @@ fn under_a_quota_more_cores_than_cpus_are_given_up() {
 fn no_core_becomes_active_without_room_for_it() {
     let mut projection = start(machine(), "auto");
     apply(&mut projection, heavy());
+    let taken_bytes = (16 << 20) + cores_count() as u64 * (512 << 10);
     for (room_mib, most_count) in [(7, 1), (20, 3)] {
-        projection.set_system_bytes((room_mib << 20) + cores_count() as u64 * (512 << 10));
+        projection.set_system_bytes(taken_bytes + (room_mib << 20));
         let active_cores =
             (0..15).map(|_| projection.run(Duration::from_millis(100)).map(|_| projection.layout().active_cores));
         let counts: Vec<usize> = active_cores.collect::<Result<_, _>>().unwrap();

@@ -7,6 +7,8 @@ use crate::engine::core::Core;
 
 /// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
 const KERNEL_BYTES: usize = 16 << 20;
+/// What the kernel takes for the thread and the ring of each core, active or not. A measurement includes it.
+const KERNEL_BYTES_PER_CORE: usize = 160 << 10;
 /// The resident size is measured at each tick if `maxmemory` is above this fraction of the container or machine.
 const TIGHT_DIVISOR: u64 = 4;
 
@@ -34,7 +36,8 @@ fn room_beside(core: &Core, allocated_bytes: usize) -> usize {
 /// The same if no other process used the container or the machine.
 #[inline]
 pub(super) fn unshared_room_beside(core: &Core, allocated_bytes: usize) -> usize {
-    let taken_bytes = KERNEL_BYTES + allocated_bytes + core.ledger.resident_waste_bytes();
+    let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * core.facts.cores_count;
+    let taken_bytes = kernel_bytes + allocated_bytes + core.ledger.resident_waste_bytes();
     (core.memory.system_bytes as usize).saturating_sub(taken_bytes)
 }
 

@@ -192,7 +192,7 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
 fn poll_connections(host: &mut impl FirstHost) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
-    let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
+    let windows_bytes = (host.core().owners.cores_count() * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
     let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
     let extra_bytes = if limit_bytes > 0 { TOLERATED_BYTES.min(limit_bytes / 4) } else { TOLERATED_BYTES };
     let (now_ms, tolerated_bytes) = (host.now_ms(), (windows_bytes + extra_bytes) as usize);

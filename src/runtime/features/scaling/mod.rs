@@ -5,10 +5,10 @@ use super::relocation::gathering;
 use super::relocation::{self, can_move};
 use super::{Driver, Feature, Host};
 use crate::base::core_id::CoreId;
-use crate::base::{simulated, system_memory};
 use crate::config::ActiveCores;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
+use crate::engine::memory_limit;
 use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::room::CoreRoom;
@@ -302,17 +302,10 @@ fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
 fn core_room(core: &Core, coming_bytes: u64) -> CoreRoom {
     CoreRoom {
         system_bytes: core.memory.system_bytes,
-        available_bytes: room_bytes(core) as u64,
+        available_bytes: memory_limit::room_bytes(core) as u64,
         coming_bytes,
         all_cores_count: core.facts.cores_count,
     }
-}
-
-/// The memory that the container, or else the machine, has available now.
-fn room_bytes(core: &Core) -> usize {
-    // Simulated nodes share one process, whose size tells nothing about them.
-    let resident_bytes = if simulated::must_repeat() { None } else { system_memory::anonymous_bytes() };
-    core.memory.system_bytes.saturating_sub(resident_bytes.unwrap_or(0)) as usize
 }
 
 /// All cores have answered. Orders what follows from the period.

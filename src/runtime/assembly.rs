@@ -105,11 +105,14 @@ impl NodeSetup {
 
     /// Which cores work at the start.
     fn layout(&self) -> Layout {
-        let room = CoreRoom::of_empty_node(self.system_bytes, self.loaded_bytes, self.facts.cores_count);
+        let room = |coming_bytes| CoreRoom::of_empty_node(self.system_bytes, coming_bytes, self.facts.cores_count);
         let loads_much = self.config.cluster_enabled && self.loaded_bytes >= PARALLEL_LOAD_MIN_BYTES;
         let active_cores = match Layout::may_move_slots(&self.config) {
-            false => room.cores_count(&self.config).min(self.facts.usable_cores_count),
-            true if loads_much => room.loading_cores_count(&self.config, self.facts.usable_cores_count),
+            // This choice lasts, and a file that is never rewritten says nothing about the size of its data.
+            false => room(0).cores_count(&self.config).min(self.facts.usable_cores_count),
+            true if loads_much => {
+                room(self.loaded_bytes).loading_cores_count(&self.config, self.facts.usable_cores_count)
+            }
             true => 1,
         };
         let layout = Layout::fixed(&self.config, self.facts.cores_count).unwrap_or(Layout::of(active_cores));

@@ -41,7 +41,8 @@ impl CoreRoom {
         // A `maxmemory` that does not fit says nothing about the data to come.
         let fitting_bytes =
             Some(config.maxmemory.bytes).filter(|bytes| !is_maxmemory_unsafe(*bytes, self.system_bytes));
-        let data_bytes = self.coming_bytes.max(fitting_bytes.map_or(0, |bytes| bytes + bytes / 100 * WORK_PERCENT));
+        // Files can be much larger than their data, which such a `maxmemory` has limited.
+        let data_bytes = fitting_bytes.map_or(self.coming_bytes, |bytes| bytes + bytes / 100 * WORK_PERCENT);
         let taken_bytes = data_bytes.saturating_add(BASE_BYTES + RESTING_CORE_BYTES * self.all_cores_count as u64);
         let room_bytes = self.available_bytes.min(self.system_bytes.saturating_sub(taken_bytes));
         1 + (room_bytes / CORE_BYTES) as usize
@@ -80,6 +81,11 @@ mod tests {
         assert_eq!(counts(512, 500, 358, 0), (7, 7));
         assert_eq!(counts(256, 250, 0, 200), (2, 2));
         assert_eq!(counts(256, 250, 0, 300), (1, 1));
+    }
+
+    #[test]
+    fn files_that_are_larger_than_maxmemory_take_no_more_room() {
+        assert_eq!(counts(1024, 1000, 64, 5000), (64, 64));
     }
 
     #[test]

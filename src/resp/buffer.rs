@@ -182,6 +182,13 @@ impl ReplyBuffer {
         });
     }
 
+    /// Raises the memory that the allowance leaves to at least so many bytes.
+    pub fn allow_memory(&mut self, bytes: usize) {
+        if let Limit::UpTo(end) = &mut self.limit {
+            end.memory_bytes = end.memory_bytes.max(self.length.saturating_add(bytes));
+        }
+    }
+
     /// An empty buffer that may grow as far as this one still may.
     pub fn with_same_allowance(&self) -> ReplyBuffer {
         let mut other = ReplyBuffer::new();

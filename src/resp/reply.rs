@@ -52,6 +52,11 @@ impl<'a> Reply<'a> {
         self.buffer.allocate();
     }
 
+    /// See [`ReplyBuffer::allow_memory`].
+    pub fn allow_memory(&mut self, bytes: usize) {
+        self.buffer.allow_memory(bytes);
+    }
+
     /// See [`ReplyBuffer::with_same_allowance`].
     pub fn new_buffer(&self) -> ReplyBuffer {
         self.buffer.with_same_allowance()

@@ -7,6 +7,7 @@ use crate::commands::data::collection_scan::{NamesOnly, parse_cursor};
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::memory_limit;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::keyspace::ScanCursor;
 use crate::resp::{Args, Reply, ReplyBuffer};
@@ -124,13 +125,30 @@ fn scan_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         Some(slot) => (scan.cursor.max(ScanCursor::before(slot)), slot.index() + 1),
         None => (scan.cursor, SLOTS_COUNT),
     };
+    let bytes_max = found_bytes_max(cx, scan.pattern);
     let next =
         cx.core.keyspace.scan_until(cx.caller.db as usize, cursor, end_slot, scan.count, &mut |slot, key, kind| {
-            if scan.wants(key, kind.type_name()) {
+            if found.bulks.len_bytes() <= bytes_max && scan.wants(key, kind.type_name()) {
                 found.push(slot, key);
             }
         });
+    if found.bulks.len_bytes() > bytes_max {
+        return Err(cx.core.memory.work.refusal());
+    }
     Ok(Part::new(ScanShare { found, next }))
+}
+
+/// The most bytes of names that this core may find. The other cores collect theirs at the same time, unless the pattern
+/// names a slot.
+#[inline]
+fn found_bytes_max(cx: &Context<'_>, pattern: Option<&[u8]>) -> usize {
+    let work = &cx.core.memory.work;
+    if !work.may_refuse(&cx.caller) {
+        return usize::MAX;
+    }
+    let cores_count = if pattern.and_then(slot_of_pattern).is_some() { 1 } else { cx.core.owners.cores_count() };
+    let bytes_max = work.request_bytes_max();
+    bytes_max.min(bytes_max.max(memory_limit::room_bytes(cx.core)) / cores_count)
 }
 
 /// The walk goes on at the lowest of the positions where cores stopped. Slots have one owner each, so whatever
@@ -156,7 +174,7 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let all = pattern == b"*";
     let mut found = Found::default();
     let work = &cx.core.memory.work;
-    let bytes_max = if work.may_refuse(&cx.caller) { work.request_bytes_max() } else { usize::MAX };
+    let bytes_max = found_bytes_max(cx, Some(pattern));
     let mut visit = |slot: Slot, key: &[u8]| {
         if found.bulks.len_bytes() <= bytes_max && (all || glob::matches(pattern, key, false)) {
             found.push(slot, key);
@@ -295,7 +313,7 @@ mod tests {
         }
         assert_eq!(found.keys_count(), 4);
         found.cut_at(9);
-        assert_eq!((found.keys_count(), found.bulks.as_slice()), (3, &b"$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n"[..]));
+        assert_eq!((found.keys_count(), &found.bulks.to_vec()[..]), (3, &b"$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n"[..]));
         found.cut_at(2);
         assert_eq!(found.keys_count(), 2);
         found.cut_at(0);

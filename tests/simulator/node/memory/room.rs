@@ -84,6 +84,28 @@ fn the_names_of_all_keys_take_their_memory_once() {
 }
 
 #[test]
+fn the_names_that_all_cores_collect_stay_within_the_limit_together() {
+    let fill = |cache: &mut Cache| cache.run_code("none", "each(function(i, m) redis.call('SET', m:rep(80), 1) end)");
+    let mut cache = default_cache(4, NO_ROOM_BYTES, fill);
+    for request in ["KEYS *", "SCAN 0 COUNT 9999"] {
+        assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
+        assert!(cache.peak_bytes - cache.limit_bytes < 20 * MIB, "{request}: {}", cache.peak_bytes);
+    }
+}
+
+#[test]
+fn copies_and_long_reads_get_the_room_however_many_cores_are_active() {
+    let mut cache = default_cache(8, 200 << 20, |cache| {
+        cache.run_code("array", "for i = 1, 24000 do r('ARINSERT', string.rep('x', 1000)) end");
+        cache.run_code("list", LONG_LIST);
+    });
+    for request in ["ARGETRANGE array 0 23999", "SORT_RO list ALPHA"] {
+        let reply = cache.last_reply(request);
+        assert!(reply.contains("xxxx"), "{request}: {reply}");
+    }
+}
+
+#[test]
 fn work_leaves_the_room_that_data_may_still_take() {
     let mut cache = default_cache(1, 100 << 20, |cache| cache.create("list"));
     cache.must(&format!("SADD set {}", "x".repeat(10_000)));

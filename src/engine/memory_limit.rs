@@ -32,7 +32,7 @@ mod work;
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{counted_bytes, publish, reserve_for_idle_work};
 pub use admission::{is_large_call, may_exceed};
-pub use available::{measure_waste, note_available, room_bytes};
+pub use available::{is_full_of_waste, measure_waste, note_available, room_bytes};
 pub use by_core::HeldMemory;
 pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TransitAge, clients_limit_bytes, limits_clients};
 pub use jobs::may_job_grow;

@@ -88,7 +88,7 @@ guards! {
         "Large requests and queries take turns, because memory for work is short.",
         "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";
     LargeUpload: "large_upload", Delays, "maxmemory-work", [],
-        "Large arguments do not fit together, and wait for the largest one.",
+        "Large arguments do not fit together, and wait for the largest one or for defragmentation.",
         "Add memory, raise a `maxmemory-work` that you have set, or send fewer at a time.";
     UnreadOutput: "unread_output", Delays, "maxmemory-work", [],
         "A client waits until it has read its replies, which take much of the memory for work.",

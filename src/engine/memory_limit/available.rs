@@ -41,6 +41,13 @@ pub(super) fn unshared_room_beside(core: &Core, allocated_bytes: usize) -> usize
     (core.memory.system_bytes as usize).saturating_sub(taken_bytes)
 }
 
+/// Whether waste has used up the room of the container or machine. Defragmentation will return it, but needs some time.
+pub fn is_full_of_waste(core: &Core) -> bool {
+    core.config.activedefrag
+        && core.ledger.resident_waste_bytes() >= KERNEL_BYTES
+        && unshared_room_beside(core, size(core.ledger.settle(core.allocated_bytes()))) == 0
+}
+
 /// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).
 pub fn note_available(core: &Core, available_bytes: u64, resident_bytes: u64) {
     // Allocated pages that were never touched are still part of what is available.

@@ -131,8 +131,6 @@ pub(super) struct Pressure {
     pub free_bytes: usize,
     pub level: Level,
     pub is_scarce: bool,
-    /// The bytes of slow clients are no part of the pool.
-    pub sets_slow_aside: bool,
     /// The node is congested, or memory is scarce.
     pub screens_requests: bool,
 }
@@ -157,7 +155,7 @@ impl Pressure {
         };
         let free_bytes = (pool_bytes - pool_bytes / 8).saturating_sub(used_bytes);
         let screens_requests = is_scarce || level == Level::Congested;
-        Pressure { paced_bytes, free_bytes, level, is_scarce, sets_slow_aside, screens_requests }
+        Pressure { paced_bytes, free_bytes, level, is_scarce, screens_requests }
     }
 }
 

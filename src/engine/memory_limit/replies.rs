@@ -91,7 +91,9 @@ fn claim(core: &mut Core, bytes: usize) -> Option<usize> {
     let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.active_cores);
     let wanted_bytes = bytes.saturating_mul(4).min(pool_bytes);
     let others_bytes = size(core.ledger.settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
-    Some(wanted_bytes.min(pool_bytes.saturating_sub(others_bytes))).filter(|granted_bytes| *granted_bytes > bytes)
+    let granted_bytes = wanted_bytes.min(pool_bytes.saturating_sub(others_bytes));
+    core.ledger.settle_claimed(granted_bytes as i64);
+    (granted_bytes > bytes).then_some(granted_bytes)
 }
 
 /// Handles a reply that has outgrown its allowance for good. For a limit of clients, its client is closed.

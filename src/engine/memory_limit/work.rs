@@ -44,21 +44,31 @@ const JOB_POLL_US_MAX: u64 = 20_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Uploads {
     pub arrived_bytes: u64,
-    /// Stands for the upload of which most has arrived. No two uploads have the same rank.
+    /// What their buffers take once they have doubled again.
+    pub buffer_bytes: u64,
+    /// Stands for the *largest* upload: by the power of two of what has arrived, and then the oldest client. By exact sizes,
+    /// uploads of the same speed would overtake each other with each receive, and all would go on.
     pub highest_rank: u64,
 }
 
 impl Uploads {
-    /// The upload of one client.
-    pub fn of(client_id: u64, arrived_bytes: usize) -> Uploads {
+    /// The upload of one client, which will have `total_bytes` in the end.
+    pub fn of(client_id: u64, arrived_bytes: usize, total_bytes: usize) -> Uploads {
         let arrived_bytes = arrived_bytes as u64;
-        Uploads { arrived_bytes, highest_rank: (arrived_bytes >> 10) << 32 | client_id & u64::from(u32::MAX) }
+        Uploads {
+            arrived_bytes,
+            buffer_bytes: (2 * arrived_bytes).min(total_bytes as u64),
+            highest_rank: u64::from((arrived_bytes + 1).ilog2()) << 56 | !client_id & (u64::MAX >> 8),
+        }
     }
 
     /// These and the others together.
     pub fn and(self, others: Uploads) -> Uploads {
-        let highest_rank = self.highest_rank.max(others.highest_rank);
-        Uploads { arrived_bytes: self.arrived_bytes + others.arrived_bytes, highest_rank }
+        Uploads {
+            arrived_bytes: self.arrived_bytes + others.arrived_bytes,
+            buffer_bytes: self.buffer_bytes + others.buffer_bytes,
+            highest_rank: self.highest_rank.max(others.highest_rank),
+        }
     }
 }
 
@@ -146,7 +156,7 @@ impl WorkBudget {
         self.base_bytes().max(self.spare_bytes() / 2)
     }
 
-    /// The same for work that all cores may begin at the same moment. A reply can claim more (`replies`).
+    /// What a read may take at first, while all cores may begin one. It can claim more (`replies`).
     #[inline]
     pub fn share_bytes(&self) -> usize {
         if self.is_on() { self.share_bytes } else { usize::MAX }
@@ -156,12 +166,6 @@ impl WorkBudget {
     #[inline]
     pub fn is_exceeded_by(&self, bytes: usize) -> bool {
         bytes > self.base_bytes() && (bytes > self.limit_bytes() || self.spare_bytes() == 0)
-    }
-
-    /// Whether slow clients leave enough room, so that nobody needs to wait for them.
-    #[inline]
-    pub fn sets_slow_aside(&self) -> bool {
-        self.pressure.sets_slow_aside
     }
 
     /// Whether all work, with that of slow clients, takes more than a quarter of what it may. The buffers of uploads may
@@ -179,7 +183,12 @@ impl WorkBudget {
             return true;
         }
         let all = ledger.uploads();
-        all.arrived_bytes as usize <= self.pressure.paced_bytes / 8 || own.highest_rank >= all.highest_rank
+        let (paced_bytes, arrived_bytes) = (self.pressure.paced_bytes, all.arrived_bytes as usize);
+        let others_bytes = all.buffer_bytes.saturating_sub(own.buffer_bytes) as usize;
+        let needed_bytes =
+            self.figures.used_bytes.saturating_sub(arrived_bytes) + others_bytes + total_bytes + total_bytes / 2;
+        let fits = !self.pressure.is_scarce && needed_bytes <= paced_bytes - paced_bytes / 8;
+        fits || arrived_bytes <= paced_bytes / 8 || own.highest_rank >= all.highest_rank
     }
 
     /// Whether the work takes more than half of its pool.
@@ -286,7 +295,7 @@ impl WorkBudget {
     /// A new copy of this size does not fit.
     #[inline]
     pub fn check(&self, bytes: usize) -> Result<(), CommandError> {
-        if bytes > self.share_bytes() { Err(self.refusal()) } else { Ok(()) }
+        if bytes > self.request_bytes_max() { Err(self.refusal()) } else { Ok(()) }
     }
 
     /// # Errors

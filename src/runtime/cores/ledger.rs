@@ -80,6 +80,7 @@ struct WorkWait {
     oldest_read: AtomicU64,
     /// Its [`Uploads`].
     uploaded_bytes: AtomicU64,
+    upload_buffer_bytes: AtomicU64,
     upload_rank: AtomicU64,
 }
 
@@ -230,12 +231,14 @@ impl Ledger for CoreLedger {
     fn enter_uploads(&self, own: Uploads) {
         let line = &self.line(self.id).work_wait;
         line.uploaded_bytes.store(own.arrived_bytes, Ordering::Relaxed);
+        line.upload_buffer_bytes.store(own.buffer_bytes, Ordering::Relaxed);
         line.upload_rank.store(own.highest_rank, Ordering::Relaxed);
     }
 
     fn uploads(&self) -> Uploads {
         let of_core = |line: &CoreLine| Uploads {
             arrived_bytes: line.work_wait.uploaded_bytes.load(Ordering::Relaxed),
+            buffer_bytes: line.work_wait.upload_buffer_bytes.load(Ordering::Relaxed),
             highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
         };
         self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)

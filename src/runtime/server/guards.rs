@@ -25,7 +25,7 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
         Until::WritesHaveRoom => core.stalls.lacks_room().then_some(Guard::Compression),
         Until::OutputIsRead => Some(Guard::UnreadOutput),
         Until::WorkHasRoom => Some(Guard::WorkMemory),
-        Until::UploadHasRoom => Some(Guard::LargeUpload),
+        Until::UploadHasRoom | Until::WasteHasShrunk => Some(Guard::LargeUpload),
         // `held_output` counts the output that waits for too long, and the budget for work counts the second one as a job.
         Until::OutputIsReleased
         | Until::KeysAreListed

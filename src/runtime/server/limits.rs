@@ -242,7 +242,8 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     }
 }
 
-/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in.
+/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in. Slows the
+/// upload down while waste fills the container.
 fn note_upload(server: &mut CoreServer, client: ClientRef) {
     let own = &server.core.clients[client.index as usize];
     if server.limits.has_budget && congestion::may_wait(own) {
@@ -250,8 +251,13 @@ fn note_upload(server: &mut CoreServer, client: ClientRef) {
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
         let arrived_bytes = server.connections.at(client.index).input.parser.collected_bytes();
         // A large value that replaces small ones cannot use their pages, so the waste can grow much faster than ticks come.
-        if arrived_bytes / WASTE_STEP_BYTES != charged_bytes / WASTE_STEP_BYTES && !simulated::must_repeat() {
-            memory_limit::measure_waste(&server.core, system_memory::anonymous_bytes);
+        if charged_bytes > 0 && arrived_bytes / WASTE_STEP_BYTES > charged_bytes / WASTE_STEP_BYTES {
+            if !simulated::must_repeat() {
+                memory_limit::measure_waste(&server.core, system_memory::anonymous_bytes);
+            }
+            if memory_limit::is_full_of_waste(&server.core) {
+                server.waiting().begin(client, Until::WasteHasShrunk);
+            }
         }
         if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
             measure_work(server);

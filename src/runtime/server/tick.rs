@@ -37,7 +37,7 @@ impl CoreServer {
         self.offers.catch_up(&mut self.core.subscriptions);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.blocked.resume_put_off();
-        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
+        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved | Until::WasteHasShrunk));
         if self.core.debug.paused_tick {
             return;
         }

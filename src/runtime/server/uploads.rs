@@ -1,8 +1,7 @@
 //! Clients that are sending a large argument.
 //!
 //! An upload takes only the memory of the bytes that have arrived. While the uploads of the node do not fit together, those
-//! that do not fit wait for the largest one (`WorkBudget::admits_upload`). A slow upload takes no part in that while there is
-//! room for it, so it holds up nobody.
+//! that do not fit wait for the largest one (`WorkBudget::admits_upload`). An upload that fits waits for nobody.
 
 use super::connections::Connections;
 use super::waits::{Until, Waits};
@@ -38,9 +37,9 @@ impl Uploaders {
             let found = core.clients.get(client.index as usize).filter(|it| it.id == client.id && !it.is_gone());
             let connection = connections.get(client.index).filter(|connection| has_upload(connection));
             let Some((found, connection)) = found.zip(connection) else { return false };
-            // Nobody waits for a client that is slow, that cannot be closed, or that waits for something else.
-            let may_be_awaited = !(found.no_evict || is_set_aside(core, found));
-            if may_be_awaited && waits.get(client.id).is_none_or(|wait| wait.until == Until::UploadHasRoom) {
+            // Nobody waits for a client that cannot be closed, or that waits for something else.
+            let is_for_room = |until| matches!(until, Until::UploadHasRoom | Until::WasteHasShrunk);
+            if !found.no_evict && waits.get(client.id).is_none_or(|wait| is_for_room(wait.until)) {
                 own = own.and(upload_of(client.id, connection));
             }
             true
@@ -58,8 +57,7 @@ pub fn has_upload(connection: &Connection) -> bool {
 /// Whether a client of this core may send more of its request.
 pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> bool {
     connections.get(client.index).filter(|connection| has_upload(connection)).is_none_or(|connection| {
-        is_set_aside(core, &core.clients[client.index as usize])
-            || core.memory.work.admits_upload(&*core.ledger, upload_of(client.id, connection), total_bytes(connection))
+        core.memory.work.admits_upload(&*core.ledger, upload_of(client.id, connection), total_bytes(connection))
     })
 }
 
@@ -73,15 +71,11 @@ pub fn end_waits(core: &Core, connections: &Connections, waits: &mut Waits) {
 /// Whether this is the upload for which the others wait.
 pub fn is_largest(core: &Core, client: &Client, connection: &Connection) -> bool {
     let rank = || upload_of(client.id, connection).highest_rank;
-    has_upload(connection) && !is_set_aside(core, client) && rank() >= core.ledger.uploads().highest_rank
-}
-
-fn is_set_aside(core: &Core, client: &Client) -> bool {
-    client.charge.transit.slow_bytes > 0 && core.memory.work.sets_slow_aside()
+    has_upload(connection) && rank() >= core.ledger.uploads().highest_rank
 }
 
 fn upload_of(client_id: u64, connection: &Connection) -> Uploads {
-    Uploads::of(client_id, connection.input.parser.collected_bytes())
+    Uploads::of(client_id, connection.input.parser.collected_bytes(), total_bytes(connection))
 }
 
 /// About what the large arguments of the request that is arriving will take.

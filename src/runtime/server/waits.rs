@@ -63,6 +63,8 @@ pub enum Until {
     KeysAreListed,
     /// The client's large argument fits into the budget for work, or is the largest of the node.
     UploadHasRoom,
+    /// The next tick, so that defragmentation can return waste before more of a large argument arrives.
+    WasteHasShrunk,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,

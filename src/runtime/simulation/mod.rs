@@ -345,6 +345,11 @@ impl Node {
         self.cores[0].worker.server.core.ledger.enter_capacity(capacity_bytes as usize);
     }
 
+    /// Lets the node act as if so many bytes were resident although they are not allocated.
+    pub fn set_resident_waste_bytes(&mut self, bytes: usize) {
+        self.cores[0].worker.server.core.ledger.enter_resident_waste(bytes);
+    }
+
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.
     pub fn leftovers(&self) -> Vec<String> {
         let open = self.clients.iter().filter(|client| !sockets::with(client.socket, |socket| socket.is_closed));

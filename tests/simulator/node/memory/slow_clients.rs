@@ -81,9 +81,42 @@ fn a_large_upload_does_not_wait_for_a_larger_slow_one_if_both_fit() {
         let [slow, other] = cache.connect(2)[..] else { unreachable!() };
         cache.node.send_bytes(slow, &upload(8 * MIB)[..6 << 20]);
         cache.node.advance(Duration::from_secs(1));
-        cache.node.send_bytes(other, &upload(5 * MIB));
+        cache.node.send_bytes(other, &upload(3 * MIB));
         assert_eq!(cache.read(&[other], 1)[0].integer(), 0);
         cache.expect_that_nobody_has_waited();
+    }
+}
+
+#[test]
+fn slow_uploads_that_do_not_fit_together_take_turns() {
+    for mut cache in full_caches() {
+        let clients = cache.connect(6);
+        for part in upload(8 * MIB).chunks(200_000) {
+            clients.iter().for_each(|client| cache.node.send_bytes(*client, part));
+            cache.run();
+            cache.node.jump(Duration::from_millis(100));
+        }
+        cache.read(&clients, 1);
+        // The budget, and the largest upload with its copy. All six would take 48 MiB.
+        assert!(cache.peak_bytes - cache.limit_bytes < (16 + 8 + 4) * MIB, "{}", cache.peak_bytes);
+        assert_silent(Guard::WorkClose, &cache.guards());
+    }
+}
+
+#[test]
+fn an_upload_is_slowed_down_only_while_waste_fills_the_container() {
+    for mut cache in full_caches() {
+        let client = cache.connect(1)[0];
+        cache.must("CONFIG SET activedefrag yes");
+        cache.node.set_system_bytes(128 << 20);
+        cache.node.set_resident_waste_bytes(50 << 20);
+        cache.node.send_bytes(client, &upload(4 * MIB));
+        assert_eq!(cache.read(&[client], 1)[0].integer(), 0);
+        assert_silent(Guard::LargeUpload, &cache.guards());
+        cache.node.set_resident_waste_bytes(115 << 20);
+        cache.node.send_bytes(client, &upload(4 * MIB));
+        assert_eq!(cache.read(&[client], 1)[0].integer(), 0);
+        assert_acted(Guard::LargeUpload, &cache.guards());
     }
 }
 

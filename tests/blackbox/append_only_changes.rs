@@ -148,6 +148,16 @@ fn files_begin_without_a_tick() {
 }
 
 #[test]
+fn a_start_removes_the_manifest_that_a_killed_node_was_writing() {
+    let mut server = server("everysec", CLUSTER);
+    check(&mut connect(&server, CLUSTER), &[("SET a 1", "+OK"), ("WAITAOF 1 0 0", "[:1, :0]")]);
+    let unfinished = server.dir.join("appendonlydir/temp-appendonly.aof.manifest");
+    fs::write(&unfinished, "file appendonly").expect("a file");
+    check(&mut dies_and_starts(&mut server), &[("GET a", "'1'")]);
+    assert!(!unfinished.exists());
+}
+
+#[test]
 fn a_flush_at_any_moment_of_a_rewrite_leaves_files_without_the_old_keys() {
     let mut server = server("everysec", CLUSTER);
     let mut client = connect(&server, CLUSTER);

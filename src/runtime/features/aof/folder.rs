@@ -100,7 +100,7 @@ impl Folder {
         )?;
         folder.adopt_single_file()?;
         (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
-        folder.delete_unfinished_bases();
+        folder.delete_unfinished_files();
         Ok(folder)
     }
 
@@ -230,8 +230,9 @@ impl Folder {
         format!("temp-{what}-{}-{number}.{}.rdb", std::process::id(), self.file_name)
     }
 
-    /// Bases that a process was writing when it died, and what remained of files that it deleted.
-    fn delete_unfinished_bases(&self) {
+    /// Bases and the manifest that a process was writing when it died, and what remained of files that it deleted.
+    fn delete_unfinished_files(&self) {
+        let _ = fs::remove_file(temporary_manifest(&self.path, &self.manifest_name()));
         let Ok(files) = fs::read_dir(&self.path) else { return };
         let names = files.filter_map(|file| Some(file.ok()?.file_name()));
         for name in names.filter(|name| self.is_unfinished(name)) {
@@ -570,7 +571,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Takes a file's name away. What remains is called as what `delete_unfinished_bases` looks for.
+    /// Takes a file's name away. What remains is called as what `delete_unfinished_files` looks for.
     fn delete(&mut self, entry: &FileEntry) -> io::Result<()> {
         self.remains_count += 1;
         let remains = self.path.join(self.temporary_name("deleted", self.remains_count));
@@ -623,9 +624,13 @@ pub fn replace_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::R
 
 /// Writes what is to become the manifest of this name.
 fn write_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<PathBuf> {
-    let temporary = folder.join(format!("temp-{name}"));
+    let temporary = temporary_manifest(folder, name);
     create_synced(&temporary, &manifest.to_bytes())?;
     Ok(temporary)
+}
+
+fn temporary_manifest(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!("temp-{name}"))
 }
 
 /// Creates a file with these bytes, and syncs it. The caller must sync the folder.

@@ -72,7 +72,7 @@ fn what_remains_of_old_files_is_freed_by_whoever_has_time() {
     let sizes: Vec<u64> = remains.iter().map(|path| fs::metadata(path).unwrap().len()).collect();
     assert_eq!(sizes, old);
     // Whoever opens the folder after a crash removes them.
-    folder.delete_unfinished_bases();
+    folder.delete_unfinished_files();
     assert!(remains.iter().all(|path| !path.exists()) && folder.take_remains().is_empty());
     assert_eq!(state(&folder), (2, vec![3, 4], Some(2)));
     fs::remove_dir_all(&folder.path).unwrap();

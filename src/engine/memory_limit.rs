@@ -27,6 +27,7 @@ mod replies;
 mod room;
 mod shares;
 mod state;
+mod uploads;
 mod work;
 
 use account::{bytes_to_evict, excess_bytes};
@@ -44,8 +45,9 @@ pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 pub use state::{CoreMemory, MemoryFigures};
+pub use uploads::Uploads;
 pub use work::{
-    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, Uploads, WorkBudget, admit_large_request,
+    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_large_request,
     admit_waiting_request, budget_bytes, hard_limit_bytes, lua_limit_bytes, note_growth, pipeline_limit_bytes,
     unbudgeted_room_bytes, update_budget,
 };

@@ -91,7 +91,8 @@ fn writes_to_a_full_node_wait_only_if_compression_does_not_keep_up() {
         }
         let info = node.call(writer, "INFO memory").text();
         let bytes = |field| info.lines().find_map(|line| line.strip_prefix(field)).unwrap().parse::<u64>().unwrap();
-        let limit_bytes = bytes("used_memory:") - bytes("mem_not_counted_for_evict:");
+        // INFO and CONFIG SET allocate a little themselves. The first write takes the node above this limit.
+        let limit_bytes = bytes("used_memory:") + 20_000;
         node.expect(writer, &format!("CONFIG SET value-compression yes maxmemory {limit_bytes}"), &["+OK"]);
         is_packer_held.then(|| node.hold(1));
         // These values are too large to be compressed.

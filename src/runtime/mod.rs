@@ -51,6 +51,7 @@ use net::acceptor::KernelAcceptor;
 use net::listen;
 use process::{open_files, placement, priority, supervisor, threads};
 use server::message::Message;
+use server::worker::Worker;
 
 use crate::acl::Users;
 use crate::base::clock::Clock;
@@ -260,7 +261,7 @@ fn run_core(
     mesh: Mesh<Message>,
 ) -> Result<(), String> {
     let is_ready = first.is_some() && load.is_none();
-    let worker = assembly::assemble_core(id, backend, setup, mesh, first, load, Random::from_entropy());
+    let worker = boxed_worker(id, backend, setup, first, load, mesh);
     process::pages::release_stack();
     if is_ready {
         process::log_readiness(&setup.config);
@@ -275,6 +276,19 @@ fn run_core(
         Err(error) => return Err(format!("Core {} could not go on: {error}", id.index())),
     }
     Ok(())
+}
+
+/// Assembling a core moves large values around on the stack. In a frame of its own, they do not stay resident for ever.
+#[inline(never)]
+fn boxed_worker<B: Backend>(
+    id: CoreId,
+    backend: B,
+    setup: &NodeSetup,
+    first: Option<FirstCoreSetup<KernelAcceptor>>,
+    load: Option<(Inbox, KeyRules)>,
+    mesh: Mesh<Message>,
+) -> Box<Worker<B>> {
+    Box::new(assembly::assemble_core(id, backend, setup, mesh, first, load, Random::from_entropy()))
 }
 
 /// The address of this node's primary. nodes.conf decides, and `replicaof` only until a failover group has formed.

@@ -7,6 +7,7 @@ use releaser::Releaser;
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
+use crate::engine::memory_limit;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
@@ -243,7 +244,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     let resident_bytes = system_memory::anonymous_bytes()?;
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
-    let spare_bytes = core.memory.system_bytes.checked_sub(resident_bytes);
+    let spare_bytes = Some(memory_limit::room_bytes(core) as u64);
     Some(Reading { used_bytes, waste_bytes, spare_bytes, ..reading })
 }
 

@@ -64,6 +64,7 @@ use crate::cluster::view::ClusterView;
 use crate::config::{Config, Cores, Primary};
 use crate::engine::accounts;
 use crate::engine::memory_limit;
+use crate::engine::relocation::room::auto_cores_count;
 use crate::persistence::aof::orders::AppendFile;
 use crate::tls::Credentials;
 
@@ -97,7 +98,10 @@ pub fn start(
     placement::note_cores_cpus(&cpus);
     let cores_count = match config.cores {
         Cores::Count(count) => usize::from(count),
-        Cores::Auto => placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX),
+        Cores::Auto => {
+            let cpus_count = placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX);
+            auto_cores_count(cpus_count, system_memory::container_limit_bytes())
+        }
     };
     preflight::set_huge_pages(config.disable_thp);
     let signals = take_signals()?;

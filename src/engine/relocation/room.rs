@@ -17,6 +17,17 @@ const WORK_PERCENT: u64 = 15;
 /// A load gets one core for so much of `maxmemory`. More would add their buffers and threads, and save only milliseconds.
 const LOADED_BYTES_PER_CORE: u64 = 16 << 20;
 
+/// `cores auto` starts one core for so much of a container's limit, but always allows the smallest count.
+const CONTAINER_BYTES_PER_CORE: u64 = 16 << 20;
+const CONTAINER_CORES_MIN: usize = 8;
+
+/// How many cores `cores auto` starts on so many CPUs. A full container has no room to make more of them active, and even at
+/// rest they would take the memory that its requests need.
+pub fn auto_cores_count(cpus_count: usize, container_limit_bytes: Option<u64>) -> usize {
+    let fitting_count = |bytes: u64| ((bytes / CONTAINER_BYTES_PER_CORE) as usize).max(CONTAINER_CORES_MIN);
+    cpus_count.min(container_limit_bytes.map_or(usize::MAX, fitting_count))
+}
+
 /// The memory from which more cores would take theirs.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreRoom {
@@ -86,6 +97,13 @@ mod tests {
     #[test]
     fn files_that_are_larger_than_maxmemory_take_no_more_room() {
         assert_eq!(counts(1024, 1000, 64, 5000), (64, 64));
+    }
+
+    #[test]
+    fn only_a_small_container_has_fewer_cores_than_cpus() {
+        let limits = [None, Some(1024), Some(256), Some(64)];
+        assert_eq!(limits.map(|mib| auto_cores_count(64, mib.map(|mib| mib << 20))), [64, 64, 16, 8]);
+        assert_eq!(auto_cores_count(4, Some(64 << 20)), 4);
     }
 
     #[test]

@@ -265,13 +265,15 @@ fn run_core(
     mesh: Mesh<Message>,
 ) -> Result<(), String> {
     let is_ready = first.is_some() && load.is_none();
-    let worker = boxed_worker(id, backend, setup, first, load, mesh);
+    let mut worker = boxed_worker(id, backend, setup, first, load, mesh);
     process::pages::release_stack();
     if is_ready {
         process::log_readiness(&setup.config);
         supervisor::ready();
     }
-    match worker.run() {
+    let outcome = worker.run();
+    drop(worker);
+    match outcome {
         Ok(Some(options)) => {
             tracing::warn!("slotcore is now ready to exit, bye bye...");
             options.restart_after.into_iter().for_each(process::restart::request);

@@ -164,7 +164,7 @@ impl<B: Backend> Worker<B> {
     ///
     /// # Errors
     /// As [`Worker::step`].
-    pub fn run(mut self: Box<Self>) -> io::Result<Option<ShutdownOptions>> {
+    pub fn run(&mut self) -> io::Result<Option<ShutdownOptions>> {
         loop {
             if let Step::Stopped(options) = self.step()? {
                 return Ok(options);

@@ -10,6 +10,7 @@ from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
 from benchmark.memory import container, hit_rates, records
+from benchmark.replicas import compressed_link, new_replica
 from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
@@ -22,6 +23,8 @@ WITH_OPTIONS = (
     scaling,
     steps,
     full_load,
+    new_replica,
+    compressed_link,
     backup,
     hit_rates,
     container,
@@ -32,10 +35,10 @@ WITH_OPTIONS = (
     page,
 )
 # The measurements that have a column for `--before`.
-WITH_BEFORE = ("redis-benchmark", "file-cost", "six-nodes", "slow-disks", "shards", "mixes", "commands", "scaling")
+WITH_BEFORE = "redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica".split()
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
-POSITIVE += ["record_pipeline"]
+POSITIVE += "record_pipeline replica_mb link_rate replica_seconds replicated_mb".split()
 DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
 
@@ -71,7 +74,7 @@ def core_counts(text: str) -> list[int | str]:
 
 
 def make_parser() -> argparse.ArgumentParser:
-    listing = "".join(f"\n  {'*' if one.beside == PEERS else ' '} {one.name:<21}{one.help}" for one in TABLE)
+    listing = "".join(f"\n  {'*' if one.beside == PEERS else ' '} {one.name:<25}{one.help}" for one in TABLE)
     parser = argparse.ArgumentParser(
         description=DESCRIPTION + listing, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -9,7 +9,7 @@ from benchmark.cores import core_ports, curve, projection, scaling, slot_handove
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, cost, everysec, persistence
 from benchmark.memory import compressed_cache, compression, container, hit_rates, policy_model, resident, shapes, sizes
-from benchmark.replicas import group_port, replication, stream, sync_mode
+from benchmark.replicas import compressed_link, group_port, new_replica, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import parts as search
@@ -173,6 +173,10 @@ TABLE = (
                 lambda run: sync_mode.table(run.options, run.slotcore, run.peers)),
     Measurement("stream", "how many cores a saturated replica can fill", NOTHING,
                 lambda run: stream.table(run.options, run.slotcore)),
+    Measurement("new-replica", "a new replica behind a slow link, under writes (minutes a row; --replica-mb)", PEERS,
+                lambda run: new_replica.table(run.options, run.slotcore, run.peers)),
+    Measurement("replication-compression", "bytes on the link and CPU time with repl-compression", NOTHING,
+                lambda run: compressed_link.table(run.options, run.slotcore)),
     Measurement("metrics", "what a scrape each second costs, with 10,000 clients", NOTHING,
                 lambda run: metrics.table(run.options, run.slotcore)),
     Measurement("backup", "backup, restore and import of two million keys (--backup-keys)", REDIS,

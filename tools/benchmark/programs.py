@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--before",
         metavar="COMMIT|BINARY",
         help="an earlier slotcore, for one more column of redis-benchmark, file-cost, six-nodes, "
-        "slow-disks, shards, mixes, commands and scaling",
+        "slow-disks, shards, mixes, commands and scaling, or rows of new-replica",
     )
     group.add_argument("--redis", help="another command line for the baseline, with {port} and {dir}")
     group.add_argument(

@@ -14,6 +14,9 @@ use std::sync::atomic::{Ordering, compiler_fence};
 use memmap2::MmapMut;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
+/// No system has smaller pages.
+const PAGE_BYTES_MIN: usize = 4096;
+
 thread_local! {
     /// The mapping that this thread is changing. The handler takes it.
     static CHANGING: Cell<Option<*mut [u8]>> = const { Cell::new(None) };
@@ -32,7 +35,8 @@ impl FileMapping {
         let action = SigAction::new(SigHandler::SigAction(handle_bus_error), SaFlags::SA_ONSTACK, SigSet::empty());
         // SAFETY: the handler makes only system calls, and uses a thread-local that needs no initialisation.
         unsafe { sigaction(Signal::SIGBUS, &action) }?;
-        // SAFETY: the memory is only stored to, so nothing depends on what other processes do to the file.
+        // SAFETY: only `touch` reads the memory, and decides nothing by it. So nothing depends on what other processes do to
+        // the file.
         Ok(FileMapping { memory: unsafe { MmapMut::map_mut(file) }?, has_failed: false })
     }
 
@@ -49,19 +53,31 @@ impl FileMapping {
         (!self.has_failed).then_some(result)
     }
 
+    /// Takes the page faults that the next stores would take, and changes no byte. This can wait for the disk, and can fail
+    /// the mapping. Stores then take no fault until the kernel writes their page back.
+    pub fn touch(&mut self) {
+        self.change(|memory| {
+            for byte in memory.iter_mut().step_by(PAGE_BYTES_MIN).map(std::ptr::from_mut) {
+                // SAFETY: the pointer comes from a mutable reference.
+                unsafe { byte.write_volatile(byte.read_volatile()) };
+            }
+        });
+    }
+
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }
 }
 
 extern "C" fn handle_bus_error(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+    const RIGHTS: c_int = libc::PROT_READ | libc::PROT_WRITE;
     const FLAGS: c_int = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: the kernel passes a valid `info`. Only the mapping that this thread has borrowed is replaced, at the same
     // address and with the same length.
     unsafe {
         let address = (*info).si_addr().addr();
         if let Some(memory) = CHANGING.take().filter(|memory| address.wrapping_sub(memory.addr()) < memory.len())
-            && libc::mmap(memory.cast(), memory.len(), libc::PROT_WRITE, FLAGS, -1, 0) != libc::MAP_FAILED
+            && libc::mmap(memory.cast(), memory.len(), RIGHTS, FLAGS, -1, 0) != libc::MAP_FAILED
         {
             return;
         }
@@ -72,7 +88,38 @@ extern "C" fn handle_bus_error(signal: c_int, info: *mut libc::siginfo_t, _: *mu
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::resource::{UsageWho, getrusage};
+
     use super::*;
+
+    fn faults_of(work: impl FnOnce()) -> i64 {
+        let count =
+            || getrusage(UsageWho::RUSAGE_THREAD).map(|used| used.minor_page_faults() + used.major_page_faults());
+        let before = count().unwrap();
+        work();
+        count().unwrap() - before
+    }
+
+    #[test]
+    fn a_touch_changes_no_byte_and_spares_the_next_stores_their_faults() {
+        let path = std::env::temp_dir().join(format!("slotcore-touch-{}", std::process::id()));
+        let content = vec![7; 64 * PAGE_BYTES_MIN + 80];
+        std::fs::write(&path, &content).unwrap();
+        let file = File::options().read(true).write(true).open(&path).unwrap();
+        let mut mapping = FileMapping::new(&file).unwrap();
+        // Another program may have the kernel write the pages back at any moment, so not every round must succeed.
+        let spares_faults = |_| {
+            file.sync_data().unwrap();
+            mapping.touch();
+            assert_eq!(std::fs::read(&path).unwrap(), content);
+            faults_of(|| _ = mapping.change(|bytes| bytes.fill(7))) == 0
+        };
+        assert!((0..10).any(spares_faults));
+        file.set_len(0).unwrap();
+        mapping.touch();
+        assert!(mapping.has_failed());
+        std::fs::remove_file(path).unwrap();
+    }
 
     #[test]
     fn a_store_that_the_kernel_refuses_fails_the_mapping_and_not_the_process() {

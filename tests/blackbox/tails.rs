@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use crate::append_only::{LONG, server};
 use crate::cluster::nodes::wait_until_loaded;
@@ -14,6 +15,8 @@ use crate::support::client::encode;
 use crate::support::{Kind, Server, holds_within};
 
 const ACKNOWLEDGED: i64 = 1000;
+/// Each slow write of a busy machine keeps the node from its tail for 10 s.
+const OVER_SLOW_WRITES: Duration = Duration::from_secs(60);
 
 fn tails(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir.join("appendonlydir")).unwrap().map(|entry| entry.unwrap().path());
@@ -111,12 +114,14 @@ fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
     let mut count = 0;
     let mut write_while = |server: &Server, status: &str| {
         let mut client = server.connect();
+        let mut found = String::new();
         let has_changed = || {
             count += client.pipeline(&["INCR b"]).len();
-            client.info("aof_tail").unwrap() != status
+            found = client.info("aof_tail").unwrap();
+            found != status && found != "slow-disk"
         };
-        assert!(holds_within(LONG, has_changed));
-        client.info("aof_tail").unwrap()
+        assert!(holds_within(OVER_SLOW_WRITES, has_changed));
+        found
     };
     if write_while(&server, "idle") == "unsupported-file-system" {
         return assert!(tails(&server.dir).is_empty());
@@ -128,7 +133,9 @@ fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
     fs::remove_file(&tails(&server.dir)[0]).unwrap();
     let mut client = server.connect();
     client.must("BGREWRITEAOF");
-    assert!(holds_within(LONG, || client.must("INCR other").integer() > 0 && !tails(&server.dir).is_empty()));
+    assert!(
+        holds_within(OVER_SLOW_WRITES, || client.must("INCR other").integer() > 0 && !tails(&server.dir).is_empty())
+    );
     server.stop();
     assert!(tails(&server.dir).is_empty());
     server.restart();
@@ -140,4 +147,28 @@ fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
     server.restart();
     wait_until_loaded(&server);
     assert_eq!(server.connect().must("GET b").text(), count.to_string());
+}
+
+/// How many bytes of the server's tail are mapped and dirty. A store to them takes no page fault.
+fn writable_bytes(server: &Server) -> u64 {
+    let maps = fs::read_to_string(format!("/proc/{}/smaps", server.pid())).unwrap();
+    let fields =
+        maps.lines().skip_while(|line| !line.ends_with(".tail")).take_while(|line| !line.starts_with("VmFlags"));
+    let dirty = fields.filter_map(|line| line.split_once("_Dirty:")?.1.strip_suffix("kB"));
+    dirty.map(|kibibytes| kibibytes.trim().parse::<u64>().unwrap() << 10).sum()
+}
+
+#[test]
+fn all_pages_of_a_tail_become_writable_ahead_of_use_also_after_a_write_back() {
+    let server = server("everysec", &[]);
+    let mut client = server.connect();
+    for _ in 0..3 {
+        // These writes are too few to reach every page.
+        let is_writable = || {
+            client.must("INCR b");
+            client.info("aof_tail").unwrap() == "unsupported-file-system" || writable_bytes(&server) > 512 << 10
+        };
+        assert!(holds_within(OVER_SLOW_WRITES, is_writable));
+        tails(&server.dir).iter().for_each(|tail| File::open(tail).unwrap().sync_data().unwrap());
+    }
 }

@@ -50,6 +50,65 @@ fn a_reply_waits_for_no_write_until_the_disk_seems_hung_and_a_kill_loses_nothing
     });
 }
 
+/// Sends so many `INCR a`, with a pause after each.
+fn increment(node: &Node, count: u64, pause_ms: u64) {
+    let mut client = node.client();
+    for _ in 0..count {
+        client.ask("INCR a");
+        sleep_ms(pause_ms);
+    }
+}
+
+#[test]
+fn after_a_slow_write_the_tail_takes_nothing_until_the_disk_has_recovered() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        let is_answered_without_write = |hang_ms| {
+            increment(&node, 10, 1);
+            node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+            let is_answered = is_answered(&node, "INCR a");
+            sleep_ms(hang_ms);
+            node.host.set_disk(Disk::default());
+            is_answered
+        };
+        assert!(is_answered_without_write(400));
+        increment(&node, 100, 50);
+        assert_eq!(node.info("aof_tail"), "slow-disk");
+        assert!(!is_answered_without_write(0));
+        increment(&node, 120, 50);
+        assert_eq!(node.info("aof_tail"), "in-use");
+        // One try may meet a touch.
+        assert!(is_answered_without_write(0) || is_answered_without_write(0));
+        assert_silent(Guard::Disk, &node.guards());
+        increment(&node, 1, 0);
+        let acknowledged = node.ask("GET a").to_string();
+        node.kill();
+        restart(&node);
+        assert_eq!(node.ask("GET a").to_string(), acknowledged);
+    });
+}
+
+#[test]
+fn on_a_healthy_disk_the_tail_stays_in_use_and_a_kill_around_a_touch_loses_nothing() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        let mut acknowledged = 100;
+        for count in 0..6 {
+            // The last touch is too old after this pause.
+            sleep_ms(600);
+            increment(&node, count, 1);
+            assert_eq!(node.info("aof_tail"), "in-use");
+            node.must("INCR a");
+            acknowledged += count + 1;
+            node.kill();
+            restart(&node);
+            assert_eq!(node.ask("GET a").to_string(), format!("'{acknowledged}'"));
+            increment(&node, 20, 1);
+            acknowledged += 20;
+        }
+    });
+}
+
 #[test]
 fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
     simulate(2, |seed| {

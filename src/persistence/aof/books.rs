@@ -19,6 +19,8 @@ pub enum TailStatus {
     #[default]
     Idle,
     InUse,
+    /// A write was slow a short time ago.
+    SlowDisk,
     UnsupportedFileSystem,
     LowDiskSpace,
     Failed,
@@ -32,6 +34,7 @@ impl TailStatus {
             _ if config.appendfsync == AppendFsync::Always => "appendfsync-always",
             TailStatus::Idle => "idle",
             TailStatus::InUse => "in-use",
+            TailStatus::SlowDisk => "slow-disk",
             TailStatus::UnsupportedFileSystem => "unsupported-file-system",
             TailStatus::LowDiskSpace => "low-disk-space",
             TailStatus::Failed => "failed",

@@ -425,10 +425,11 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
         };
         let Some(operation) = recorder.next_operation(disk.can_link(), may_write) else { break };
         if let recorder::Operation::Write { file, offset, .. } = operation {
-            tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset });
+            tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset }, now_us);
         }
         if !matches!(operation, recorder::Operation::Write { then_sync: false, .. }) {
             *sync_begun_ns = core.nanos.now_ns();
+            tail.on_sync_begun(now_us);
         }
         // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
         if let Some(ended) = unsafe { disk.begin(backend, operation) } {
@@ -489,7 +490,10 @@ fn on_ended(host: &mut impl Host, ended: Ended) {
             tail.on_write_ended(result, core.clock.monotonic_us());
             recorder.wrote(result, &core.journal, &core.clock);
         }
-        Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
+        Ended::Sync(result) => {
+            tail.on_sync_ended();
+            recorder.synced(result, &core.journal, &core.clock);
+        }
     }
 }
 

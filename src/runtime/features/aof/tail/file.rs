@@ -29,7 +29,7 @@ pub struct TailFile {
 }
 
 impl TailFile {
-    /// Creates, fills and maps the file. This waits for the disk.
+    /// Creates, fills, maps and touches the file. This waits for the disk.
     ///
     /// # Errors
     /// `Unsupported` for a file system that was never tried, `StorageFull` if it has little room, or an error of the disk.
@@ -38,7 +38,8 @@ impl TailFile {
         let mapped = check_file_system(&file)
             .and_then(|()| file.write_all(&segments::empty_tail(SEGMENT_BYTES)))
             .and_then(|()| FileMapping::new(&file));
-        let mapping = mapped.inspect_err(|_| _ = fs::remove_file(&path))?;
+        let mut mapping = mapped.inspect_err(|_| _ = fs::remove_file(&path))?;
+        mapping.touch();
         Ok(TailFile { path, mapping, segments: Segments::default() })
     }
 
@@ -51,9 +52,20 @@ impl TailFile {
                 == Some(true)
     }
 
-    /// Notes that an append-only file is written up to here.
+    /// Notes that an append-only file is written up to here. This makes no store.
     pub fn note_written(&mut self, end: FileEnd) {
-        self.mapping.change(|tail| self.segments.note_written(tail, end));
+        self.segments.note_written(end);
+    }
+
+    /// See [`Segments::store_owed`].
+    pub fn store_owed(&mut self) {
+        self.mapping.change(|tail| self.segments.store_owed(tail));
+    }
+
+    /// Makes all pages writable, so that the next stores take no page fault. This can wait for the disk.
+    pub fn touch(&mut self) {
+        self.mapping.touch();
+        self.store_owed();
     }
 
     pub fn has_unwritten(&self) -> bool {

@@ -5,8 +5,14 @@
 //!
 //! The tail is only a short cut. Whenever it takes nothing, the replies wait for the write. `segments` has its format, `file`
 //! creates it, and `recovery` completes the append-only files from it after a crash.
+//!
+//! A page fault in a mapped file can wait for the disk, and would stop the core with its reads. The first store to a page
+//! faults, and so does the first one after the kernel has written the page back. So another thread takes these faults ahead of
+//! the core: it *touches* all pages, again and again while the tail is in use. The kernel gives no notice of a write-back, so
+//! the core still takes a few faults. That is why it makes no store unless the disk is fast (`pace`).
 
 mod file;
+mod pace;
 pub mod recovery;
 mod segments;
 
@@ -15,22 +21,23 @@ use std::io::{self, ErrorKind};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use self::file::TailFile;
+use self::pace::DiskPace;
 use crate::base::folder::reason;
 use crate::persistence::aof::books::TailStatus;
 use crate::persistence::aof::format::FileEnd;
 use crate::persistence::aof::recorder::Unwritten;
 use crate::runtime::features::disk::Job;
 
-/// The tail is used only for so long after a write has ended. A page fault on a hung disk would stop the core, and the
-/// node must notice that disk.
-const DISK_ALIVE_US: u64 = 100_000;
+/// The core uses the pages for so long after it has asked for a touch. For each touch, replies wait for about three writes.
+const TOUCH_LASTS_US: u64 = 500_000;
 /// After a failure, the next tail is created so much later.
 const RETRY_AFTER_US: u64 = 60_000_000;
 
 enum State {
     /// With the reason, and the monotonic microsecond from which a tail may be created.
     Absent(TailStatus, u64),
-    Creating(Receiver<io::Result<Box<TailFile>>>),
+    /// Another thread creates or touches the file, which has no unwritten bytes. With the status to show meanwhile.
+    Away(TailStatus, Receiver<io::Result<Box<TailFile>>>),
     Mapped(Box<TailFile>),
 }
 
@@ -40,7 +47,7 @@ impl Default for State {
     }
 }
 
-/// One core's tail. Its file is created when writes first follow each other closely.
+/// One core's tail. Its file is created when writes first follow each other closely. All times are monotonic microseconds.
 #[derive(Default)]
 pub struct Tail {
     state: State,
@@ -48,8 +55,9 @@ pub struct Tail {
     sequence: u64,
     /// Where the write under way begins.
     writing: Option<FileEnd>,
-    /// Monotonic microseconds.
-    alive_until_us: u64,
+    disk: DiskPace,
+    /// From then on, the pages must be touched again before a store.
+    touched_until_us: u64,
     /// Calls that wait for the disk, for another thread.
     jobs: Vec<Job>,
     was_warned: bool,
@@ -59,46 +67,57 @@ impl Tail {
     /// Copies the bytes that the file lacks. Returns true if a start after a kill would find them all.
     pub fn copy(&mut self, unwritten: &Unwritten<'_, File>, now_us: u64) -> bool {
         match &mut self.state {
-            _ if now_us >= self.alive_until_us => {}
-            State::Mapped(file) => return file.copy(unwritten),
+            _ if !self.disk.is_fast(now_us) => {}
+            State::Mapped(file) if now_us < self.touched_until_us => return file.copy(unwritten),
+            State::Mapped(file) if !file.has_unwritten() => self.touch(now_us),
             State::Absent(_, retry_us) if now_us >= *retry_us => {
                 let path = file::new_path(&unwritten.file.prefix, unwritten.file.sequence, now_us);
-                let (sender, created) = sync_channel(1);
-                self.jobs.push(Box::new(move || _ = sender.send(TailFile::create(path).map(Box::new))));
                 self.sequence = unwritten.file.sequence;
-                self.state = State::Creating(created);
+                self.send_away(TailStatus::Idle, now_us, move || TailFile::create(path).map(Box::new));
             }
-            State::Absent(..) | State::Creating(_) => {}
+            State::Absent(..) | State::Away(..) | State::Mapped(_) => {}
         }
         false
     }
 
     /// Notes that the backend begins a write at this place.
-    pub fn on_write_begun(&mut self, begin: FileEnd) {
+    pub fn on_write_begun(&mut self, begin: FileEnd, now_us: u64) {
         self.writing = Some(begin);
+        self.disk.on_write_begun(now_us);
     }
 
     /// Notes the end of that write. `result` is a number of bytes, or a negated error number.
     pub fn on_write_ended(&mut self, result: i32, now_us: u64) {
-        let Some(mut end) = self.writing.take().filter(|_| result > 0) else { return self.alive_until_us = 0 };
+        let Some(mut end) = self.writing.take().filter(|_| result > 0) else { return self.disk.on_write_failed() };
         end.length_bytes += result as u64;
-        self.alive_until_us = now_us + DISK_ALIVE_US;
+        self.disk.on_written(now_us);
         match &mut self.state {
             // Each file gets a new tail, so that a rewrite also replaces one that somebody has deleted.
             State::Mapped(_) if end.sequence > self.sequence => self.remove(),
             State::Mapped(file) => {
                 file.note_written(end);
+                if self.disk.is_fast(now_us) {
+                    file.store_owed();
+                }
                 if file.has_failed() && !file.has_unwritten() {
                     self.give_up(&io::Error::other("the kernel has refused a store to it (SIGBUS)"), now_us);
                 }
             }
-            State::Creating(created) => match created.try_recv() {
+            State::Away(_, returned) => match returned.try_recv() {
                 Ok(Ok(file)) => self.state = State::Mapped(file),
                 Ok(Err(error)) => self.give_up(&error, now_us),
                 Err(_) => {}
             },
             State::Absent(..) => {}
         }
+    }
+
+    pub fn on_sync_begun(&mut self, now_us: u64) {
+        self.disk.on_sync_begun(now_us);
+    }
+
+    pub fn on_sync_ended(&mut self) {
+        self.disk.on_sync_ended();
     }
 
     /// Removes the file, unless it has bytes that are not written yet.
@@ -112,7 +131,7 @@ impl Tail {
     pub fn remove(&mut self) {
         match std::mem::take(&mut self.state) {
             State::Absent(..) => {}
-            State::Creating(created) => self.jobs.push(Box::new(move || drop(created))),
+            State::Away(_, returned) => self.jobs.push(Box::new(move || drop(returned))),
             State::Mapped(file) => self.jobs.push(Box::new(move || file.remove())),
         }
     }
@@ -124,11 +143,34 @@ impl Tail {
     }
 
     pub fn status(&self) -> TailStatus {
-        match self.state {
-            State::Absent(status, _) => status,
-            State::Creating(_) => TailStatus::Idle,
+        let status = match self.state {
+            State::Absent(status, _) | State::Away(status, _) => status,
             State::Mapped(_) => TailStatus::InUse,
-        }
+        };
+        if self.disk.was_slow() { status.max(TailStatus::SlowDisk) } else { status }
+    }
+
+    #[cold]
+    fn touch(&mut self, now_us: u64) {
+        let State::Mapped(mut file) = std::mem::take(&mut self.state) else { unreachable!("only a file is touched") };
+        self.send_away(TailStatus::InUse, now_us, move || {
+            file.touch();
+            Ok(file)
+        });
+    }
+
+    /// Lets another thread run `prepare`, which returns the file with all pages touched.
+    #[cold]
+    fn send_away(
+        &mut self,
+        status: TailStatus,
+        now_us: u64,
+        prepare: impl FnOnce() -> io::Result<Box<TailFile>> + Send + 'static,
+    ) {
+        let (sender, returned) = sync_channel(1);
+        self.jobs.push(Box::new(move || _ = sender.send(prepare())));
+        self.state = State::Away(status, returned);
+        self.touched_until_us = now_us + TOUCH_LASTS_US;
     }
 
     #[cold]

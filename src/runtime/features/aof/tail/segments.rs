@@ -75,6 +75,8 @@ pub struct Segments {
     checksum: Checksum,
     /// The file has all bytes before this offset, which is at most `offsets.end`.
     written_offset: u64,
+    /// The tail has an earlier `written_offset`.
+    owes_written: bool,
     overlaps: bool,
 }
 
@@ -94,6 +96,7 @@ impl Segments {
         if unwritten.end - start > segment_bytes as u64 / 2 {
             return false;
         }
+        self.store_owed(tail);
         if !continues {
             *self = Segments { current: self.current, sequence, written_offset: start, ..Segments::default() };
             self.begin_segment(tail, start);
@@ -115,7 +118,7 @@ impl Segments {
     }
 
     /// Notes that a file is written up to here. A later file means that this one is whole, or needless.
-    pub fn note_written(&mut self, tail: &mut (impl Memory + ?Sized), end: FileEnd) {
+    pub fn note_written(&mut self, end: FileEnd) {
         let offset = match end.sequence.cmp(&self.sequence) {
             std::cmp::Ordering::Less => return,
             std::cmp::Ordering::Equal => end.length_bytes.min(self.offsets.end),
@@ -123,6 +126,15 @@ impl Segments {
         };
         if offset > self.written_offset {
             self.written_offset = offset;
+            self.owes_written = true;
+        }
+    }
+
+    /// Stores how far the file is written. Until then a start compares more bytes, and finds that the file has them.
+    #[inline]
+    pub fn store_owed(&mut self, tail: &mut (impl Memory + ?Sized)) {
+        if self.owes_written {
+            self.owes_written = false;
             self.overlaps = true;
             self.store_written(tail);
         }

@@ -71,7 +71,10 @@ impl World {
             0..5 => file.length = file.recorded.len().min(file.length + 4 * large),
             5..9 => {
                 file.confirmed = file.length;
-                self.segments.note_written(&mut self.states, FileEnd { sequence, length_bytes: file.length as u64 });
+                self.segments.note_written(FileEnd { sequence, length_bytes: file.length as u64 });
+                if kind != 5 {
+                    self.segments.store_owed(&mut self.states);
+                }
                 return file.confirmed;
             }
             _ => {
@@ -135,7 +138,8 @@ fn after_a_loss_of_power_a_tail_adds_nothing_or_exactly_what_came_next() {
 #[test]
 fn a_tail_adds_nothing_to_a_file_that_was_cut_replaced_or_continued() {
     for seed in 0..SEEDS_COUNT {
-        let world = World::run(seed);
+        let mut world = World::run(seed);
+        world.segments.store_owed(&mut world.states);
         let AppendedFile { recorded, length, confirmed, .. } = world.files.last().unwrap();
         let other: Vec<u8> = recorded.iter().map(|byte| !byte).collect();
         let continued = [&recorded[..*length], &other[*length..other.len().min(length + 2)]].concat();

@@ -165,6 +165,7 @@ fn run(
 ) -> Result<(), String> {
     let (config, cores_count) = (&setup.config, setup.facts.cores_count);
     let folder = if config.appendonly { Some(Folder::open(config)?) } else { None };
+    features::snapshots::leftovers::remove(config);
     let plan = folder.as_ref().map_or_else(|| Plan::snapshot(config), Plan::append_only)?;
     if config.appendonly {
         Plan::report_ignored_snapshot(config, plan.as_ref());

@@ -13,6 +13,7 @@ mod file;
 pub mod file_stream;
 pub mod flush;
 pub mod header;
+pub mod leftovers;
 mod output;
 pub mod sink;
 pub mod stream;

@@ -238,6 +238,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("aof-rewrite-cpulist", "of Redis 8.8 and Valkey 9.1"),
     ("bgsave-cpulist", "of Redis 8.8 and Valkey 9.1"),
     ("max-new-connections-per-cycle", "of Redis 8.8 and Valkey 9.1"),
+    ("repl-compression", "ours: whether the link between two slotcore nodes is compressed"),
     ("repl-throttle-writes", "ours: whether a slow replica slows the writers down"),
     ("replication-mode", "ours: whether a write is answered only when the in-sync replicas have it"),
     ("replica-modules", "ours: which module types the replicas of Redis and Valkey can hold"),

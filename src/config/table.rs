@@ -381,12 +381,13 @@ directives! {
     replication_mode: ReplicationMode = ReplicationMode::Async; "replication-mode", choice(), [], Now;
     replica_modules: ReplicaModules = ReplicaModules::Auto; "replica-modules", choice(), [], Now;
     repl_throttle_writes: bool = true; "repl-throttle-writes", YesNo, [], Now;
+    repl_compression: bool = false; "repl-compression", YesNo, [], Now;
     repl_diskless_sync: bool = true; "repl-diskless-sync", YesNo, [DEBUG], Now;
     /// Seconds.
     repl_diskless_sync_delay: u32 = 5; "repl-diskless-sync-delay", integer(0, INT), [], Now;
     repl_diskless_sync_max_replicas: u32 = 0; "repl-diskless-sync-max-replicas", integer(0, INT), [], Now;
     repl_diskless_load: DisklessLoad = DisklessLoad::Disabled; "repl-diskless-load", choice(), [DEBUG, DENY_LOADING], Now;
-    dual_channel_replication_enabled: bool = false; "dual-channel-replication-enabled", YesNo, [], Now;
+    dual_channel_replication_enabled: bool = true; "dual-channel-replication-enabled", YesNo, [], Now;
     repl_rdb_channel: bool = true; "repl-rdb-channel", YesNo, [], Now;
     replica_full_sync_buffer_limit: u64 = 0; "replica-full-sync-buffer-limit", memory(0, LONG), [], Now;
     propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore; "propagation-error-behavior", choice(), [], Now;

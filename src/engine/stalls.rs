@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | Pause | Whatever may change data or be replicated, at the gate. No key expires or is evicted | `ClientPause`, `Handover`, `CutOff`, `SlowCore` |
 //! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression` |
-//! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `Search` |
+//! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `SyncThrottle`, `Search` |
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
 //! | Large requests | Those with large replies or arguments (`runtime::server::congestion`) | `WorkMemory` |
 //!
@@ -19,8 +19,9 @@ use crate::keyspace::search;
 
 const NODE_PAUSES: GuardSet = GuardSet::NONE.with(Guard::Handover).with(Guard::CutOff).with(Guard::SlowCore);
 const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression);
+const THROTTLES: GuardSet = GuardSet::NONE.with(Guard::Replica).with(Guard::SyncThrottle);
 /// These concern only a core whose records go to core 0.
-const OF_RECORDS: GuardSet = GuardSet::NONE.with(Guard::Merge).with(Guard::Replica);
+const OF_RECORDS: GuardSet = THROTTLES.with(Guard::Merge);
 
 /// The stalls of one core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,6 +61,12 @@ impl Stalls {
     #[inline]
     pub fn lacks_room(&self) -> bool {
         self.lacks_room
+    }
+
+    /// Whether writes are limited for a replica.
+    #[inline]
+    pub fn is_throttled(&self) -> bool {
+        self.reported.has_any(THROTTLES)
     }
 
     /// Whether the merge or a replica may slow down a client whose records go to core 0.

@@ -64,13 +64,13 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
     verdict.add(Question::Promotion, of_disk);
     verdict.add(Question::Promotion, (!is_replica).then_some(Reason::Primary));
     verdict.add(Question::Promotion, node.is_shutting_down().then_some(Reason::ShuttingDown));
-    verdict.add(Question::Writes, node.replication.replicas.write_limit.rate.map(|_| Reason::SlowReplica));
+    verdict.add(Question::Writes, node.replication.replicas.write_limit.current.map(|_| Reason::SlowReplica));
 }
 
 /// Such a replica cannot know whether its primary has gone on without it, so it is never outdated.
 fn condition_without_cluster(core: &Core, upstream: &Upstream) -> Condition {
     match () {
-        () if core.hides_data() => Condition::Loading,
+        () if core.hides_data() || upstream.has_large_buffer => Condition::Loading,
         () if upstream.halt.is_some() => Condition::Halted,
         () if !upstream.resumes && !upstream.is_linked() => Condition::Missing,
         () if !upstream.has_synced => Condition::Unsynchronised,

@@ -71,11 +71,12 @@ impl ReplicationFigures {
         let line = |replica: &super::replicas::Replica| {
             let lag_s = if replica.state.is_online() { replica.lag_s(now) } else { 0 };
             format!(
-                "ip={},port={},state={},offset={},lag={lag_s}",
+                "ip={},port={},state={},offset={},lag={lag_s}{}",
                 replica.host,
                 replica.facts.port,
                 replica.state.name(),
                 replica.acked.unwrap_or(0),
+                if replica.facts.is_compressed { ",compression=zstd" } else { "" },
             )
         };
         ReplicationFigures {

@@ -7,6 +7,7 @@
 //! REPLCONF ip-address <address>               +OK, when one is announced
 //! REPLCONF capa eof capa psync2 capa slot-states capa field-expiry capa <module type> ...   +OK
 //! REPLCONF version 9.0.0                      +OK
+//! REPLCONF compression zstd                   +OK or an error, with `repl-compression yes`
 //! REPLCONF set-cluster-node-id <id>           +OK, in a cluster
 //! CLUSTER MYID                                $40 <id>, in a cluster
 //! PSYNC <id> <offset>                         +FULLRESYNC <id> <offset> | +CONTINUE [<id>] | an error
@@ -63,6 +64,8 @@ pub struct Introduction {
     /// Whether the snapshot may come over a `second_channel`: that of Redis, and that of Valkey.
     pub takes_rdb_channel: bool,
     pub takes_dual_channel: bool,
+    /// `repl-compression`.
+    pub wants_compression: bool,
 }
 
 impl Introduction {
@@ -103,6 +106,7 @@ enum Asked {
     Address,
     Abilities,
     Version,
+    Compression,
     NodeId,
     /// The line that says how long the id is.
     Identity,
@@ -116,11 +120,17 @@ pub struct Handshake {
     introduction: Introduction,
     /// What was sent and not answered.
     asked: VecDeque<Asked>,
+    is_compressed: bool,
 }
 
 impl Handshake {
     pub fn new(introduction: Introduction) -> Handshake {
-        Handshake { introduction, asked: VecDeque::new() }
+        Handshake { introduction, asked: VecDeque::new(), is_compressed: false }
+    }
+
+    /// Whether the primary has agreed to send its snapshot and its stream in `frames`.
+    pub fn is_compressed(&self) -> bool {
+        self.is_compressed
     }
 
     /// What to send first.
@@ -148,6 +158,8 @@ impl Handshake {
             Asked::Address => not_understood("ip-address", line),
             Asked::Abilities => not_understood("capa", line),
             Asked::Version => not_understood("version", line),
+            Asked::Compression if line == b"+OK" => self.is_compressed = true,
+            Asked::Compression => tracing::info!("The link to the master is not compressed: {}", shown(line)),
             Asked::NodeId => not_understood("set-cluster-node-id", line),
             Asked::Identity if line == b"$40" => self.asked.push_front(Asked::Id),
             Asked::Identity if line.ends_with(b"cluster support disabled") => {
@@ -203,6 +215,9 @@ impl Handshake {
         abilities.extend(ABILITIES.iter().copied().chain(super::modules::capabilities()));
         lines.push((Asked::Abilities, &abilities));
         lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
+        if self.introduction.wants_compression {
+            lines.push((Asked::Compression, &[b"REPLCONF", b"compression", b"zstd"]));
+        }
         let id_line = node_id.as_ref().map(|id| [&b"REPLCONF"[..], b"set-cluster-node-id", id.as_bytes()]);
         if let Some(id_line) = &id_line {
             lines.push((Asked::NodeId, id_line));

@@ -6,8 +6,10 @@
 //! - `history`: the names of what a node has written, by which a replica is recognised. `role`: when they change
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on. `screen`: what a replica must not get of them
-//! - `throttle`: how fast the node may write while a replica is behind. `sync_meter`: and during a full synchronisation
+//! - `throttle`: how fast the node may write while a replica is behind
+//! - `link_share`, `overflows`, `sync_throttle`: what keeps the stream from piling up during a full synchronisation
 //! - `handshake`, `second_channel`, `payload`: what a replica says to its primary, and the data that it gets
+//! - `frames`: a compressed link
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
 
@@ -15,18 +17,21 @@ pub mod chunks;
 pub mod divergence;
 pub mod failover;
 pub mod figures;
+pub mod frames;
 pub mod handshake;
 pub mod history;
 pub mod intake;
+pub mod link_share;
 pub mod log;
 pub mod machine;
 pub mod modules;
+pub mod overflows;
 pub mod payload;
 pub mod replicas;
 mod role;
 pub mod screen;
 pub mod second_channel;
 pub mod state;
-pub mod sync_meter;
+pub mod sync_throttle;
 pub mod throttle;
 pub mod upstream;

@@ -1,12 +1,14 @@
 //! The replicas of this node, as core 0 keeps them.
 //!
-//! A replica is a client of core 0 that has said PSYNC or SYNC. It waits for a snapshot, receives one, says that it
-//! has it, and reads the log from then on; or it reads the log at once where that still has what it misses. What it has is a place in
-//! the history, which it tells each second.
+//! A replica is a client of core 0 that has said PSYNC or SYNC. It reads the log at once if that still has what it misses.
+//! Otherwise it waits for a snapshot, receives it, and says that it has it. It reads the log from then on, or with a second
+//! connection from the snapshot point on. What it has is a place in the history, which it tells each second.
 
 use super::modules::PeerModules;
+use super::overflows::Overflows;
 use super::screen::ReplicaKind;
-use super::sync_meter::SyncMeter;
+use super::second_channel::{ChannelFacts, Protocol, SnapshotChannel};
+use super::sync_throttle::SyncThrottle;
 use super::throttle::{DrainMeter, WriteLimit};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
@@ -46,6 +48,9 @@ pub struct PeerFacts {
     /// This cluster node has several databases, and a node of the replica's kind has only database 0.
     pub lacks_databases: bool,
     pub modules: PeerModules,
+    pub channel: ChannelFacts,
+    /// It gets its snapshot and its stream in `frames`.
+    pub is_compressed: bool,
 }
 
 impl PeerFacts {
@@ -74,7 +79,7 @@ pub enum ReplicaState {
     Receives,
     /// The file is on its way to it alone.
     ReceivesFile,
-    /// All of the snapshot has been sent, and nothing may follow before it says that it has it.
+    /// All of the snapshot has been sent, and it has not said yet that it has it.
     HasSnapshot,
     /// It reads the log.
     Online,
@@ -123,8 +128,25 @@ pub struct Replica {
     /// When it last said so.
     pub heard: MonotonicMillis,
     pub drain: DrainMeter,
-    /// `None` unless its full synchronisation may slow writers down.
-    pub sync: Option<SyncMeter>,
+    pub sync: SyncPlan,
+}
+
+/// How a replica gets through its full synchronisation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SyncPlan {
+    pub channel: Option<SnapshotChannel>,
+    /// It reads the log before it has loaded its snapshot, and keeps those bytes itself.
+    pub reads_early: bool,
+    /// `None` unless its last attempt has overflowed.
+    pub throttle: Option<SyncThrottle>,
+}
+
+/// A replica that has been offered a second channel, and whose second connection has not come.
+pub struct Offer {
+    pub replica: Replica,
+    pub protocol: Protocol,
+    /// The first connection is gone. The offer stays for a time, because it shows that this replica cannot open another.
+    pub has_left: bool,
 }
 
 impl Replica {
@@ -146,6 +168,29 @@ impl Replica {
         }
     }
 
+    /// The connection over which it gets its snapshot.
+    pub fn snapshot_client(&self) -> ClientRef {
+        self.sync.channel.map_or(self.client, |channel| channel.client)
+    }
+
+    /// Whether it is sent the log now.
+    #[inline]
+    pub fn reads_log(&self) -> bool {
+        self.state == ReplicaState::Online || self.sync.reads_early
+    }
+
+    /// Whether the log is kept for it from `place` on. A backup wants no stream.
+    #[inline]
+    pub fn needs_log(&self) -> bool {
+        self.state != ReplicaState::WaitsForSnapshot && !self.facts.rdb_only
+    }
+
+    /// Whether it has not yet shown that it has loaded its snapshot.
+    #[inline]
+    pub fn is_synchronising(&self) -> bool {
+        self.state != ReplicaState::Online || self.acked.is_none()
+    }
+
     /// Seconds since it last said what it has.
     pub fn lag_s(&self, now: MonotonicMillis) -> i64 {
         (now.seconds() - self.heard.seconds()).max(0)
@@ -157,7 +202,7 @@ impl Replica {
         let is_silent = now.since(said) > timeout_s * 1000;
         match self.state {
             ReplicaState::Online => !self.is_old && self.lag_s(now) > timeout_s && is_silent,
-            ReplicaState::HasSnapshot => is_silent,
+            ReplicaState::HasSnapshot => self.lag_s(now) > timeout_s && is_silent,
             _ => false,
         }
     }
@@ -167,9 +212,10 @@ impl Replica {
         self.state.is_online() && place <= self.acked
     }
 
-    /// Whether writers are slowed down for it if need be, so that the soft output limit does not apply.
-    pub fn is_protected(&self, now: MonotonicMillis) -> bool {
-        self.drain.is_catching_up(now) || self.sync.is_some_and(|sync| sync.is_protected(now))
+    /// Whether only the hard output limit applies to it, because what waits is expected to shrink again.
+    pub fn is_spared_soft_limit(&self, config: &Config, now: MonotonicMillis) -> bool {
+        let has_hard_limit = config.client_output_buffer_limit.replica.hard_bytes > 0;
+        self.drain.is_catching_up(now) || self.is_synchronising() && has_hard_limit && config.repl_throttle_writes
     }
 
     /// Whether it counts for `min-replicas-to-write`.
@@ -213,6 +259,8 @@ pub struct Replicas {
     /// Since when there has been none.
     pub none_since: Option<MonotonicMillis>,
     pub syncs: SyncCounts,
+    pub offers: Vec<Offer>,
+    pub overflows: Overflows,
 }
 
 /// How replicas have synchronised, for INFO.
@@ -224,11 +272,18 @@ pub struct SyncCounts {
     /// What this node keeps of its primary's stream during its own full synchronisation, and the most that it has kept.
     pub buffered_bytes: u64,
     pub buffered_peak_bytes: u64,
+    /// The part of `buffered_bytes` that is on the disk.
+    pub spilled_bytes: u64,
 }
 
 impl SyncCounts {
-    pub fn note_buffered(&mut self, bytes: u64) {
-        self.buffered_bytes = bytes;
+    /// The part of `buffered_bytes` that is in memory.
+    pub fn memory_bytes(&self) -> u64 {
+        self.buffered_bytes - self.spilled_bytes
+    }
+
+    pub fn note_buffered(&mut self, bytes: u64, spilled_bytes: u64) {
+        (self.buffered_bytes, self.spilled_bytes) = (bytes, spilled_bytes);
         self.buffered_peak_bytes = self.buffered_peak_bytes.max(bytes);
     }
 }
@@ -252,6 +307,11 @@ impl Replicas {
 
     pub fn get_mut(&mut self, client_id: u64) -> Option<&mut Replica> {
         self.list.iter_mut().find(|replica| replica.client.id == client_id)
+    }
+
+    /// The replica that gets its snapshot over this connection.
+    pub fn by_snapshot_client(&mut self, client_id: u64) -> Option<&mut Replica> {
+        self.list.iter_mut().find(|replica| replica.snapshot_client().id == client_id)
     }
 
     pub fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = &Replica> {
@@ -282,6 +342,14 @@ impl Replicas {
         replica.state == ReplicaState::HasSnapshot
     }
 
+    /// A replica that has its snapshot asks for the stream, which it keeps until it has loaded that.
+    pub fn begin_early_stream(&mut self, client_id: u64) {
+        if let Some(replica) = self.get_mut(client_id).filter(|replica| replica.state == ReplicaState::HasSnapshot) {
+            // Valkey's second connection takes no stream.
+            replica.sync.reads_early |= replica.sync.channel.is_none();
+        }
+    }
+
     /// A replica says which data it has, and up to where they are safe.
     pub fn note_safe(&mut self, client_id: u64, copy: CopyId, offset: u64) {
         self.get_mut(client_id).into_iter().for_each(|replica| replica.safe = Some((copy, offset)));
@@ -294,8 +362,7 @@ impl Replicas {
 
     /// The place of the replica that has been sent least of the log.
     pub fn least_place(&self) -> Option<u64> {
-        let reads = |replica: &&Replica| replica.state != ReplicaState::WaitsForSnapshot;
-        self.list.iter().filter(reads).map(|replica| replica.place).min()
+        self.list.iter().filter(|replica| replica.needs_log()).map(|replica| replica.place).min()
     }
 
     /// Those that do not have all up to `place`. Some may still wait for their first copy.

@@ -1,5 +1,7 @@
-//! What a replica says to get its snapshot over a second connection, from Redis 8 or Valkey. The stream then comes over the
-//! first one meanwhile, and does not pile up on a primary that slows no writer down.
+//! The second connection, over which a replica gets its snapshot. The stream comes over the first one meanwhile, and does not
+//! pile up on the primary. Between slotcore nodes the protocol is that of Redis.
+//!
+//! This file has the replica's side, and `machine::channels` has the primary's.
 //!
 //! ```text
 //! Redis   first   PSYNC ...                                   +RDBCHANNELSYNC <client id>, later the stream
@@ -13,7 +15,38 @@
 //! ```
 
 use super::handshake::{Introduction, VALKEY_VERSION, history_place, shown, words};
+use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// `repl-rdb-channel`.
+    Redis,
+    /// `dual-channel-replication-enabled`.
+    Valkey,
+}
+
+/// What a client has said about the second channel with REPLCONF.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChannelFacts {
+    /// The protocols that the replica wants to use.
+    pub takes_redis: bool,
+    pub takes_valkey: bool,
+    /// This client is the second connection. With Redis's protocol, it has named the first one.
+    pub is_second: bool,
+    pub main_client_id: Option<u64>,
+    /// With Valkey's protocol, the first connection has named the second one.
+    pub snapshot_client_id: Option<u64>,
+}
+
+/// A replica's second connection, as its primary keeps it.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotChannel {
+    pub client: ClientRef,
+    pub protocol: Protocol,
+    /// The connection is gone, and another client may have its index.
+    pub has_left: bool,
+}
 
 /// The second channel that a primary has offered.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -79,6 +79,8 @@ pub struct ReplicationView {
     pub ends_moves: bool,
     /// FAILOVER is under way. If the node is a replica already, it may still become the primary again.
     pub is_failing_over: bool,
+    /// See [`Upstream::has_large_buffer`].
+    pub has_large_buffer: bool,
     /// Counts the changes of the role.
     pub term: u64,
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
@@ -176,9 +178,15 @@ impl Replication {
             holds_writes: self.are_writes_held(),
             ends_moves: self.holds.iter().any(Option::is_some),
             is_failing_over: self.failover.is_some(),
+            has_large_buffer: self.has_large_buffer(),
             term: self.term,
             good_replicas,
         }
+    }
+
+    /// See [`Upstream::has_large_buffer`].
+    pub fn has_large_buffer(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| upstream.has_large_buffer)
     }
 
     /// Whether commands that write wait, for whatever.

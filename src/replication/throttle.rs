@@ -23,8 +23,6 @@ const ACKED_STALL_MS: i64 = 1500;
 const WINDOW_MS: i64 = 100;
 /// A replica that reads the stream leaves writers this many bytes a second. One that reads less loses its link in the end.
 const RATE_MIN: u64 = 256 << 10;
-/// The lowest rate. It holds all but light writers, however little the core owes.
-pub const RATE_HOLD: u64 = 1;
 /// A core can save up the budget of this long a time, and owes at most that of `DEBT_MAX_US`.
 const CREDIT_MAX_US: i64 = 10_000;
 const DEBT_MAX_US: i64 = 1_000_000;
@@ -117,24 +115,42 @@ impl Drain {
     }
 }
 
+/// A limit for the writes of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limit {
+    /// In bytes a second.
+    pub rate: u64,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A replica reads more slowly than the clients write.
+    Lag,
+    /// A full synchronisation would overflow again. Each writer keeps half of its rate, whatever the sum (`sync_throttle`).
+    FullSync,
+}
+
 /// The node's limit as the cores know it, on core 0.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteLimit {
-    /// In bytes a second.
-    pub rate: Option<u64>,
+    pub current: Option<Limit>,
     /// How long there has been a limit since the node started.
     pub limited_ms: u64,
     updated: MonotonicMillis,
 }
 
 impl WriteLimit {
-    /// Takes over a new rate unless it is close to the old one. Returns true if the cores must be told.
-    pub fn update(&mut self, now: MonotonicMillis, rate: Option<u64>) -> bool {
+    /// Takes over a new limit unless it is close to the old one. Returns true if the cores must be told.
+    pub fn update(&mut self, now: MonotonicMillis, limit: Option<Limit>) -> bool {
         let passed_ms = now.since(std::mem::replace(&mut self.updated, now));
-        self.limited_ms += self.rate.map_or(0, |_| passed_ms.unsigned_abs());
-        let is_close = self.rate.zip(rate).map_or(self.rate == rate, |(old, new)| old.abs_diff(new) <= old / 8);
+        self.limited_ms += self.current.map_or(0, |_| passed_ms.unsigned_abs());
+        let is_close = match (self.current, limit) {
+            (Some(old), Some(new)) => old.cause == new.cause && old.rate.abs_diff(new.rate) <= old.rate / 8,
+            (old, new) => old == new,
+        };
         if !is_close {
-            self.rate = rate;
+            self.current = limit;
         }
         !is_close
     }
@@ -155,7 +171,7 @@ pub struct WriteBudget {
 impl WriteBudget {
     /// A budget without debt, for a core that has recorded `position` bytes so far.
     pub fn new(rate: u64, now_us: u64, position: u64) -> WriteBudget {
-        WriteBudget { rate: rate.max(RATE_HOLD), paid_at_us: now_us.cast_signed(), position }
+        WriteBudget { rate: rate.max(1), paid_at_us: now_us.cast_signed(), position }
     }
 
     /// Changes the rate, in bytes a second. The debt keeps its size in bytes.
@@ -163,7 +179,7 @@ impl WriteBudget {
         let debt_us = (self.paid_at_us - now_us.cast_signed()).max(0);
         let debt_bytes = debt_us.unsigned_abs().saturating_mul(self.rate) / 1_000_000;
         self.paid_at_us -= debt_us;
-        self.rate = rate.max(RATE_HOLD);
+        self.rate = rate.max(1);
         self.charge(debt_bytes, now_us);
     }
 
@@ -175,13 +191,13 @@ impl WriteBudget {
             self.position = position;
             self.charge(bytes, now_us);
         }
-        self.rate == RATE_HOLD || self.paid_at_us > now_us.cast_signed()
+        self.paid_at_us > now_us.cast_signed()
     }
 
     /// Whether the core owes so much that it is not enough to let clients wait after their writes. That happens if each
     /// connection writes only once.
     pub fn is_deep_in_debt(&self, now_us: u64) -> bool {
-        self.rate == RATE_HOLD || self.paid_at_us > now_us.cast_signed() + DEEP_DEBT_US
+        self.paid_at_us > now_us.cast_signed() + DEEP_DEBT_US
     }
 
     fn charge(&mut self, bytes: u64, now_us: u64) {
@@ -257,8 +273,9 @@ mod tests {
                 }
                 let reading =
                     Reading { waiting_bytes: self.written - offset, received_offset: || offset, acked_offset };
-                if self.limit.update(now, self.meter.update(now, reading, LIMIT)) {
-                    self.budget = self.limit.rate.map(|rate| {
+                let limit = self.meter.update(now, reading, LIMIT).map(|rate| Limit { rate, cause: Cause::Lag });
+                if self.limit.update(now, limit) {
+                    self.budget = self.limit.current.map(|Limit { rate, .. }| {
                         let mut budget = self.budget.unwrap_or(WriteBudget::new(rate, now_us, self.written));
                         budget.set_rate(rate, now_us);
                         budget
@@ -300,7 +317,7 @@ mod tests {
         model.run(1001, 400 * MB);
         assert!((0..10).all(|_| model.run(100, 0) > 3 * MB));
         model.run(50, 0);
-        assert!(model.run(100, 0) > 29 * MB && model.limit.rate.is_none());
+        assert!(model.run(100, 0) > 29 * MB && model.limit.current.is_none());
         assert!((1000..1010).contains(&model.limit.limited_ms), "{}", model.limit.limited_ms);
     }
 

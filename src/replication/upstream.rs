@@ -29,6 +29,8 @@ pub struct Upstream {
     pub applied: u64,
     /// How much has come over this or the last link, and waits to be applied.
     pub aside_bytes: u64,
+    /// So much has come during the full synchronisation that this node must apply it before it may lead.
+    pub has_large_buffer: bool,
     pub history: LinkHistory,
 }
 

@@ -72,9 +72,15 @@ guards! {
     Merge: "merge", Delays, "", [BulkWrites, Import, LargeValues],
         "Writers wait for core 0, which orders the writes for replicas or a file.",
         "Add a shard.";
-    Replica: "replica", Delays, "repl-throttle-writes", [BulkWrites, Import, NewReplica],
+    Replica: "replica", Delays, "repl-throttle-writes", [BulkWrites, Import],
         "Writers are slowed down so that a replica keeps up.",
         "Give the replica more CPU, or a faster link.";
+    SyncThrottle: "sync_throttle", Delays, "repl-throttle-writes", [],
+        "Heavy writers get half of their rate, because a replica's last full synchronisation has overflowed.",
+        "Raise `client-output-buffer-limit` for replicas, or give the replica a faster link or disk.";
+    SyncBuffer: "sync_buffer", Delays, "replica-full-sync-buffer-limit", [],
+        "This replica has no room for the stream of its full synchronisation, which waits on the primary.",
+        "Give it a larger or faster disk, or raise the limit.";
     Search: "search", Delays, "", [Import],
         "Writers wait because search indexes are far behind.",
         "Index fewer fields, or add a shard.";
@@ -120,6 +126,9 @@ guards! {
     UnsafeMove: "unsafe_move", Refuses, "", [],
         "Keys that move to this node stay on their source, because a replica or the disk has not taken them in time.",
         "Check this node's replicas and its disk, and repeat the move.";
+    SyncPause: "sync_pause", Refuses, "client-output-buffer-limit", [],
+        "A replica must wait, because its last full synchronisations have overflowed.",
+        "Raise the limit for replicas, or give the replica a faster link or disk.";
     WorkClose: "work_close", Closes, "maxmemory-work", [],
         "A client holds memory that others need, and does not read or finish its request.",
         "Add memory, raise a `maxmemory-work` that you have set, or use `CLIENT NO-EVICT`.";

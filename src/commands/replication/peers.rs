@@ -124,6 +124,14 @@ fn parse_filter(value: &[u8]) -> Result<SnapshotFilter, CommandError> {
     }
 }
 
+/// The value of an option that is 0 or 1.
+fn parse_switch(value: &[u8]) -> Result<bool, CommandError> {
+    match parse_i64(value).ok_or(CommandError::NotAnInteger)? {
+        number @ 0..=1 => Ok(number == 1),
+        _ => Err(CommandError::text_static("ERR value is out of range, value must between 0 and 1")),
+    }
+}
+
 /// REPLCONF option value [option value ...].
 fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if args.len().is_multiple_of(2) {
@@ -152,10 +160,12 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             // Only Redis 8 has the first of these, and only slotcore the second.
             b"capa" if is_word(value, "RDB-CHANNEL-REPL") => {
                 (facts.dialect, facts.kind) = (Some(Dialect::Redis8), ReplicaKind::Redis8);
+                facts.channel.takes_redis = true;
             }
             b"capa" if is_word(value, "FIELD-EXPIRY") => {
                 (facts.dialect, facts.kind) = (Some(Dialect::Redis8), ReplicaKind::Complete);
             }
+            b"capa" if is_word(value, "DUAL-CHANNEL") => facts.channel.takes_valkey = true,
             // Capabilities that we do not know are no concern of ours.
             b"capa" => facts.modules.note_capability(value),
             b"set-cluster-node-id" => match HexId::parse(value) {
@@ -167,13 +177,24 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 (facts.dialect, facts.kind) = (Some(Dialect::Valkey9), ReplicaKind::Valkey9);
             }
             b"version" => {}
-            b"rdb-only" => match parse_i64(value) {
-                Some(number @ 0..=1) => facts.rdb_only = number == 1,
-                None => break Err(CommandError::NotAnInteger),
-                Some(_) => {
-                    break Err(CommandError::text_static("ERR value is out of range, value must between 0 and 1"));
-                }
+            b"rdb-only" => match parse_switch(value) {
+                Ok(is_on) => facts.rdb_only = is_on,
+                Err(error) => break Err(error),
             },
+            b"rdb-channel" => match parse_switch(value) {
+                Ok(is_on) => facts.channel.is_second = is_on,
+                Err(error) => break Err(error),
+            },
+            name @ (b"main-ch-client-id" | b"set-rdb-client-id") => match parse_i64(value).map(u64::try_from) {
+                Some(Ok(id)) if name.starts_with(b"main") => facts.channel.main_client_id = Some(id),
+                Some(Ok(id)) => facts.channel.snapshot_client_id = Some(id),
+                _ => break Err(CommandError::NotAnInteger),
+            },
+            b"compression" if !is_word(value, "ZSTD") => {
+                break Err(CommandError::quoting("ERR Unsupported compression: ", value, ""));
+            }
+            b"compression" if cx.core.config.repl_compression => facts.is_compressed = true,
+            b"compression" => break Err(CommandError::text_static("ERR repl-compression is no on the master")),
             b"rdb-filter-only" => match parse_filter(value) {
                 Ok(filter) => facts.filter = Some(filter),
                 Err(error) => break Err(error),
@@ -201,17 +222,18 @@ fn is_valkey_9(version: &[u8]) -> bool {
 }
 
 /// REPLCONF ACK place [FACK place] [COPY id SAFE place]: what a replica has applied, what of it is on its disk, and what
-/// counts for the in-sync set.
+/// counts for the in-sync set. A negative place only asks for the stream, before the snapshot is loaded.
 fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     let place = |at: usize| args.get(at).and_then(parse_i64).and_then(|place| u64::try_from(place).ok());
     let has_durable = args.get(3).is_some_and(|word| is_word(word, "FACK"));
-    let (Some(applied), durable) = (place(2), place(4).filter(|_| has_durable)) else { return };
-    if !cx.client().is_replica {
+    let durable = place(4).filter(|_| has_durable);
+    if !cx.client().is_replica || parse_i64(&args[2]).is_none() {
         return;
     }
     let (id, now) = (cx.caller.client.id, cx.core.clock.monotonic());
     if let Some(mut core) = cx.core.require_first() {
         let replicas = &mut core.node_mut().replication.replicas;
+        let Some(applied) = place(2) else { return replicas.begin_early_stream(id) };
         let has_snapshot = replicas.acked(id, applied, durable, now);
         let at = if has_durable { 5 } else { 3 };
         let copy = args.get(at + 1).filter(|_| is_word(&args[at], "COPY"));

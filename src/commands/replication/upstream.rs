@@ -62,6 +62,12 @@ pub fn is_promotion(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     matches!(spec.name, "replicaof" | "slaveof") && !is_refused && names_no_one(args)
 }
 
+/// Whether this request may make a replica the primary.
+pub fn may_promote(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    matches!(spec.name, "cluster|failover" | "failover")
+        || matches!(spec.name, "replicaof" | "slaveof") && names_no_one(args)
+}
+
 fn names_no_one(args: &Args<'_>) -> bool {
     is_word(&args[1], "NO") && is_word(&args[2], "ONE")
 }

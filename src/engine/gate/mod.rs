@@ -193,8 +193,9 @@ fn queues(spec: &CommandSpec) -> bool {
 }
 
 /// The commands that this request is to run, if it is EXEC.
+/// The commands of the client's transaction, if this request is its EXEC.
 #[inline]
-fn queue_of_exec<'c>(client: &'c Client, spec: &CommandSpec) -> &'c [Queued] {
+pub fn queue_of_exec<'c>(client: &'c Client, spec: &CommandSpec) -> &'c [Queued] {
     client.transaction.as_ref().filter(|_| is_exec(spec)).map_or(&[], |transaction| &transaction.queue)
 }
 

@@ -279,6 +279,12 @@ pub(super) const FAMILIES: &[Family] = &[
         field("repl_write_limit_bytes_per_sec"),
         "Bytes a second that a slow replica lets this node write. 0 without a limit.",
     ),
+    gauge(
+        "replication_sync_buffer_bytes",
+        field("replica_full_sync_buffer_size"),
+        "The stream that this replica has received during a full synchronisation, and has not applied.",
+    ),
+    gauge("replication_sync_spill_bytes", field("replica_full_sync_spill_size"), "The part of that on its disk."),
     gauge("sync_wanted", is("replication_mode", "sync"), "1 with the setting replication-mode sync."),
     gauge("sync_on", is("sync_state", "on"), "Whether this node's shard loses no acknowledged write."),
     gauge("sync_since_timestamp_seconds", field("sync_since"), "Unix time from which on that holds. 0 before."),
@@ -411,7 +417,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
     (
         "it concerns only a full synchronisation",
         "mem_replica_full_sync_buffer mem_replicas_repl_buffer replica_full_sync_buffer_peak \
-         replica_full_sync_buffer_size replicas_repl_buffer_peak replicas_repl_buffer_size",
+         replicas_repl_buffer_peak replicas_repl_buffer_size",
     ),
     ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state packing_in_progress"),
     ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),

@@ -8,6 +8,7 @@
 use super::decode::{LoadLimits, decode_value};
 use super::error::RdbError;
 use super::reader::{ChecksumVerdict, Record, RecordReader};
+use crate::base::number::parse_i64;
 
 /// The hashes of the keys are kept in so many groups.
 const GROUPS_COUNT: usize = 64;
@@ -40,6 +41,7 @@ pub struct Survey {
     wanted: u64,
     groups: Vec<KeyHashes>,
     libraries: Vec<Vec<u8>>,
+    writer_memory_bytes: Option<u64>,
 }
 
 impl Survey {
@@ -47,7 +49,20 @@ impl Survey {
     pub fn new(reader: RecordReader, databases: u64, limits: LoadLimits) -> Survey {
         let rules = Rules { databases, limits, hasher: ahash::RandomState::new() };
         let groups = vec![KeyHashes::default(); GROUPS_COUNT];
-        Survey { reader, rules, window: Vec::new(), wanted: 0, groups, libraries: Vec::new() }
+        Survey {
+            reader,
+            rules,
+            window: Vec::new(),
+            wanted: 0,
+            groups,
+            libraries: Vec::new(),
+            writer_memory_bytes: None,
+        }
+    }
+
+    /// The memory that the writer of the file has used, once its header has said so.
+    pub fn writer_memory_bytes(&self) -> Option<u64> {
+        self.writer_memory_bytes
     }
 
     /// Takes the next bytes of the file. The caller must check the part, and give the result to [`Survey::add_keys`].
@@ -67,6 +82,9 @@ impl Survey {
         while let Some(record) = batch.next_unless_flat()? {
             match record {
                 Record::Function(code) => self.libraries.push(code.into_owned()),
+                Record::Aux { name, value } if *name == *b"used-mem" => {
+                    self.writer_memory_bytes = parse_i64(&value).and_then(|bytes| u64::try_from(bytes).ok());
+                }
                 Record::End(ChecksumVerdict::Differs { .. }) => {
                     return Err(RdbError {
                         offset: reader.offset(),

@@ -2,7 +2,7 @@
 //!
 //! A connection holds only a window of the log, which grows with what the turn has written. So a replica gets the writes
 //! of a turn of core 0 before their clients get the replies, unless its socket is full.
-//! If it stays behind, writers are slowed down (`throttle`, `sync_meter`).
+//! If it stays behind, writers are slowed down (`throttle`, `sync_throttle`).
 
 use super::serving::say;
 use crate::base::client_ref::ClientRef;
@@ -13,13 +13,30 @@ use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Gap, Replica, ReplicaState};
 use crate::replication::screen::{Obstacle, screen};
 use crate::replication::state::Replication;
-use crate::replication::sync_meter::SyncMeter;
-use crate::replication::throttle::Reading;
+use crate::replication::throttle::{Cause, Limit, Reading};
 
 /// The window of an idle node. This is enough to keep a socket busy.
 const WINDOW_MIN_BYTES: u64 = 256 << 10;
 /// More new bytes than this do not widen the window, because no socket would take them in one turn.
 const NEW_BYTES_MAX: u64 = 4 << 20;
+
+/// What waits for one replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Waiting {
+    /// The end of the log.
+    pub offset: u64,
+    /// In the log and in the replica's connection.
+    pub stream_bytes: u64,
+    /// See [`Outputs::snapshot_bytes`].
+    pub snapshot_bytes: u64,
+}
+
+impl Waiting {
+    /// What counts for the output limit.
+    pub fn bytes(self) -> u64 {
+        self.stream_bytes + self.snapshot_bytes
+    }
+}
 
 /// The connections of replicas.
 pub trait Outputs {
@@ -33,13 +50,13 @@ pub trait Outputs {
     fn snapshot_bytes(&self) -> u64;
 
     /// Appends a piece of the log to the output of a replica.
-    fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
+    fn push(&mut self, replica: &Replica, piece: Piece<'_>);
 
     /// Closes the connection of a replica that cannot apply the next command.
     fn close(&mut self, replica: ClientRef);
 
-    /// So many bytes wait for this replica, in its connection and in the log.
-    fn note_waiting(&mut self, replica: &Replica, bytes: u64);
+    /// Ends the pieces of this turn for a replica, and notes what waits for it.
+    fn note_waiting(&mut self, replica: &Replica, waiting: Waiting);
 }
 
 /// The limit for what waits for one replica, in its connection and in the log.
@@ -62,15 +79,15 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
     // With twice the new bytes, a replica that is behind catches up under any load.
     let window_bytes = WINDOW_MIN_BYTES + 2 * new_bytes.min(NEW_BYTES_MAX);
     let throttles = config.repl_throttle_writes && upstream.is_none();
-    let mut write_rate = None;
+    let mut limit = None;
     let mut gaps = Vec::new();
     let mut least_unsent = None;
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
-        if replica.state == ReplicaState::Online {
+        if replica.reads_log() {
             let (begin, kind) = (replica.place, replica.facts.kind);
             let until = log.end().min(begin + window_bytes.saturating_sub(unsent_bytes as u64));
-            if throttles {
+            if throttles && !replica.is_synchronising() {
                 // The socket has not been offered the new bytes yet.
                 let sent_offset = begin.saturating_sub(unsent_bytes as u64);
                 let reading = Reading {
@@ -79,7 +96,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                     acked_offset: replica.acked,
                 };
                 let rate = replica.drain.update(now, reading, output_limit(config));
-                write_rate = write_rate.into_iter().chain(rate).min();
+                limit = lower(limit, rate, Cause::Lag);
             }
             let is_relayed = upstream.is_some() || history.is_inherited(begin);
             if !kind.needs_screening(is_relayed)
@@ -91,45 +108,35 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
             } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
                 gaps.push(Gap { kind, command, history: history.id, end, found: now });
             }
-            if let Some(sync) = replica.sync.as_mut().filter(|_| replica.place > begin) {
-                sync.note_progress(now);
-            }
             unsent_bytes += (replica.place - begin) as usize;
             least_unsent = least_unsent.into_iter().chain([replica.place.saturating_sub(unsent_bytes as u64)]).min();
         }
         let snapshot_bytes = if replica.state == ReplicaState::Receives { outputs.snapshot_bytes() } else { 0 };
-        let waiting_bytes = log.end() - replica.place + unsent_bytes as u64 + snapshot_bytes;
-        if throttles {
-            write_rate = write_rate.into_iter().chain(sync_rate(replica, config, now, waiting_bytes)).min();
-        } else {
-            replica.sync = None;
+        let stream_bytes = if replica.needs_log() { log.end() - replica.place + unsent_bytes as u64 } else { 0 };
+        let waiting = Waiting { offset: log.end(), stream_bytes, snapshot_bytes };
+        if throttles && let Some(throttle) = &mut replica.sync.throttle {
+            let rate = throttle.update(now, waiting.offset, waiting.bytes(), output_limit(config));
+            limit = lower(limit, rate, Cause::FullSync);
         }
-        outputs.note_waiting(replica, waiting_bytes);
+        outputs.note_waiting(replica, waiting);
     }
     gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
     // A connection keeps the blocks allocated of which it has unsent slices. So the log keeps them too, and counts them.
     log.trim(config.repl_backlog_size, replicas.least_place().into_iter().chain(least_unsent).min());
-    replicas.write_limit.update(now, write_rate)
+    replicas.write_limit.update(now, limit)
 }
 
-/// Returns the bytes a second that the node may write because of this replica's full synchronisation.
+/// Returns the lower of a limit and one of `rate` bytes a second.
 #[inline]
-fn sync_rate(replica: &mut Replica, config: &Config, now: MonotonicMillis, waiting_bytes: u64) -> Option<u64> {
-    if replica.state == ReplicaState::Online {
-        replica
-            .sync
-            .take_if(|_| replica.acked.is_some() && SyncMeter::has_caught_up(waiting_bytes, output_limit(config)));
-    } else if replica.sync.is_none() && !replica.facts.rdb_only {
-        replica.sync = Some(SyncMeter::begin(now, config.repl_timeout));
-    }
-    replica.sync.as_mut()?.update(now, waiting_bytes, output_limit(config))
+fn lower(limit: Option<Limit>, rate: Option<u64>, cause: Cause) -> Option<Limit> {
+    limit.into_iter().chain(rate.map(|rate| Limit { rate, cause })).min_by_key(|limit| limit.rate)
 }
 
 /// Gives a replica the log up to the place `until`.
 fn send(log: &Log, replica: &mut Replica, until: u64, outputs: &mut impl Outputs) {
     while let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize) {
         replica.place += piece.len() as u64;
-        outputs.push(replica.client, piece);
+        outputs.push(replica, piece);
     }
 }
 
@@ -152,7 +159,7 @@ fn send_screened(
                     tracing::warn!("Replica {replica} cannot hold what {name} changes. Such commands are left out.");
                 }
                 replica.place += stand_in.len() as u64;
-                outputs.push(replica.client, Piece::Borrowed(&stand_in));
+                outputs.push(replica, Piece::Borrowed(&stand_in));
             }
             Obstacle::ModulesUnknown => {
                 if replica.facts.modules == PeerModules::Unknown {
@@ -195,7 +202,7 @@ mod tests {
             0
         }
 
-        fn push(&mut self, _: ClientRef, piece: Piece<'_>) {
+        fn push(&mut self, _: &Replica, piece: Piece<'_>) {
             self.0 += piece.len() as u64;
         }
 
@@ -203,7 +210,7 @@ mod tests {
             panic!("the replica has all commands");
         }
 
-        fn note_waiting(&mut self, _: &Replica, _: u64) {}
+        fn note_waiting(&mut self, _: &Replica, _: Waiting) {}
     }
 
     #[test]
@@ -219,7 +226,7 @@ mod tests {
         for number in 0..8 {
             books.log.append(&turn);
             feed(books, config, now, &mut sent);
-            assert!(number < 4 || sent.0 == books.log.end() && books.replicas.write_limit.rate.is_none());
+            assert!(number < 4 || sent.0 == books.log.end() && books.replicas.write_limit.current.is_none());
         }
     }
 }

@@ -27,6 +27,8 @@ use crate::resp::write_request;
 const RETRY_AFTER_MS: u64 = 1000;
 /// The pause after a transfer that has broken off. Without one, a primary that fails at once would be asked in a loop.
 const RETRY_TRANSFER_AFTER_MS: u64 = 250;
+/// So many transfers in a row may break off before the pauses grow.
+const QUICK_RETRIES: u32 = 3;
 /// The pause is doubled each time that a snapshot cannot be stored or loaded for the same reason, up to this.
 const RETRY_AFTER_MAX_MS: u64 = 30_000;
 /// The primary hears at least so often how far this node is.
@@ -79,6 +81,8 @@ pub struct Following {
     is_loading: bool,
     /// Why the last full synchronisation has failed, and the pause that followed.
     obstacle: Option<(String, u64)>,
+    /// How many transfers in a row have broken off, although the primary could be reached each time.
+    breaks_count: u32,
     /// Why the primary could not be reached. `None` unless the last attempt has failed before it was connected.
     unreachable: Option<Repeats>,
     pub applying: Applying,
@@ -91,7 +95,7 @@ impl Following {
     /// The node has another primary, or none any more.
     pub fn follow(&mut self, cx: &mut Context<'_>, order: FollowOrder) {
         self.drop_link(cx);
-        (self.obstacle, self.unreachable) = (None, None);
+        (self.obstacle, self.unreachable, self.breaks_count) = (None, None, 0);
         match order {
             FollowOrder::Begin => self.stage = Stage::Due(0),
             FollowOrder::End => cx.close_replicas(),
@@ -154,7 +158,10 @@ impl Following {
     /// cause is logged once a minute.
     pub fn failed(&mut self, cx: &mut Context<'_>, line: &str) {
         match cx.books.upstream.as_ref().is_some_and(|upstream| upstream.link == LinkState::Connecting) {
-            true => _ = self.unreachable.get_or_insert_default().warn(cx.now_ms(), line),
+            true => {
+                self.unreachable.get_or_insert_default().warn(cx.now_ms(), line);
+                self.breaks_count = 0;
+            }
             false => tracing::warn!("{line}"),
         }
         self.link_is_down(cx, cx.now_ms() + RETRY_AFTER_MS);
@@ -194,7 +201,17 @@ impl Following {
     /// The link has ended before all data have come. This is a line for the log.
     pub fn transfer_broke(&mut self, cx: &mut Context<'_>, line: &str) {
         tracing::warn!("{line}");
-        self.link_is_down(cx, cx.now_ms() + RETRY_TRANSFER_AFTER_MS);
+        self.breaks_count += 1;
+        if self.breaks_count <= QUICK_RETRIES {
+            return self.link_is_down(cx, cx.now_ms() + RETRY_TRANSFER_AFTER_MS);
+        }
+        tracing::warn!(
+            "{} full synchronisations in a row have broken off. The usual cause is that the master's writes exceed its \
+             client-output-buffer-limit for replicas: see its log.",
+            self.breaks_count
+        );
+        self.obstacle.take_if(|_| self.breaks_count == QUICK_RETRIES + 1);
+        self.pause(cx, "broken off", "keeps its own data");
     }
 
     /// The primary's data cannot be stored or loaded. This node's own data stay. The line for the log must be
@@ -296,7 +313,7 @@ impl Following {
     /// The stream comes over this connection from now on. With `awaits_ack`, the primary sends nothing before it hears
     /// that its data have come.
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
-        (self.stage, self.obstacle) = (Stage::Linked(client), None);
+        (self.stage, self.obstacle, self.breaks_count) = (Stage::Linked(client), None, 0);
         self.applying.begin();
         (cx.books.lineage.own_writes, cx.books.lineage.files_reach) = (None, None);
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };

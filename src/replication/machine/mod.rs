@@ -1,6 +1,7 @@
 //! Replication as state machines of core 0: events in, actions out.
 //!
-//! - `serving`: this node's replicas, from PSYNC to the log. `feeding`: the log to their connections
+//! - `serving`: this node's replicas, from PSYNC to the log. `channels`: their second connections
+//! - `feeding`: the log to their connections
 //! - `waits`: which writes of clients they have. `commit`: which ones the in-sync set has
 //! - `following`: the link to this node's primary. `applying`: how far the cores have applied its stream
 //! - `holds`: how writes come to a stop on all cores. `hand_over`: FAILOVER
@@ -8,6 +9,7 @@
 //! They share the books (`state::Replication`), which commands read too.
 
 mod applying;
+mod channels;
 mod commit;
 mod feeding;
 mod following;
@@ -18,7 +20,7 @@ mod waits;
 
 pub use applying::{Applying, Ticket};
 pub use commit::{Commit, CommitPoint, CommitStage, CommitTerm, common_offset};
-pub use feeding::{Outputs, feed, output_limit};
+pub use feeding::{Outputs, Waiting, feed, output_limit};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
 pub use serving::{Delivery, Serving};
@@ -27,6 +29,7 @@ pub use waits::{Receipt, Waits};
 use super::state::{Hold, Replication};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
+use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::base::random::Random;
@@ -59,6 +62,8 @@ pub enum Action {
 
     /// This client is a replica from now on.
     AdoptReplica(ClientRef),
+    /// Count that this guard has refused a replica.
+    NoteGuard(Guard),
     /// Replicas have come, gone, or got their data.
     ReplicasChanged,
     /// A replica reads the log from now on. Tell it which slots are open, and the users of the group.

@@ -4,14 +4,17 @@
 //! They wait for `repl-diskless-sync-delay`, so that several share one. From its cut on, the log is kept for them.
 //! A snapshot that goes to the file also serves those that come while it is written, if they read the log afterwards.
 
-use super::{Action, Closing, Context};
+use super::{Action, Closing, Context, channels};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
+use crate::base::guards::Guard;
 use crate::base::hash::HashSet;
 use crate::base::hex::HexId;
-use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::replicas::{Gap, Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
+use crate::replication::second_channel::Protocol;
 use crate::replication::state::{Hold, Replication, Role};
+use crate::replication::sync_throttle::SyncThrottle;
 use crate::resp::write_request;
 
 /// How long a replica without field expiry or without databases is refused after a command that it lacked. That command
@@ -22,7 +25,7 @@ const PAUSE_AFTER_GAP_MS: i64 = 2000;
 /// How a snapshot gets to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// It goes to their sockets while it is made. A replica acknowledges it before it gets the log.
+    /// It goes to their sockets while it is made. A replica acknowledges it before it is online.
     Stream,
     /// It goes to the file first: `repl-diskless-sync` is no, or one of them cannot find the end of a stream.
     File,
@@ -37,8 +40,8 @@ pub struct Serving {
     confirmed: HashSet<u64>,
     /// The snapshot is in its file. It is sent when nothing else is on its way to those who wait for it.
     is_file_ready: bool,
-    /// The history of the last snapshot that has gone to the file.
-    file_history: Option<HexId>,
+    /// The history and the offset of the last snapshot that has gone to the file.
+    file_cut: Option<(HexId, u64)>,
     /// The clients that were waiting when the last snapshot was asked for. Its cut is later than their requests.
     in_time: HashSet<u64>,
     /// When the replicas that wait last got an empty line, in seconds.
@@ -62,20 +65,10 @@ impl Serving {
     ) {
         let client = replica.client;
         let answer = |line: &str| Action::Answer { client, sequence, bytes: line.into() };
-        if cx.books.failover.is_some() {
-            return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while failing over\r\n"));
+        if channels::join(cx, &replica, request) {
+            return cx.actions.push(answer(&format!("+CONTINUE {}\r\n", cx.books.history.id)));
         }
-        if let Some(reason) = cx.books.replicas.refusal {
-            return cx.actions.push(answer(&format!("-NOMASTERLINK Can't SYNC while {reason}\r\n")));
-        }
-        if cx.books.role() == (Role::Replica { is_linked: false }) {
-            return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while not connected with my master\r\n"));
-        }
-        if let Some(gap) = cx.books.replicas.gap_of(replica.facts.kind)
-            && (gap.kind == ReplicaKind::Redis7 || replica.facts.lacks_databases)
-            && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.monotonic().since(gap.found))
-        {
-            let line = format!("-NOMASTERLINK Can't SYNC right after {}, which this replica lacks\r\n", gap.command);
+        if let Some(line) = refusal(cx, &replica) {
             return cx.actions.push(answer(&line));
         }
         tracing::info!("Replica {} asks for synchronization", replica.name());
@@ -85,16 +78,11 @@ impl Serving {
         }
         cx.books.history.note_use();
         replica.is_old = *request == SyncRequest::Sync;
-        cx.actions.push(Action::AdoptReplica(client));
         let Some(place) = place else {
-            let replicas = &mut cx.books.replicas;
-            replicas.syncs.full += 1;
-            let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
-            replicas.syncs.partial_refused += u64::from(is_refused);
-            let line = self.join_file(cx.books, &mut replica);
-            cx.books.replicas.add(replica);
+            let line = self.needs_snapshot(cx, replica, request);
             return cx.actions.push(answer(&line));
         };
+        cx.actions.push(Action::AdoptReplica(client));
         let id = if replica.facts.psync2 { format!(" {}", cx.books.history.id) } else { String::new() };
         (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, Some(place));
         if cx.books.replicas.list.is_empty() {
@@ -108,18 +96,55 @@ impl Serving {
         cx.actions.push(Action::TellState);
     }
 
-    /// Lets a replica wait for the file that is being written for another of its kind, if there is one. Returns the answer
-    /// to its request, which is empty until it has a snapshot.
-    fn join_file(&self, books: &Replication, replica: &mut Replica) -> String {
-        if !accepts_older_snapshot(replica) {
-            return String::new();
+    /// The second connection of a replica asks for the snapshot, in its request with this sequence number.
+    pub fn channel_asks(&mut self, cx: &mut Context<'_>, second: &Replica, sequence: u32) {
+        let unknown = || "-ERR Unrecognized RDB client id\r\n".to_owned();
+        let line = match refusal(cx, second) {
+            Some(line) => line,
+            None => channels::accept(cx, second).map_or_else(unknown, |replica| self.begin_full_sync(cx, replica)),
+        };
+        cx.actions.push(Action::Answer { client: second.client, sequence, bytes: line.into() });
+    }
+
+    /// Handles a replica that cannot go on from the log. Returns the answer to its request.
+    fn needs_snapshot(&self, cx: &mut Context<'_>, mut replica: Replica, request: &SyncRequest) -> String {
+        let (replicas, now) = (&mut cx.books.replicas, cx.clock.monotonic());
+        let overflow =
+            replicas.overflows.of(&replica.host, replica.facts.port, now).filter(|_| !replica.facts.rdb_only);
+        if let Some(overflow) = overflow.filter(|overflow| overflow.is_paused(now) && !cx.awaits_members) {
+            cx.actions.push(Action::NoteGuard(Guard::SyncPause));
+            return format!(
+                "-NOMASTERLINK Can't SYNC for {} s: the writes have exceeded client-output-buffer-limit in {} attempts. \
+                 Raise it, or give the replica a faster link or disk\r\n",
+                overflow.pause_ms() / 1000,
+                overflow.count
+            );
         }
+        replica.sync.throttle = overflow.map(|_| SyncThrottle::default());
+        let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
+        replicas.syncs.partial_refused += u64::from(is_refused);
+        channels::offer(cx, &replica).unwrap_or_else(|| self.begin_full_sync(cx, replica))
+    }
+
+    /// Lets a replica wait for a snapshot. Returns the answer to its request, which is empty until it has one.
+    fn begin_full_sync(&self, cx: &mut Context<'_>, mut replica: Replica) -> String {
+        cx.actions.push(Action::AdoptReplica(replica.snapshot_client()));
+        cx.books.replicas.syncs.full += 1;
+        let line = self.file_to_join(cx.books, &replica).map_or_else(String::new, |place| {
+            tracing::info!("Waiting for end of BGSAVE for SYNC");
+            replica.state = ReplicaState::WaitsForFile;
+            begin_at(&mut replica, cx.books.history.id, cx.books.stream_db, place)
+        });
+        cx.books.replicas.add(replica);
+        line
+    }
+
+    /// Returns the offset of the file that is being written for another replica of this kind, if this one can use it too.
+    fn file_to_join(&self, books: &Replication, replica: &Replica) -> Option<u64> {
         let needs = |one: &Replica| (one.facts.kind, one.facts.dialect, one.facts.lacks_databases, one.facts.modules);
-        let other = books.replicas.in_state(ReplicaState::WaitsForFile).find(|other| needs(other) == needs(replica));
-        let Some(other) = other.filter(|_| self.file_history == Some(books.history.id)) else { return String::new() };
-        tracing::info!("Waiting for end of BGSAVE for SYNC");
-        (replica.state, replica.place) = (other.state, other.place);
-        full_resync_line(books, other.place)
+        books.replicas.in_state(ReplicaState::WaitsForFile).find(|other| needs(other) == needs(replica))?;
+        let (id, place) = self.file_cut.filter(|_| accepts_older_snapshot(replica))?;
+        (id == books.history.id && books.log.reaches_back_to(place)).then_some(place)
     }
 
     /// A replica has acknowledged a place, which the books have already. `has_snapshot` is true if it has waited for the
@@ -132,6 +157,16 @@ impl Serving {
             // Only from here on, because some tools send acknowledgements all the time.
             self.confirmed.insert(client_id);
         }
+        let replicas = &mut cx.books.replicas;
+        if let Some(replica) =
+            replicas.list.iter_mut().find(|one| one.client.id == client_id && !one.is_synchronising())
+        {
+            // Until now, the replica may have been reading the end of its snapshot.
+            cx.actions.extend(channels::close(replica, Closing::Done));
+            if replica.sync.throttle.take().is_some() {
+                replicas.overflows.forget(&replica.host, replica.facts.port);
+            }
+        }
         // Members of an in-sync set acknowledge every batch. Receipts would wake all cores as often, so they get the tick.
         if cx.copy.is_none() || has_snapshot || cx.books.replicas.has_new_waiter {
             cx.tell_counts();
@@ -140,10 +175,31 @@ impl Serving {
 
     /// The connection of a replica is gone.
     pub fn left(&mut self, cx: &mut Context<'_>, client_id: u64) {
-        if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.monotonic()) {
-            tracing::info!("Connection with replica {} lost.", replica.name());
+        match cx.books.replicas.remove(client_id, cx.clock.monotonic()) {
+            Some(mut replica) => {
+                tracing::info!("Connection with replica {} lost.", replica.name());
+                cx.actions.extend(channels::close(&mut replica, Closing::Failed));
+            }
+            None => channels::left(cx, client_id),
         }
         replicas_changed(cx);
+    }
+
+    /// A replica is closed because too much waits for it. If that ends its full synchronisation, the next one is helped.
+    pub fn overflowed(&mut self, cx: &mut Context<'_>, client_id: u64) {
+        let replicas = &mut cx.books.replicas;
+        let is_meant = |one: &&Replica| one.client.id == client_id && one.is_synchronising() && one.needs_log();
+        let Some(replica) = replicas.list.iter().find(is_meant) else { return };
+        let overflow = replicas.overflows.note(&replica.host, replica.facts.port, cx.clock.monotonic());
+        let can_throttle = cx.config.repl_throttle_writes && cx.books.upstream.is_none();
+        tracing::warn!(
+            "The writes during the full synchronisation of replica {} have exceeded client-output-buffer-limit (attempt {}). \
+             It may try again in {} s{}.",
+            replica.name(),
+            overflow.count,
+            overflow.pause_ms() / 1000,
+            if can_throttle { ", and heavy writers may then be slowed down to half of their rate" } else { "" }
+        );
     }
 
     /// Closes the links of the replicas that cannot hold this node's data. `need` is the reason, for the log.
@@ -182,10 +238,10 @@ impl Serving {
         tracing::info!("Starting BGSAVE for SYNC with target: {target}");
         cx.books.keep_log(cx.random);
         let waiting = cx.books.replicas.in_state(ReplicaState::WaitsForSnapshot);
-        self.in_time = waiting.map(|replica| replica.client.id).collect();
+        self.in_time = waiting.map(|replica| replica.snapshot_client().id).collect();
     }
 
-    /// The snapshot that is streamed begins. Returns the replicas that receive it, and the mark of its end.
+    /// The snapshot that is streamed begins. Returns the first connections of its replicas, and the mark of its end.
     pub fn begin_stream(&mut self, cx: &mut Context<'_>) -> (Vec<ClientRef>, HexId) {
         let clients: Vec<ClientRef> = next_group(cx.books).map(|replica| replica.client).collect();
         // The cut will say where they stand, but it is not before this.
@@ -197,28 +253,32 @@ impl Serving {
         (clients, *self.mark.insert(HexId::random(cx.random)))
     }
 
-    /// The cut of the snapshot is at `place`. Returns what a stream must begin with.
-    pub fn cut(&mut self, cx: &mut Context<'_>, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
-        let line = full_resync_line(cx.books, place);
+    /// The cut of the snapshot is at `place`. Returns the first connection of each replica that it is streamed to, and what
+    /// that stream must begin with.
+    pub fn cut(&mut self, cx: &mut Context<'_>, delivery: Delivery, place: u64) -> Vec<(ClientRef, Vec<u8>)> {
+        let (id, db, dialect) = (cx.books.history.id, cx.books.stream_db, cx.books.replicas.snapshot_dialect);
         if delivery == Delivery::File {
-            self.file_history = Some(cx.books.history.id);
+            self.file_cut = Some((id, place));
         }
-        let (mut is_old, dialect) = (false, cx.books.replicas.snapshot_dialect);
+        let mut prefaces = Vec::new();
         for replica in &mut cx.books.replicas.list {
             // Some cores may have made their cut before a late request came.
-            let is_recent = self.in_time.contains(&replica.client.id) || accepts_older_snapshot(replica);
+            let is_recent = self.in_time.contains(&replica.snapshot_client().id) || accepts_older_snapshot(replica);
             let fits = is_recent && replica.facts.snapshot_dialect() == dialect;
-            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot && fits {
-                replica.state = ReplicaState::WaitsForFile;
-                cx.actions.extend((!replica.is_old).then(|| Action::Send(replica.client, line.clone().into())));
-            }
-            if replica.state == state_during(delivery) {
-                // An old one never acknowledges anything.
-                (replica.place, replica.acked, is_old) = (place, replica.is_old.then_some(0), replica.is_old);
+            match (delivery, replica.state, self.mark) {
+                (Delivery::File, ReplicaState::WaitsForSnapshot, _) if fits => {
+                    replica.state = ReplicaState::WaitsForFile;
+                    let line = begin_at(replica, id, db, place);
+                    cx.actions.extend((!line.is_empty()).then(|| Action::Send(replica.snapshot_client(), line.into())));
+                }
+                (Delivery::Stream, ReplicaState::Receives, Some(mark)) => {
+                    let line = begin_at(replica, id, db, place);
+                    prefaces.push((replica.client, format!("{line}$EOF:{mark}\r\n").into()));
+                }
+                _ => {}
             }
         }
-        let mark = self.mark.filter(|_| delivery == Delivery::Stream)?;
-        Some(format!("{}$EOF:{mark}\r\n", if is_old { "" } else { &line }).into())
+        prefaces
     }
 
     /// Whether the snapshot under way, whose cut is placed, is still of use. A node with save points needs the file anyway.
@@ -241,7 +301,7 @@ impl Serving {
         }
     }
 
-    /// The file is sent off. Returns the replicas that receive it.
+    /// The file is sent off. Returns the first connections of the replicas that receive it.
     pub fn begin_file(&mut self, cx: &mut Context<'_>) -> Vec<ClientRef> {
         self.is_file_ready = false;
         let mut clients = Vec::new();
@@ -252,22 +312,24 @@ impl Serving {
         clients
     }
 
-    /// A replica was sent the whole file. It reads the log from now on, whatever the others do.
+    /// The whole file was sent over this connection. Its replica goes on, whatever the others do.
     pub fn file_is_sent(&mut self, cx: &mut Context<'_>, client_id: u64) {
-        let Some(replica) = cx.books.replicas.get_mut(client_id) else { return };
+        let Some(replica) = cx.books.replicas.by_snapshot_client(client_id) else { return };
+        replica.heard = cx.clock.monotonic();
         if replica.facts.rdb_only {
             close_after_snapshot(cx, client_id);
+        } else if replica.sync.channel.is_some() {
+            replica.state = ReplicaState::HasSnapshot;
         } else {
-            replica.heard = cx.clock.monotonic();
             go_online(replica);
             cx.actions.push(Action::TellState);
         }
         replicas_changed(cx);
     }
 
-    /// A replica does not take its snapshot.
+    /// This connection does not take its snapshot.
     pub fn lost_during_snapshot(&mut self, cx: &mut Context<'_>, client_id: u64) {
-        if let Some(replica) = cx.books.replicas.get_mut(client_id) {
+        if let Some(replica) = cx.books.replicas.by_snapshot_client(client_id) {
             tracing::warn!("Connection with replica {} lost during its snapshot.", replica.name());
             cx.actions.push(Action::Close(replica.client, Closing::Failed));
         }
@@ -285,6 +347,7 @@ impl Serving {
                 cx.actions.push(Action::Close(replica.client, Closing::Silent));
             }
         }
+        channels::expire_offers(cx);
         if cx.books.upstream.is_none() {
             self.ping_if_due(cx);
             match cx.copy {
@@ -298,7 +361,7 @@ impl Serving {
             let replicas = &cx.books.replicas;
             let waiting =
                 replicas.in_state(ReplicaState::WaitsForSnapshot).chain(replicas.in_state(ReplicaState::WaitsForFile));
-            cx.actions.extend(waiting.map(|replica| Action::Send(replica.client, b"\n".into())));
+            cx.actions.extend(waiting.map(|replica| Action::Send(replica.snapshot_client(), b"\n".into())));
         }
         cx.actions.push(Action::PublishRole);
     }
@@ -348,6 +411,23 @@ pub(super) fn say(books: &mut Replication, words: &[&[u8]]) -> bool {
     true
 }
 
+/// Returns the error with which any request of this replica is refused now.
+fn refusal(cx: &Context<'_>, replica: &Replica) -> Option<String> {
+    let is_recent_gap = |gap: &&Gap| {
+        (gap.kind == ReplicaKind::Redis7 || replica.facts.lacks_databases)
+            && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.monotonic().since(gap.found))
+    };
+    let gap = cx.books.replicas.gap_of(replica.facts.kind).filter(|_| !replica.facts.channel.is_second);
+    let reason = match (cx.books.replicas.refusal, gap.filter(is_recent_gap)) {
+        _ if cx.books.failover.is_some() => "while failing over".to_owned(),
+        (Some(reason), _) => format!("while {reason}"),
+        _ if cx.books.role() == (Role::Replica { is_linked: false }) => "while not connected with my master".to_owned(),
+        (None, Some(gap)) => format!("right after {}, which this replica lacks", gap.command),
+        (None, None) => return None,
+    };
+    Some(format!("-NOMASTERLINK Can't SYNC {reason}\r\n"))
+}
+
 /// Returns where a replica can go on without a snapshot.
 fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncRequest) -> Option<u64> {
     let SyncRequest::Psync { id, id_text, place, .. } = request else { return None };
@@ -393,24 +473,33 @@ fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncReque
     None
 }
 
-/// The replicas that can share the next snapshot. All that get one stream also get the same line before it,
-/// and the same dialect.
+/// The replicas that can share the next snapshot, because they read the same dialect.
 fn next_group(books: &Replication) -> impl Iterator<Item = &Replica> {
     let waiting = || books.replicas.in_state(ReplicaState::WaitsForSnapshot);
-    let needs = |replica: &Replica| (replica.is_old, replica.facts.snapshot_dialect());
-    let first = waiting().next().map(needs);
-    waiting().filter(move |replica| Some(needs(replica)) == first)
+    let dialect = waiting().next().map(|first| first.facts.snapshot_dialect());
+    waiting().filter(move |replica| Some(replica.facts.snapshot_dialect()) == dialect)
 }
 
 /// Whether a snapshot from before its request will do for a replica, because the log brings it the writes in between.
 /// A backup reads no log. Neither may a client that says SYNC: older versions of `redis-cli --rdb` do not say `rdb-only`.
+/// Valkey's second channel must be told the database at the snapshot's offset, which is known only then.
 fn accepts_older_snapshot(replica: &Replica) -> bool {
-    !replica.facts.rdb_only && !replica.is_old
+    let is_valkey = replica.sync.channel.is_some_and(|channel| channel.protocol == Protocol::Valkey);
+    !replica.facts.rdb_only && !replica.is_old && !is_valkey
 }
 
-/// The answer to PSYNC for a snapshot whose cut is at `place`.
-fn full_resync_line(books: &Replication, place: u64) -> String {
-    format!("+FULLRESYNC {} {place}\r\n", books.history.id)
+/// Gives a replica the offset of its snapshot in the history `id`, where the stream has selected `db`. Returns the line that
+/// tells it so, which is empty after SYNC.
+fn begin_at(replica: &mut Replica, id: HexId, db: u16, place: u64) -> String {
+    // An old one never acknowledges anything.
+    (replica.place, replica.acked) = (place, replica.is_old.then_some(0));
+    let protocol = replica.sync.channel.map(|channel| channel.protocol);
+    replica.sync.reads_early = protocol == Some(Protocol::Redis);
+    match protocol {
+        Some(Protocol::Valkey) => format!("$ENDOFF:{place} {id} {db} {}\r\n", replica.snapshot_client().id),
+        _ if replica.is_old => String::new(),
+        _ => format!("+FULLRESYNC {id} {place}\r\n"),
+    }
 }
 
 /// The state of replicas while their snapshot is being made.

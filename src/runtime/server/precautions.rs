@@ -3,6 +3,7 @@
 //! A request that locks keys first stops all cores from pinning requests (`backlog`). A blocking command with
 //! keys of several slots does that for the writes to these slots (`cores::tied_slots`). A command of all cores first lets
 //! slow turns of other cores end. A command that shows the replication offset first lets the log get all earlier writes.
+//! A promotion first lets the replica apply the stream that it has buffered.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,10 @@ use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::commands;
+use crate::commands::replication::upstream::may_promote;
 use crate::engine::blocking::Span;
 use crate::engine::core::Core;
-use crate::engine::gate::Place;
+use crate::engine::gate::{self, Place};
 use crate::engine::key_moves;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
@@ -130,6 +132,16 @@ impl Precautions {
     }
 }
 
+/// Whether this request is a promotion, and the buffer is being applied in slices. During CLIENT PAUSE it is not, and the
+/// promotion applies it at once.
+#[cold]
+fn awaits_buffer(core: &Core, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let queue = gate::queue_of_exec(&core.clients[client.index as usize], spec);
+    let promotes =
+        may_promote(spec, args) || queue.iter().any(|one| may_promote(one.command.spec(), &one.args.as_args()));
+    promotes && !core.stalls.is_paused_by_client(core.clock.unix())
+}
+
 impl CoreServer {
     /// What a request that the gate has accepted for `place` must wait for, if anything. It passes the gate again then.
     #[inline]
@@ -142,6 +154,9 @@ impl CoreServer {
     ) -> Option<Until> {
         if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
             return Some(Until::KeysAreListed);
+        }
+        if self.core.replication.has_large_buffer && awaits_buffer(&self.core, client, spec, args) {
+            return Some(Until::NextTick);
         }
         let CoreServer { core, mesh, precautions, backlog, .. } = self;
         match place {

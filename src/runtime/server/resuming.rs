@@ -41,7 +41,7 @@ impl CoreServer {
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {
-            resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
+            self.resume_throttled_writers();
             resume_in_turn(self, Until::WritesHaveRoom, |server| {
                 stalls::update(&mut server.core);
                 !server.core.stalls.lacks_room()
@@ -53,6 +53,17 @@ impl CoreServer {
             resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);
         }
+    }
+
+    /// The throttle for a lagging replica has one budget for all writers. That for a full synchronisation has one for each.
+    fn resume_throttled_writers(&mut self) {
+        if !self.core.stalls.has(Guard::SyncThrottle) {
+            return resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
+        }
+        let waiting = self.waits.line(Until::WritesAreAllowed).map(|wait| wait.client.id);
+        let due: Vec<u64> = waiting.filter(|id| !throttle::is_in_debt(self, *id)).collect();
+        due.into_iter().for_each(|id| self.waits.end(id));
+        self.resume_ended_waits();
     }
 
     #[inline]

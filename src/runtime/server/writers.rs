@@ -42,6 +42,6 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
 /// Whether writers wait in line although their stall has ended.
 #[inline]
 pub fn can_resume(CoreServer { core, waits, .. }: &CoreServer) -> bool {
-    waits.first(Until::WritesAreAllowed).is_some() && !core.stalls.has(Guard::Replica)
+    waits.first(Until::WritesAreAllowed).is_some() && !core.stalls.is_throttled()
         || waits.first(Until::WritesHaveRoom).is_some() && !core.stalls.lacks_room()
 }

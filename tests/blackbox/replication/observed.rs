@@ -30,7 +30,7 @@ fn fields(server: &Server) -> Vec<String> {
         "repl_discarded_write_bytes",
         "replicas_waiting_psync",
         "replicas_repl_buffer_",
-        "replica_full_sync_buffer_",
+        "replica_full_sync_",
         "master_link_up_since_seconds",
         "master_current_sync_attempts",
         "master_total_sync_attempts",

@@ -18,6 +18,8 @@ pub const ROOT: usize = 0;
 pub struct Disk {
     /// The longest time that a write blocks its thread.
     pub write_delay_max: Duration,
+    /// The time that each read at an offset takes.
+    pub read_delay: Duration,
     /// An fsync takes this time, and up to `sync_delay_max` more.
     pub sync_time: Duration,
     pub sync_delay_max: Duration,
@@ -42,6 +44,7 @@ impl Default for Disk {
     fn default() -> Disk {
         Disk {
             write_delay_max: Duration::ZERO,
+            read_delay: Duration::ZERO,
             sync_time: Duration::ZERO,
             sync_delay_max: Duration::from_millis(1),
             short_write_chance: 0.0,

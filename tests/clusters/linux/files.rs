@@ -6,7 +6,7 @@ use nix::errno::Errno;
 use slotcore::base::random::Random;
 
 use super::descriptors::Object;
-use super::disk::{FileSystem, ROOT};
+use super::disk::{File, FileSystem, Inode, ROOT};
 use super::kernel::{Dice, Kernel, Result};
 
 /// An open file or folder.
@@ -102,6 +102,7 @@ impl Kernel {
         }
         let has = |flag: i32| flags & flag == flag;
         let inode = match self.resolve(base, path) {
+            Ok(_) if has(libc::O_TMPFILE) => return Ok(self.open_nameless_file(flags)),
             Ok(_) if has(libc::O_CREAT | libc::O_EXCL) => return Err(Errno::EEXIST),
             Err(Errno::ENOENT) if has(libc::O_CREAT) => {
                 let (folder, name) = self.locate(base, path)?;
@@ -122,6 +123,12 @@ impl Kernel {
             self.files().file(inode)?.modified_ns = now_ns;
         }
         Ok(self.open(Object::File(OpenFile { inode, offset: 0, flags }), false))
+    }
+
+    fn open_nameless_file(&mut self, flags: i32) -> RawFd {
+        self.files().inodes.push(Inode::File(File::default()));
+        let inode = self.files().inodes.len() - 1;
+        self.open(Object::File(OpenFile { inode, offset: 0, flags }), false)
     }
 
     /// Reads at `offset`, or else at the file's own offset, which then moves on.

@@ -305,8 +305,8 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "mem_cluster_slot_export", |f, n| n.format(f.clients.export_bytes)),
     integer(Memory, "mem_cluster_slot_migration_input_buffer", |f, n| n.format(f.clients.import_bytes)),
     integer(Memory, "mem_cluster_slot_migration_output_buffer", |f, n| n.format(f.clients.export_bytes)),
-    integer(Memory, "mem_replicas_repl_buffer", |f, n| n.format(f.replication.syncs.buffered_bytes)),
-    integer(Memory, "mem_replica_full_sync_buffer", |f, n| n.format(f.replication.syncs.buffered_bytes)),
+    integer(Memory, "mem_replicas_repl_buffer", |f, n| n.format(f.replication.syncs.memory_bytes())),
+    integer(Memory, "mem_replica_full_sync_buffer", |f, n| n.format(f.replication.syncs.memory_bytes())),
     always(Memory, "mem_overhead_db_hashtable_rehashing", "0", "no table is rehashed as a whole"),
     integer(Memory, "mem_aof_buffer", |f, n| n.format(f.append.buffer_bytes)),
     always(Memory, "mem_allocator", "mimalloc", "the only one built in"),
@@ -520,11 +520,12 @@ pub const FIELDS: &[Field] = &[
         let replicas = f.replication.replicas.iter().enumerate();
         replicas.map(|(number, line)| format!("slave{number}:{line}")).collect()
     }),
-    always(Replicas, "replicas_waiting_psync", "0", "a replica of this node has one connection"),
+    always(Replicas, "replicas_waiting_psync", "0", "a replica counts as connected from its second connection on"),
     integer(Replicas, "replicas_repl_buffer_size", |f, n| n.format(f.replication.syncs.buffered_bytes)),
     integer(Replicas, "replicas_repl_buffer_peak", |f, n| n.format(f.replication.syncs.buffered_peak_bytes)),
     integer(Replicas, "replica_full_sync_buffer_size", |f, n| n.format(f.replication.syncs.buffered_bytes)),
     integer(Replicas, "replica_full_sync_buffer_peak", |f, n| n.format(f.replication.syncs.buffered_peak_bytes)),
+    integer(Replicas, "replica_full_sync_spill_size", |f, n| n.format(f.replication.syncs.spilled_bytes)),
     is(Replicas, "master_failover_state", |f| f.replication.failover_state.to_owned()),
     is(Replicas, "master_replid", |f| f.replication.id.to_string()),
     is(Replicas, "master_replid2", |f| f.replication.second.0.to_string()),
@@ -534,7 +535,9 @@ pub const FIELDS: &[Field] = &[
     integer(Replicas, "repl_backlog_size", |f, n| n.format(f.config.repl_backlog_size)),
     integer(Replicas, "repl_backlog_first_byte_offset", |f, n| n.format(f.replication.first_byte())),
     integer(Replicas, "repl_backlog_histlen", |f, n| n.format(f.replication.log.kept_bytes)),
-    integer(Replicas, "repl_write_limit_bytes_per_sec", |f, n| n.format(f.replication.write_limit.rate.unwrap_or(0))),
+    integer(Replicas, "repl_write_limit_bytes_per_sec", |f, n| {
+        n.format(f.replication.write_limit.current.map_or(0, |limit| limit.rate))
+    }),
     integer(Replicas, "repl_writes_throttled_ms", |f, n| n.format(f.replication.write_limit.limited_ms)),
     integer(Replicas, "repl_discarded_write_bytes", |f, n| n.format(f.replication.discarded_bytes)),
     maybe(Replicas, "replication_mode", |f| in_sync_mode(f, f.config.replication_mode.as_str())),

@@ -20,6 +20,11 @@ impl Surveyor {
         Surveyor { survey, cores_count, taken_bytes: 0, parts: Pool::new(THREAD_NAME, cores_count) }
     }
 
+    /// See [`Survey::writer_memory_bytes`].
+    pub fn writer_memory_bytes(&self) -> Option<u64> {
+        self.survey.writer_memory_bytes()
+    }
+
     /// Takes the next bytes of the snapshot.
     ///
     /// # Errors

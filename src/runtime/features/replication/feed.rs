@@ -5,18 +5,20 @@
 
 use slab::Slab;
 
-use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle, waits};
+use super::sending::Sending;
+use super::{ReplicationDriver, ReplicationMessage, state_mut, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::config::OutputLimit;
+use crate::config::{Config, OutputLimit};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
 use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::link_share::StreamProgress;
 use crate::replication::log::Piece;
-use crate::replication::machine::{self, Outputs};
+use crate::replication::machine::{self, Outputs, Waiting};
 use crate::replication::replicas::Replica;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
@@ -115,29 +117,32 @@ pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
 #[inline]
 pub(super) fn has_unsent_log(host: &impl Host) -> bool {
     host.core().node.as_ref().map(|node| &node.replication).is_some_and(|state| {
-        state.replicas.list.iter().any(|replica| replica.state.is_online() && replica.place < state.log.end())
+        state.replicas.list.iter().any(|replica| replica.reads_log() && replica.place < state.log.end())
     })
 }
 
 fn send_to_replicas_now(host: &mut impl FirstHost) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
+    let mut sending = std::mem::take(&mut state_mut(host).transfers.sending);
     let (core, connections) = host.outputs();
     let Core { node: Some(node), clients, config, clock, .. } = core else { return };
     let mut outputs = ReplicaOutputs {
         connections,
         clients,
-        limit: machine::output_limit(config),
+        config,
+        sending: &mut sending,
         now: clock.monotonic(),
         ahead_bytes,
         overrun: Vec::new(),
         unfit: Vec::new(),
     };
     let has_limit_changed = machine::feed(&mut node.replication, config, clock.monotonic(), &mut outputs);
-    let write_rate = node.replication.replicas.write_limit.rate;
+    let limit = node.replication.replicas.write_limit.current;
     let (overrun, unfit) = outputs.into_closed();
+    state_mut(host).transfers.sending = sending;
     if has_limit_changed {
-        ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(write_rate));
-        if write_rate.is_some() && matches!(snapshots::current(host), Some(SaveFor::Replicas | SaveFor::ReplicasFile)) {
+        ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(limit));
+        if limit.is_some() && matches!(snapshots::current(host), Some(SaveFor::Replicas | SaveFor::ReplicasFile)) {
             ReplicationDriver::send_to_all(host, || ReplicationMessage::HurrySnapshot);
         }
     }
@@ -147,6 +152,8 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
     for index in overrun {
         let client = &host.core().clients[index as usize];
         tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", client.id, client.peer);
+        let client_id = client.id;
+        step(host, |machines, cx| machines.serving.overflowed(cx, client_id));
         host.core_mut().stats.client_output_limit_disconnections += 1;
         host.close(index, CloseReason::OutputLimit);
     }
@@ -155,7 +162,8 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
 struct ReplicaOutputs<'a, C> {
     connections: C,
     clients: &'a mut Slab<Client>,
-    limit: OutputLimit,
+    config: &'a Config,
+    sending: &'a mut Sending,
     now: MonotonicMillis,
     /// What waits for the replicas that receive a snapshot, beside the log.
     ahead_bytes: u64,
@@ -185,10 +193,11 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         self.ahead_bytes
     }
 
-    fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
+    fn push(&mut self, replica: &Replica, piece: Piece<'_>) {
         match piece {
-            Piece::Borrowed(bytes) => self.connections.write(replica.index, bytes),
-            Piece::Shared(block) => self.connections.write_shared(replica.index, block.into_bytes()),
+            piece if replica.facts.is_compressed => self.sending.encoder(replica.client.id).push(&piece),
+            Piece::Borrowed(bytes) => self.connections.write(replica.client.index, bytes),
+            Piece::Shared(block) => self.connections.write_shared(replica.client.index, block.into_bytes()),
         }
     }
 
@@ -196,14 +205,25 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         self.unfit.push(replica.index);
     }
 
-    fn note_waiting(&mut self, replica: &Replica, bytes: u64) {
-        let index = replica.client.index;
+    fn note_waiting(&mut self, replica: &Replica, waiting: Waiting) {
+        let (index, bytes) = (replica.client.index, waiting.bytes());
+        if replica.facts.is_compressed && replica.reads_log() {
+            let frames = self.sending.encoder(replica.client.id).take();
+            if !frames.is_empty() {
+                self.connections.write(index, &frames);
+            }
+        }
+        if let Some(channel) = replica.sync.channel.filter(|_| replica.reads_log()) {
+            let sent = waiting.offset.saturating_sub(waiting.stream_bytes);
+            self.sending.note_stream(channel.client.id, StreamProgress { written: waiting.offset, sent });
+        }
         // If the node is killed between two sends, clients then have no reply to a write that the replica lacks.
         self.connections.send_first(index);
         let own_bytes = self.connections.unsent_bytes(index).unwrap_or(0);
         self.clients[index as usize].traffic.shared_output_bytes = (bytes as usize).saturating_sub(own_bytes);
-        let soft_bytes = if replica.is_protected(self.now) { 0 } else { self.limit.soft_bytes };
-        let limit = OutputLimit { soft_bytes, ..self.limit };
+        let limit = machine::output_limit(self.config);
+        let soft_bytes = if replica.is_spared_soft_limit(self.config, self.now) { 0 } else { limit.soft_bytes };
+        let limit = OutputLimit { soft_bytes, ..limit };
         if limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
             self.overrun.push(index);
         }

@@ -2,10 +2,10 @@
 //!
 //! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
 //! - `replicas`: PSYNC, and the snapshots for replicas. `arrivals`: a replica's connection moves to core 0
-//! - `probes`: asks replicas for their modules
+//! - `probes`: asks replicas for their modules. `sending`: what core 0 keeps for the bytes that go to each
 //! - `waits`: what the replicas have of the writes of clients. `commit`: what the in-sync set has
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
-//! - `sync_buffer`: what comes of that stream before the snapshot is loaded
+//! - `waiting_link`, `inbox`, `sync_buffer`: what comes of that stream before the snapshot is loaded, or compressed
 //! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
 //! - `lag`: writes that wait for a slow core
@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod commit;
 pub mod feed;
 pub mod holds;
+mod inbox;
 mod indexing;
 mod lag;
 mod link;
@@ -24,9 +25,11 @@ mod lists;
 pub mod primary;
 mod probes;
 pub mod replicas;
+mod sending;
 pub mod stream;
 mod sync_buffer;
 pub mod throttle;
+mod waiting_link;
 pub mod waits;
 
 use bytes::Bytes;
@@ -44,6 +47,7 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
     Action, Closing, Commit, CommitTerm, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
 };
+use crate::replication::throttle::Limit;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -89,8 +93,8 @@ pub enum ReplicationMessage {
         halt: Box<Halt>,
     },
     Hold(HoldMessage),
-    /// From now on the node may write so many bytes a second, or without a limit.
-    LimitWrites(Option<u64>),
+    /// From now on the node writes within this limit, or without one.
+    LimitWrites(Option<Limit>),
     /// Writers are slowed down until the snapshot under way has ended.
     HurrySnapshot,
 }
@@ -155,7 +159,7 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Applied(batch) => host.on_first(|host| stream::batch_applied(host, batch)),
             ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
-            ReplicationMessage::LimitWrites(rate) => throttle::set_limit(host, rate),
+            ReplicationMessage::LimitWrites(limit) => throttle::set_limit(host, limit),
             ReplicationMessage::HurrySnapshot => snapshots::hurry(host),
         }
     }
@@ -215,7 +219,7 @@ impl Feature for ReplicationDriver {
             host.on_first(|host| primary::left(host, client.id));
         }
         if client.is_replica {
-            host.on_first(|host| step(host, |machines, cx| machines.serving.left(cx, client.id)));
+            host.on_first(|host| replicas::left(host, client.id));
         }
     }
 
@@ -324,6 +328,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::Close(client, Closing::Silent) => host.close(client.index, CloseReason::Timeout),
         Action::PublishRole => publish_role(host),
         Action::AdoptReplica(client) => replicas::adopt(host, client),
+        Action::NoteGuard(guard) => host.core_mut().note_guard(guard, 1),
         Action::ReplicasChanged => bus::beat(host),
         Action::TellState => {
             cluster::tell_open_slots(host);

@@ -1,11 +1,14 @@
 //! The link to this node's primary (core 0). A thread makes each attempt (`link`). Its socket then
 //! becomes a connection of this core, whose input is the `stream`.
 
+use super::inbox::Inbox;
 use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
-use super::sync_buffer::{SyncBuffer, WaitingLink};
+use super::sync_buffer::SpillSettings;
+use super::waiting_link::WaitingLink;
 use super::{ReplicationDriver, state, state_mut, step, stream};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
+use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::user_data;
 use crate::cluster::machine::{Event as ClusterEvent, Fact};
@@ -37,16 +40,19 @@ pub(super) struct Link {
     lacked_data: bool,
     /// The link of the stream that follows those data.
     waiting: Option<Box<WaitingLink>>,
-    /// A full synchronisation from this primary has begun, and no link has lasted for `repl-timeout` since. Only then is a
-    /// second channel worth its memory.
-    repeats_sync: bool,
+    /// The last attempt has failed after its second connection was refused, so the next one opens none.
+    avoids_second: bool,
+    /// The last snapshot could not be stored, perhaps because of the spill file. So the next one has none beside it.
+    avoids_spill: bool,
+    /// The log has said that the buffer of this synchronisation is full.
+    has_overrun: bool,
 }
 
 impl Link {
     /// Whether the stream comes before its snapshot is loaded. Its bytes do not wake the core.
     #[inline]
     pub fn is_buffering(&self) -> bool {
-        self.waiting.as_ref().is_some_and(|waiting| !waiting.buffer.is_empty())
+        self.waiting.as_ref().is_some_and(|waiting| !waiting.inbox.is_empty())
     }
 }
 
@@ -65,7 +71,6 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
         FollowOrder::End => stream::discard(host),
         _ => stream::apply_now(host),
     }
-    state_mut(host).link.repeats_sync = false;
     step(host, |machines, cx| machines.following.follow(cx, order));
     if order == FollowOrder::End && host.core().disk.replaces_files {
         host.publish_disk(DiskView { replaces_files: false, ..host.core().disk.clone() });
@@ -114,7 +119,8 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     }
     let (core, own) = host.split::<ReplicationDriver>();
     if let Some(waiting) = &mut own.link.waiting {
-        waiting.read(&core.config);
+        let read_bytes = waiting.read(&core.config);
+        count_received(host, read_bytes);
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
     let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
@@ -171,23 +177,34 @@ pub(super) fn tick(host: &mut impl FirstHost) {
         attempt.set_timeout_s(host.core().config.repl_timeout);
     }
     let now = host.core().clock.monotonic();
-    let upstream = host.node().replication.upstream.as_ref().filter(|upstream| upstream.is_linked());
-    let linked_ms = upstream.and_then(|upstream| upstream.history.up_since).map_or(0, |since| now.since(since));
-    let has_lasted = linked_ms > i64::from(host.core().config.repl_timeout) * 1000;
-    let own = state_mut(host);
-    own.link.repeats_sync &= !has_lasted;
-    let mut buffered_bytes = own.dealer.buffer.len_bytes();
-    if let Some(waiting) = &mut own.link.waiting {
-        waiting.tick(now);
-        buffered_bytes += waiting.buffer.len_bytes();
-    }
-    host.node_mut().replication.replicas.syncs.note_buffered(buffered_bytes);
+    state_mut(host).link.waiting.iter_mut().for_each(|waiting| waiting.tick(now));
+    state_mut(host).dealer.buffered.inbox.tick();
+    note_buffer(host);
     // It is no silence of the primary if this node does not receive.
-    let is_busy = host.core().is_under_script() || following(host).applying.is_paused() || buffered_bytes > 0;
+    let is_busy = host.core().is_under_script() || is_input_held(host);
     let client = following(host).client().filter(|_| !is_busy);
     let heard =
         client.and_then(|client| host.core_mut().own_client(client)).map_or(now, |client| client.last_interaction);
     step(host, |machines, cx| machines.following.tick(cx, heard));
+}
+
+/// Brings INFO up to date with the buffer of a full synchronisation, and says once if that is full.
+fn note_buffer(host: &mut impl FirstHost) {
+    let (core, ReplicationDriver { link, dealer, .. }) = host.split();
+    let buffer = link.waiting.as_ref().map_or(&dealer.buffered.inbox, |waiting| &waiting.inbox).buffer();
+    let (len_bytes, spilled_bytes) = (buffer.len_bytes(), buffer.spilled_bytes());
+    if link.waiting.is_some() && !buffer.has_room(&core.config) && !std::mem::replace(&mut link.has_overrun, true) {
+        let cause =
+            buffer.refusal().unwrap_or(if spilled_bytes > 0 { "the disk is too slow" } else { "it uses no file" });
+        tracing::warn!("The buffer for the master's stream is full at {len_bytes} bytes: {cause}");
+        core.note_guard(Guard::SyncBuffer, 1);
+    }
+    host.node_mut().replication.replicas.syncs.note_buffered(len_bytes, spilled_bytes);
+}
+
+fn count_received(host: &mut impl Host, bytes: u64) {
+    host.core_mut().stats.received_bytes += bytes;
+    host.core_mut().stats.replication_received_bytes += bytes;
 }
 
 /// Tells the machine that all cores have fsynced what they had applied, or that there are no files.
@@ -203,6 +220,7 @@ pub fn on_stream_safe(host: &mut impl FirstHost) {
 // ---- attempts --------------------------------------------------------------------------------------------------------
 
 pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
+    let takes_second = !std::mem::take(&mut state_mut(host).link.avoids_second);
     let config = &host.core().config;
     let node = host.node();
     let Some(upstream) = &node.replication.upstream else { return };
@@ -224,12 +242,14 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
             hands_over: upstream.takes_over,
             primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().state().primary_id()),
             node_id: node.cluster.as_deref().map(|cluster| cluster.state().myself().id),
-            takes_rdb_channel: config.repl_rdb_channel && state(host).link.repeats_sync,
-            takes_dual_channel: config.dual_channel_replication_enabled && state(host).link.repeats_sync,
+            takes_rdb_channel: config.repl_rdb_channel && takes_second,
+            takes_dual_channel: config.dual_channel_replication_enabled && takes_second,
+            wants_compression: config.repl_compression,
         },
         folder: config.dir.clone().into(),
         file_name: config.dbfilename.clone(),
         in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
+        has_files: config.appendonly,
         checksum: config.rdbchecksum,
         version_check: config.rdb_version_check,
         limits: LoadLimits::of(config),
@@ -243,27 +263,49 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
 }
 
 pub(super) fn cancel_attempt(host: &mut impl Host) {
-    state_mut(host).link.waiting = None;
+    drop_waiting_link(host);
     let thread = state_mut(host).link.attempt.take().map(|attempt| attempt.cancel(host));
     retired::join_later(host, thread);
 }
 
+fn drop_waiting_link(host: &mut impl Host) {
+    if let Some(waiting) = state_mut(host).link.waiting.take() {
+        waiting.inbox.discard(host);
+    }
+}
+
+/// Where the stream may wait on the disk. A node that loads without a disk may have none, or a slow one.
+fn spill_settings(host: &impl FirstHost) -> Option<SpillSettings> {
+    let (config, link) = (&host.core().config, &state(host).link);
+    let attempt =
+        link.attempt.as_ref().filter(|_| config.repl_diskless_load == DisklessLoad::Disabled && !link.avoids_spill)?;
+    Some(SpillSettings {
+        folder: config.dir.clone().into(),
+        reserve_bytes: attempt.reserve_bytes(),
+        waker: host.waker(),
+    })
+}
+
 fn reported(host: &mut impl FirstHost, report: Report) {
-    if !matches!(report, Report::Connected | Report::Full(_) | Report::Stream { .. }) {
-        state_mut(host).link.waiting.take_if(|_| !matches!(report, Report::Received(_)));
+    if !matches!(report, Report::Connected | Report::SecondRefused | Report::Full(_) | Report::Stream { .. }) {
+        if !matches!(report, Report::Received(_)) {
+            drop_waiting_link(host);
+        }
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
         retired::join_later(host, attempt.map(|attempt| attempt.thread.retire()));
     }
     match report {
         Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),
+        Report::SecondRefused => state_mut(host).link.avoids_second = true,
         Report::Full(id) => {
-            state_mut(host).link.repeats_sync = true;
+            let link = &mut state_mut(host).link;
+            (link.avoids_second, link.has_overrun) = (false, false);
             step(host, |machines, cx| machines.following.full_sync_begins(cx, id));
         }
         Report::Stream { link, awaits_ack } => {
-            let now = host.core().clock.monotonic();
-            state_mut(host).link.waiting = Some(Box::new(WaitingLink::new(link, awaits_ack, now)));
+            let waiting = WaitingLink::new(link, awaits_ack, spill_settings(host), host.core().clock.monotonic());
+            state_mut(host).link.waiting = Some(Box::new(waiting));
         }
         Report::Received(received) => {
             let own = state_mut(host);
@@ -272,15 +314,15 @@ fn reported(host: &mut impl FirstHost, report: Report) {
         }
         Report::Continues { id, link } => {
             step(host, |machines, cx| machines.following.continues(cx, id));
-            take_link_up(host, link, SyncBuffer::default(), false);
+            let inbox = Inbox::new(link.is_compressed, None);
+            take_link_up(host, link, inbox, false);
         }
         Report::Broken(line) => step(host, |machines, cx| machines.following.transfer_broke(cx, &line)),
-        Report::Unusable(line) => step(host, |machines, cx| machines.following.not_received(cx, &line)),
-        Report::Failed(line) => {
-            // The second channel may be what has failed, as behind a proxy.
-            state_mut(host).link.repeats_sync = false;
-            failed(host, &line);
+        Report::Unusable(line) => {
+            state_mut(host).link.avoids_spill = true;
+            step(host, |machines, cx| machines.following.not_received(cx, &line));
         }
+        Report::Failed(line) => failed(host, &line),
         Report::Refused(line) => step(host, |machines, cx| machines.following.refused(cx, &line)),
     }
 }
@@ -293,26 +335,30 @@ fn failed(host: &mut impl FirstHost, line: &str) {
 fn note_transfer(host: &mut impl FirstHost) {
     let Some(attempt) = &state(host).link.attempt else { return };
     let ((total_bytes, read_bytes), heard_ms) = (attempt.transferred(), attempt.heard_ms());
+    count_received(host, attempt.take_wire_bytes());
     let Some(upstream) = &mut host.node_mut().replication.upstream else { return };
-    let new_bytes = read_bytes.saturating_sub(upstream.transfer.read_bytes);
     upstream.transfer = Transfer { total_bytes, read_bytes, ..upstream.transfer };
     if heard_ms > 0 {
         upstream.last_io = MonotonicMillis(i64::try_from(heard_ms).unwrap_or(i64::MAX));
     }
-    host.core_mut().stats.received_bytes += new_bytes;
-    host.core_mut().stats.replication_received_bytes += new_bytes;
 }
 
 /// From now on the stream is received and applied. With `awaits_ack`, the primary sends nothing before it hears that its
-/// data have come. The stream begins with `buffer`.
-fn take_link_up(host: &mut impl FirstHost, mut link: Made, buffer: SyncBuffer, awaits_ack: bool) {
+/// data have come. The stream begins with `inbox`.
+fn take_link_up(host: &mut impl FirstHost, mut link: Made, inbox: Inbox, awaits_ack: bool) {
     let client = match host.add_link(link.socket, &mut link.rest, |client| client.is_upstream = true) {
         Ok(client) => client,
-        Err(error) => return failed(host, &format!("The link to the master is gone: {error}")),
+        Err(error) => {
+            inbox.discard(host);
+            return failed(host, &format!("The link to the master is gone: {error}"));
+        }
     };
+    state_mut(host).link.avoids_spill = false;
     stream::begin(host, client);
+    let upstream = host.node_mut().replication.upstream.iter_mut();
+    upstream.for_each(|upstream| upstream.has_large_buffer = stream::is_large(&inbox));
     step(host, |machines, cx| machines.following.linked(cx, client, awaits_ack));
-    stream::begin_with(host, buffer);
+    stream::begin_with(host, inbox);
     if !link.rest.is_empty() {
         host.handle_input(client.index, &link.rest);
     }
@@ -341,7 +387,7 @@ pub fn lacked_data(host: &impl Host) -> bool {
 }
 
 pub(super) fn discard_data(host: &mut impl Host) {
-    state_mut(host).link.waiting = None;
+    drop_waiting_link(host);
     state_mut(host).link.received.take().inspect(|received| received.discard(host));
 }
 
@@ -422,14 +468,16 @@ fn check_libraries(host: &mut impl Host) -> Result<(), String> {
 
 /// Begins to read the stream once the primary's data are loaded. The error is a line for the log.
 pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String>) {
+    note_buffer(host);
     let link = &mut state_mut(host).link;
     let Some((received, waiting)) = link.received.take().zip(link.waiting.take()) else { return };
     match outcome {
         Ok(facts) if step(host, |machines, cx| machines.following.loaded(cx, facts)) => {
-            take_link_up(host, waiting.link, waiting.buffer, received.by_mark);
+            take_link_up(host, waiting.link, waiting.inbox, received.by_mark);
         }
-        Ok(_) => {}
+        Ok(_) => waiting.inbox.discard(host),
         Err(line) => {
+            waiting.inbox.discard(host);
             tracing::error!("{line}");
             tracing::warn!("Failed trying to load the MASTER synchronization DB from disk, check server logs.");
             received.discard(host);
@@ -453,9 +501,12 @@ pub fn is_behind(host: &impl Host) -> bool {
 
 /// Whether this connection is the primary's, and nothing must be received from it for now.
 pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
-    let following = following(host);
-    let is_held = following.applying.is_paused() || !state(host).dealer.buffer.is_empty();
-    is_held && following.client().is_some_and(|client| client.index == index)
+    is_input_held(host) && following(host).client().is_some_and(|client| client.index == index)
+}
+
+#[inline]
+fn is_input_held(host: &impl Host) -> bool {
+    following(host).applying.is_paused() || state(host).dealer.buffered.holds_input
 }
 
 /// Whether a core keeps so much for its append-only file that nothing more must be received.

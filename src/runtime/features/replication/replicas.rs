@@ -1,10 +1,9 @@
 //! This node's replicas: their PSYNC, and the threads that send them snapshots.
 
 use std::fs::File;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::sending::Sending;
 use super::{feed, lead, probes, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::config::RdbDialect;
@@ -15,7 +14,7 @@ use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::replication::machine::{Delivery, Serving, hand_over};
+use crate::replication::machine::{Delivery, Serving, hand_over, output_limit};
 use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
@@ -23,6 +22,7 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::replies::error_reply;
 use crate::runtime::features::snapshots::file_stream::{self, FileStream, Sent};
+use crate::runtime::features::snapshots::queue::SpillRules;
 use crate::runtime::features::snapshots::sink::Sink;
 use crate::runtime::features::snapshots::stream::{self, StreamSettings};
 use crate::runtime::features::snapshots::target::SnapshotTarget;
@@ -53,8 +53,7 @@ pub(super) struct Transfers {
     /// The file that is sent when nothing else is on its way to those who wait for it.
     ready: Option<File>,
     files: Vec<FileStream>,
-    /// What threads have sent since the last tick, by the client id of the replica.
-    sent_bytes: Vec<(u64, Arc<AtomicU64>)>,
+    pub sending: Sending,
     pub probes: Vec<probes::Probe>,
 }
 
@@ -71,6 +70,10 @@ pub(super) fn asks(
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
     let mut replica = Replica::waiting(facts, client.host(), target.client, now);
+    if replica.facts.channel.is_second {
+        step(host, |machines, cx| machines.serving.channel_asks(cx, &replica, target.sequence));
+        return begin_snapshot_if_due(host);
+    }
     let core = host.core();
     // Tools that only save a snapshot get what a file would have.
     let is_tool = replica.facts.rdb_only || *request == SyncRequest::Sync;
@@ -130,6 +133,12 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
     }
 }
 
+/// A connection of a replica is gone.
+pub(super) fn left(host: &mut impl FirstHost, client_id: u64) {
+    state_mut(host).transfers.sending.forget(client_id);
+    step(host, |machines, cx| machines.serving.left(cx, client_id));
+}
+
 /// A replica has acknowledged a place. With `has_snapshot`, it has waited for the log since its snapshot.
 pub fn acked(host: &mut impl Host, client: ClientRef, has_snapshot: bool) {
     let Some(host) = &mut host.require_first() else { return };
@@ -145,7 +154,9 @@ pub fn begin_history_anew(host: &mut impl FirstHost) {
 }
 
 pub(super) fn tick(host: &mut impl FirstHost) {
-    note_progress(host);
+    let sent_bytes = state_mut(host).transfers.sending.take_sent_bytes();
+    host.core_mut().stats.sent_bytes += sent_bytes;
+    host.core_mut().stats.replication_sent_bytes += sent_bytes;
     probes::tick(host);
     if host.core().disk.loading {
         return;
@@ -160,12 +171,14 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     begin_snapshot_if_due(host);
     let Core { clients, clock, config, .. } = host.core();
     let heard = |replica: &Replica| {
-        let index = replica.client.index as usize;
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
         let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
         let is_late = waits && clock.monotonic().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
-        host.connection(replica.client.index).filter(|connection| !(is_late && connection.is_stalled))?;
-        Some((replica.client, clients.get(index)?.last_interaction))
+        let asking = if waits { replica.snapshot_client() } else { replica.client };
+        host.connection(asking.index).filter(|connection| !(is_late && connection.is_stalled))?;
+        let heard_over = |own: ClientRef| clients.get(own.index as usize).filter(|client| client.id == own.id);
+        let connections = [replica.client, replica.snapshot_client()].into_iter().filter_map(heard_over);
+        Some((replica.client, connections.map(|client| client.last_interaction).max()?))
     };
     let heard: Vec<_> = host.node().replication.replicas.list.iter().filter_map(heard).collect();
     let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
@@ -173,39 +186,6 @@ pub(super) fn tick(host: &mut impl FirstHost) {
 }
 
 // ---- snapshots -------------------------------------------------------------------------------------------------------
-
-/// Counts what threads have sent, and tells the meters of full synchronisations which replicas get on.
-fn note_progress(host: &mut impl FirstHost) {
-    let mut advanced = Vec::new();
-    let mut total_bytes = 0;
-    state_mut(host).transfers.sent_bytes.retain_mut(|(client_id, counter)| {
-        let is_in_use = Arc::get_mut(counter).is_none();
-        let bytes = counter.swap(0, Ordering::Relaxed);
-        advanced.extend((bytes > 0).then_some(*client_id));
-        total_bytes += bytes;
-        is_in_use
-    });
-    host.core_mut().stats.sent_bytes += total_bytes;
-    host.core_mut().stats.replication_sent_bytes += total_bytes;
-    // Replicas with empty sockets wait for this node. But one that has stalled holds up all that share its stream.
-    let has_all = |replica: &Replica| host.connection(replica.client.index).is_some_and(|own| own.socket_bytes() == 0);
-    let replicas = &host.node().replication.replicas;
-    let is_stream_awaited = replicas.in_state(ReplicaState::Receives).all(has_all);
-    let streamed = replicas.in_state(ReplicaState::Receives).filter(|_| is_stream_awaited);
-    let filed = replicas.in_state(ReplicaState::WaitsForFile).filter(|replica| has_all(replica));
-    advanced.extend(streamed.chain(filed).map(|replica| replica.client.id));
-
-    let Core { node: Some(node), clients, clock, .. } = host.core_mut() else { return };
-    for replica in &mut node.replication.replicas.list {
-        let Some(sync) = &mut replica.sync else { continue };
-        let is_loading = replica.state.is_online() && replica.acked.is_none();
-        if advanced.contains(&replica.client.id) {
-            sync.note_transfer(clock.monotonic());
-        } else if is_loading && let Some(client) = clients.get(replica.client.index as usize) {
-            sync.note_loading(client.last_interaction);
-        }
-    }
-}
 
 fn begin_snapshot_if_due(host: &mut impl FirstHost) {
     let Some(delivery) = step(host, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
@@ -243,8 +223,26 @@ pub fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotTarget, String> 
         return Err("no replica waits for a snapshot any more".to_owned());
     }
     let (checksum, patience) = (host.core().config.rdbchecksum, patience(host));
-    let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec() };
+    let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec(), spill: spill_rules(host) };
     stream::begin(settings, sinks(host, &clients), host.waker())
+}
+
+/// When the bytes of a snapshot that wait for its replicas go to the disk.
+fn spill_rules(host: &mut impl FirstHost) -> SpillRules {
+    /// Most snapshots never have so much waiting.
+    const AHEAD_BYTES_MAX: u64 = 64 << 20;
+    let windows_bytes = snapshots::windows_bytes(host);
+    let core = host.core_mut();
+    let own_bytes = core.allocated_bytes();
+    let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
+    let limit = output_limit(&core.config);
+    let limits = [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
+    let has_files = core.config.appendonly || !core.config.save.is_empty();
+    SpillRules {
+        folder: core.config.dir.clone().into(),
+        memory_bytes: windows_bytes + limits.map(|bytes| bytes / 4).fold(AHEAD_BYTES_MAX, u64::min),
+        reserve_bytes: if has_files { used_bytes } else { 0 },
+    }
 }
 
 /// Tells the replicas of a snapshot at which replication offset its cut is.
@@ -262,9 +260,14 @@ pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
         };
         step(host, |machines, cx| machines.serving.close_unfit(cx, &needs_module(kind), is_unfit));
     }
-    if let Some(preface) = step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
-        snapshots::send_preface(host, preface);
+    let mut prefaces = Vec::new();
+    for (first, preface) in step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
+        // The sockets of a replica that was just refused stay open until the turn ends.
+        let is_wanted = host.core_mut().own_client(first).is_some_and(|client| client.closing.is_none());
+        let replica = host.node_mut().replication.replicas.get_mut(first.id).filter(|_| is_wanted);
+        prefaces.extend(replica.map(|replica| (replica.snapshot_client().id, preface)));
     }
+    snapshots::send_prefaces(host, prefaces);
 }
 
 /// Handles the end of a snapshot for replicas. A file is kept open, to be sent to them.
@@ -277,7 +280,7 @@ pub fn on_saved(host: &mut impl FirstHost, delivery: Delivery, mut is_saved: boo
     step(host, |machines, cx| machines.serving.saved(cx, delivery, is_saved));
 }
 
-/// A replica does not take its snapshot.
+/// This connection does not take its snapshot.
 pub fn lost_during_snapshot(host: &mut impl FirstHost, client_id: u64) {
     step(host, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
 }
@@ -316,7 +319,7 @@ fn send_ready_file(host: &mut impl FirstHost) -> bool {
         Ok(stream) => state_mut(host).transfers.files.push(stream),
         Err(line) => {
             tracing::warn!("{line}");
-            clients.into_iter().for_each(|client| lost_during_snapshot(host, client.id));
+            clients.into_iter().for_each(|client| host.close(client.index, CloseReason::Peer));
         }
     }
     true
@@ -325,7 +328,7 @@ fn send_ready_file(host: &mut impl FirstHost) -> bool {
 /// Whether nothing is on its way to the replicas in this state. Only then may a thread write to their sockets.
 fn are_quiet(host: &impl FirstHost, state: ReplicaState) -> bool {
     let mut replicas = host.node().replication.replicas.in_state(state);
-    replicas.all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
+    replicas.all(|replica| host.connection(replica.snapshot_client().index).is_some_and(is_quiet))
 }
 
 /// Whether a replica that waits for a snapshot has output, and its socket is not known to be full.
@@ -334,7 +337,8 @@ pub fn is_sending_to_waiting(host: &impl Host) -> bool {
         |connection: &Connection| connection.has_output() && !(connection.is_stalled || connection.is_shut);
     let nodes = host.core().node.iter();
     let mut waiting = nodes.flat_map(|node| node.replication.replicas.in_state(ReplicaState::WaitsForSnapshot));
-    !host.is_output_held() && waiting.any(|replica| host.connection(replica.client.index).is_some_and(is_sending))
+    !host.is_output_held()
+        && waiting.any(|replica| host.connection(replica.snapshot_client().index).is_some_and(is_sending))
 }
 
 /// The thread of an earlier snapshot may still have the TLS session.
@@ -342,26 +346,25 @@ fn is_quiet(connection: &Connection) -> bool {
     connection.is_drained() && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())
 }
 
-/// Returns the sockets of these replicas for a thread.
-fn sinks(host: &mut impl FirstHost, replicas: &[ClientRef]) -> Vec<Sink> {
+/// Returns the sockets over which a thread sends the snapshot to the replicas with these first connections.
+fn sinks(host: &mut impl FirstHost, firsts: &[ClientRef]) -> Vec<Sink> {
     let mut sinks = Vec::new();
-    for replica in replicas {
+    for first in firsts {
+        let Some(replica) = host.node_mut().replication.replicas.get_mut(first.id) else { continue };
+        let (client, name, is_compressed) = (replica.snapshot_client(), replica.name(), replica.facts.is_compressed);
         // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
-        let connection = host.connection(replica.index).filter(|connection| is_quiet(connection));
+        let connection = host.connection(client.index).filter(|connection| is_quiet(connection));
         let socket = connection.ok_or("it has not read its earlier replies").and_then(|connection| {
             connection.clone_socket().map_err(|_| "there is no descriptor left to send it a snapshot")
         });
         match socket {
             Ok(socket) => {
-                let sent_bytes = Arc::<AtomicU64>::default();
-                state_mut(host).transfers.sent_bytes.push((replica.id, sent_bytes.clone()));
-                sinks.push(Sink { client_id: replica.id, socket, sent_bytes, loan: encryption::lend(host, *replica) });
+                let counters = state_mut(host).transfers.sending.add_sink(client.id);
+                sinks.push(Sink::new(client.id, socket, counters, encryption::lend(host, client), is_compressed));
             }
             Err(why) => {
-                let name = host.node_mut().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
-                let name = name.unwrap_or_default();
                 tracing::warn!("Disconnecting replica {name}: {why}");
-                host.close(replica.index, CloseReason::Killed);
+                host.close(first.index, CloseReason::Killed);
             }
         }
     }

@@ -1,19 +1,25 @@
-//! One core's share of the limit that a slow replica sets for writes (`replication::throttle`).
+//! One core's share of the limit that a replica sets for writes (`replication::throttle`, `replication::sync_throttle`).
 
 use super::{ReplicationDriver, state, state_mut};
 use crate::base::guards::Guard;
 use crate::engine::core::Core;
-use crate::replication::throttle::{Allowances, WriteBudget};
+use crate::replication::sync_throttle::WriterPaces;
+use crate::replication::throttle::{Allowances, Cause, Limit, WriteBudget};
 use crate::runtime::features::Host;
 
 /// One core's state while writes are limited.
 pub(super) struct Throttle {
-    budget: WriteBudget,
-    allowances: Allowances,
+    rule: Rule,
     /// What this core has given to replicas beside its journal.
     published_bytes: u64,
     /// The position after the last request, or at the beginning of the turn.
     seen_position: u64,
+}
+
+/// Who waits, by the cause of the limit.
+enum Rule {
+    Lag { budget: WriteBudget, allowances: Allowances },
+    FullSync(WriterPaces),
 }
 
 impl Throttle {
@@ -23,26 +29,30 @@ impl Throttle {
     }
 }
 
-/// Takes over the node's limit, in bytes a second. The cores with slots get equal shares.
-pub(super) fn set_limit(host: &mut impl Host, rate: Option<u64>) {
-    let core = host.core();
-    let share = rate.map(|rate| rate / core.layout().cores_with_slots(&core.config).len() as u64);
+/// Takes over the node's limit. The cores with slots get equal shares.
+pub(super) fn set_limit(host: &mut impl Host, limit: Option<Limit>) {
+    let (core, ReplicationDriver { throttle, .. }) = host.split();
+    let cause = limit.map(|limit| limit.cause);
+    core.stalls.set(Guard::Replica, cause == Some(Cause::Lag));
+    core.stalls.set(Guard::SyncThrottle, cause == Some(Cause::FullSync));
+    let Some(Limit { rate, cause }) = limit else { return *throttle = None };
+    let share = rate / core.layout().cores_with_slots(&core.config).len() as u64;
     let (now_us, position) = (core.clock.monotonic_us(), core.journal.recorded_bytes());
-    let begin = |share| {
-        let budget = WriteBudget::new(share, now_us, position);
-        Box::new(Throttle { budget, allowances: Allowances::default(), published_bytes: 0, seen_position: position })
+    let rule = match (throttle.as_mut().map(|own| &mut own.rule), cause) {
+        (Some(Rule::Lag { budget, .. }), Cause::Lag) => return budget.set_rate(share, now_us),
+        (Some(Rule::FullSync(paces)), Cause::FullSync) => return paces.set_core_rate(share),
+        (_, Cause::Lag) => {
+            Rule::Lag { budget: WriteBudget::new(share, now_us, position), allowances: Allowances::default() }
+        }
+        (_, Cause::FullSync) => Rule::FullSync(WriterPaces::new(share)),
     };
-    match (&mut state_mut(host).throttle, share) {
-        (Some(own), Some(share)) => own.budget.set_rate(share, now_us),
-        (own, _) => *own = share.map(begin),
-    }
-    host.core_mut().stalls.set(Guard::Replica, rate.is_some());
+    *throttle = Some(Box::new(Throttle { rule, published_bytes: 0, seen_position: position }));
 }
 
 /// Whether writes are limited. Each write must then be followed by [`slows_writer`].
 #[inline]
 pub fn is_on(host: &impl Host) -> bool {
-    host.core().stalls.has(Guard::Replica)
+    host.core().stalls.is_throttled()
 }
 
 /// Keeps what background work has recorded from counting for the next client.
@@ -56,7 +66,15 @@ pub(super) fn begin_turn(host: &mut impl Host) {
 /// Whether the clients that wait must go on waiting, because this core has used up its budget.
 pub fn is_spent(host: &mut impl Host) -> bool {
     let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
-    own.budget.is_spent(core.clock.monotonic_us(), own.position(core))
+    let position = own.position(core);
+    let Rule::Lag { budget, .. } = &mut own.rule else { return false };
+    budget.is_spent(core.clock.monotonic_us(), position)
+}
+
+/// Whether a client that waits must go on waiting, because it has used up a budget of its own.
+pub fn is_in_debt(host: &impl Host, client_id: u64) -> bool {
+    let rule = state(host).throttle.as_ref().map(|own| &own.rule);
+    matches!(rule, Some(Rule::FullSync(paces)) if paces.is_in_debt(host.core().clock.monotonic_us(), client_id))
 }
 
 /// Charges a client for what its request has just written. Returns true if it must wait.
@@ -66,17 +84,22 @@ pub fn slows_writer(host: &mut impl Host, client_id: u64) -> bool {
     std::hint::cold_path();
     let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
     let bytes = position.saturating_sub(std::mem::replace(&mut own.seen_position, position));
-    let is_heavy = bytes > 0 && own.allowances.add(now_us, client_id, bytes) > own.allowances.each_bytes(&own.budget);
-    own.budget.is_spent(now_us, position) && is_heavy
+    match &mut own.rule {
+        Rule::Lag { budget, allowances } => {
+            let is_heavy = bytes > 0 && allowances.add(now_us, client_id, bytes) > allowances.each_bytes(budget);
+            budget.is_spent(now_us, position) && is_heavy
+        }
+        Rule::FullSync(paces) => bytes > 0 && paces.charge(now_us, client_id, bytes),
+    }
 }
 
 /// Whether a write must wait before it runs. `request_bytes` returns the size of its request.
 #[inline]
 pub fn defers_write(host: &impl Host, request_bytes: impl FnOnce() -> usize) -> bool {
-    state(host).throttle.as_ref().is_some_and(|own| {
-        own.budget.is_deep_in_debt(host.core().clock.monotonic_us())
-            && request_bytes() as u64 > own.allowances.each_bytes(&own.budget)
-    })
+    let Some(Rule::Lag { budget, allowances }) = state(host).throttle.as_ref().map(|own| &own.rule) else {
+        return false;
+    };
+    budget.is_deep_in_debt(host.core().clock.monotonic_us()) && request_bytes() as u64 > allowances.each_bytes(budget)
 }
 
 /// Counts bytes that go to replicas and are in no journal.

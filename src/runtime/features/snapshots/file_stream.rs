@@ -89,7 +89,7 @@ impl ReplicaProgress {
         if piece.is_empty() {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        match self.sink.send(piece) {
+        match if self.taken < head.len() as u64 { self.sink.send_preface(piece) } else { self.sink.send(piece) } {
             Ok(count) => (self.taken, self.moved) = (self.taken + count as u64, Instant::now()),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
             Err(error) => return Err(error),
@@ -115,7 +115,7 @@ mod tests {
         std::fs::remove_file(path).unwrap();
         let pairs = (1..=count).map(|client_id| {
             let (ours, theirs) = UnixStream::pair().unwrap();
-            (Sink { client_id, socket: ours.into(), sent_bytes: Arc::default(), loan: None }, theirs)
+            (Sink::new(client_id, ours.into(), Arc::default(), None, false), theirs)
         });
         let (sinks, readers) = pairs.unzip();
         let waker = crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST);

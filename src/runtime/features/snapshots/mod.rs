@@ -6,8 +6,8 @@
 //!
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
 //! slices, as a background job. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
-//! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas. `file_stream` sends
-//! replicas a finished file. `flush` replaces the file after `FLUSHALL`.
+//! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas, with its `queue`.
+//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`.
 
 mod file;
 pub mod file_stream;
@@ -15,6 +15,7 @@ pub mod flush;
 pub mod header;
 pub mod leftovers;
 mod output;
+pub mod queue;
 pub mod sink;
 pub mod stream;
 pub mod target;
@@ -405,6 +406,11 @@ pub fn hurry(host: &mut impl Host) {
     state_mut(host).walk.hurry();
 }
 
+/// The most bytes that the scans of all cores leave waiting.
+pub fn windows_bytes(host: &impl Host) -> u64 {
+    (WINDOW_BYTES * 2 * host.core().owners.cores_count()) as u64
+}
+
 /// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
 /// they take the node above `maxmemory`. Without that limit, they are never more than the data at the cut.
 #[inline]
@@ -413,9 +419,9 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
         return 0;
     }
     let unwritten_bytes = machine(host).unwritten_bytes();
+    let windows_bytes = windows_bytes(host);
     let core = host.core_mut();
-    let window_bytes = (WINDOW_BYTES * 2 * core.owners.cores_count()) as u64;
-    let ahead_bytes = unwritten_bytes.saturating_sub(window_bytes) + core.ledger.held_bytes();
+    let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.ledger.held_bytes();
     if ahead_bytes == 0 || core.config.maxmemory.bytes == 0 {
         return 0;
     }
@@ -491,13 +497,10 @@ pub fn begin_stream<H: FirstHost>(host: &mut H, due: DueSnapshot, open: fn(&mut 
     begin(host, due, plan, open);
 }
 
-/// Gives the stream of the snapshot under way the bytes that go before its header.
-pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
+/// Gives the stream of the snapshot under way the bytes that go before its header, by the client ids of its sinks.
+pub fn send_prefaces(host: &impl Host, prefaces: Vec<(u64, Vec<u8>)>) {
     if let Some(stream) = &state(host).target {
-        // The socket of a replica that was just refused stays open until the turn ends.
-        let replicas = host.core().clients.iter().map(|(_, client)| client).filter(|client| client.is_replica);
-        let excluded = replicas.filter(|replica| replica.closing.is_some()).map(|replica| replica.id);
-        stream.preface(preface, excluded.collect());
+        stream.preface(prefaces);
     }
 }
 

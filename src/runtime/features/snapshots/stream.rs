@@ -7,12 +7,13 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use super::queue::{Cancelled, Next, Queue, SpillRules};
 use super::sink::{self, Sink};
 use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::features::disk::reason;
 use crate::runtime::features::retired::Reporter;
 use crate::runtime::io::wake::Waker;
 
@@ -24,6 +25,7 @@ pub struct StreamSettings {
     pub patience: Duration,
     /// What stands behind the snapshot, and is told before it.
     pub mark: Vec<u8>,
+    pub spill: SpillRules,
 }
 
 /// Starts the thread that sends a snapshot to these. If the target is dropped before the end, what was sent stays without
@@ -33,17 +35,27 @@ pub struct StreamSettings {
 /// A line for the log.
 pub fn begin(settings: StreamSettings, sinks: Vec<Sink>, waker: Waker) -> Result<SnapshotTarget, String> {
     let now = Instant::now();
-    let targets = sinks.into_iter().map(|sink| Target { sink, taken: 0, moved: now }).collect();
+    let targets = sinks.into_iter().map(|sink| Target { sink, preface: Vec::new(), taken: 0, moved: now }).collect();
     let is_at_end = Arc::<AtomicBool>::default();
     let destination = Destination::Replicas { is_at_end: is_at_end.clone() };
     let started = SnapshotTarget::begin(destination, waker, move |jobs, reporter| {
-        Fan { targets, settings, reporter }.run(jobs, &is_at_end);
+        let StreamSettings { checksum, patience, mark, spill } = settings;
+        let mut fan = Fan { targets, queue: Queue::new(jobs, spill), patience, reporter };
+        let line = match fan.run(checksum.then(Checksum::new), &mark, &is_at_end) {
+            Ok(()) => return fan.reporter.tell(Written::End(Ok(()))),
+            Err(Stop::Cancelled) => return,
+            Err(Stop::Deserted) => "no replica is left".to_owned(),
+            Err(Stop::Unreadable(reason)) => format!("its spill file cannot be read: {reason}"),
+        };
+        fan.reporter.tell(Written::End(Err(format!("Snapshot for replicas given up: {line}"))));
     });
     started.map_err(|error| format!("Can't start the thread that sends a snapshot: {error}"))
 }
 
 struct Target {
     sink: Sink,
+    /// What is still to be sent before the first piece.
+    preface: Vec<u8>,
     /// Bytes of the piece under way that it has taken.
     taken: usize,
     /// When it last took some.
@@ -51,57 +63,62 @@ struct Target {
 }
 
 /// Sends the same to several sockets.
-struct Fan {
+struct Fan<'a> {
     targets: Vec<Target>,
-    settings: StreamSettings,
+    queue: Queue<'a>,
+    patience: Duration,
     reporter: Reporter<Written>,
 }
 
-/// Nobody is left who wants anything.
-struct Deserted;
+/// Why a snapshot is not sent to its end.
+enum Stop {
+    Cancelled,
+    /// Nobody is left who wants anything.
+    Deserted,
+    Unreadable(String),
+}
 
-impl Fan {
+impl From<Cancelled> for Stop {
+    fn from(_: Cancelled) -> Stop {
+        Stop::Cancelled
+    }
+}
+
+impl Fan<'_> {
     /// Works until the end is sent, or nobody wants it any more.
-    fn run(mut self, jobs: &Receiver<Job>, is_at_end: &AtomicBool) {
-        let mut checksum = self.settings.checksum.then(Checksum::new);
-        let outcome = loop {
-            let sent = match jobs.recv() {
-                Ok(Job::Preface(bytes, excluded)) => {
-                    self.targets.retain(|target| !excluded.contains(&target.sink.client_id));
-                    self.send(&bytes)
+    fn run(&mut self, mut checksum: Option<Checksum>, mark: &[u8], is_at_end: &AtomicBool) -> Result<(), Stop> {
+        loop {
+            let (core, bytes) = match self.queue.next()? {
+                Next::Job(Job::Preface(mut prefaces)) => {
+                    self.targets.retain_mut(|target| {
+                        let own = prefaces.iter_mut().find(|(client_id, _)| *client_id == target.sink.client_id);
+                        own.map(|(_, preface)| target.preface = std::mem::take(preface)).is_some()
+                    });
+                    continue;
                 }
-                Ok(Job::Write(core, bytes)) => {
-                    if let Some(checksum) = &mut checksum {
-                        checksum.update(&bytes);
-                    }
-                    let sent = self.send(&bytes);
-                    if sent.is_ok() {
-                        self.reporter.tell(Written::Bytes(core, bytes));
-                    }
-                    sent
-                }
-                Ok(Job::Finish) => {
+                Next::Job(Job::Write(core, bytes)) => (Some(core), bytes),
+                Next::Spilled(bytes) => (None, bytes.map_err(|error| Stop::Unreadable(reason(&error)))?),
+                Next::Job(Job::Finish) => {
                     let mut end = Vec::new();
                     file::footer(checksum, &mut end);
-                    end.extend_from_slice(&self.settings.mark);
+                    end.extend_from_slice(mark);
                     is_at_end.store(true, Ordering::Release);
-                    break self.send(&end);
+                    return self.send(&end);
                 }
-                Err(_) => return,
             };
-            if sent.is_err() {
-                break sent;
+            checksum.iter_mut().for_each(|checksum| checksum.update(&bytes));
+            self.send(&bytes)?;
+            if let Some(core) = core {
+                self.reporter.tell(Written::Bytes(core, bytes));
             }
-        };
-        let outcome = outcome.map_err(|Deserted| "Snapshot for replicas given up: no replica is left".to_owned());
-        self.reporter.tell(Written::End(outcome));
+        }
     }
 
     /// Sends a piece to all, at the pace of the slowest.
-    fn send(&mut self, piece: &[u8]) -> Result<(), Deserted> {
+    fn send(&mut self, piece: &[u8]) -> Result<(), Stop> {
         self.targets.iter_mut().for_each(|target| (target.taken, target.moved) = (0, Instant::now()));
         loop {
-            let (patience, now) = (self.settings.patience, Instant::now());
+            let (patience, now) = (self.patience, Instant::now());
             let mut gone = Vec::new();
             self.targets.retain_mut(|target| {
                 // Who has taken the whole piece waits for the others.
@@ -115,8 +132,9 @@ impl Fan {
             });
             gone.into_iter().for_each(|client_id| self.reporter.tell(Written::Gone(client_id)));
             if self.targets.is_empty() {
-                return Err(Deserted);
+                return Err(Stop::Deserted);
             }
+            self.queue.relieve_memory(&self.reporter)?;
             let waiting = self.targets.iter().filter(|target| target.taken < piece.len());
             if !sink::await_room(waiting.map(|target| &target.sink)) {
                 return Ok(());
@@ -129,8 +147,12 @@ impl Target {
     /// Sends what the socket takes at once. False when it is broken.
     fn push(&mut self, piece: &[u8], now: Instant) -> bool {
         while self.taken < piece.len() {
-            match self.sink.send(&piece[self.taken..]) {
-                Ok(count) => (self.taken, self.moved) = (self.taken + count, now),
+            let sent = match self.preface.is_empty() {
+                true => self.sink.send(&piece[self.taken..]).map(|count| self.taken += count),
+                false => self.sink.send_preface(&self.preface).map(|count| _ = self.preface.drain(..count)),
+            };
+            match sent {
+                Ok(()) => self.moved = now,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => return false,
@@ -153,13 +175,14 @@ mod tests {
 
     fn settings(patience_ms: u64) -> StreamSettings {
         let mark = b"mark".to_vec();
-        StreamSettings { checksum: true, patience: Duration::from_millis(patience_ms), mark }
+        let spill = SpillRules { folder: std::env::temp_dir(), memory_bytes: 64 << 20, reserve_bytes: 0 };
+        StreamSettings { checksum: true, patience: Duration::from_millis(patience_ms), mark, spill }
     }
 
     fn pairs(count: u64) -> (Vec<Sink>, Vec<UnixStream>) {
         let pairs = (1..=count).map(|client_id| {
             let (ours, theirs) = UnixStream::pair().unwrap();
-            (Sink { client_id, socket: ours.into(), sent_bytes: Arc::default(), loan: None }, theirs)
+            (Sink::new(client_id, ours.into(), Arc::default(), None, false), theirs)
         });
         pairs.unzip()
     }
@@ -176,7 +199,7 @@ mod tests {
             })
         });
         let readers: Vec<_> = readers.collect();
-        stream.preface(b"+before\r\n".to_vec(), Vec::new());
+        stream.preface([1, 2].map(|client_id| (client_id, b"+before\r\n".to_vec())).into());
         let body = vec![b'x'; 3_000_000];
         stream.write(CoreId::FIRST, body.clone());
         stream.finish();

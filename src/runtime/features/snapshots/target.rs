@@ -19,11 +19,18 @@ use crate::runtime::process::priority;
 const WRITER_END_WAIT: Duration = Duration::from_millis(100);
 
 pub(super) enum Job {
-    /// What comes before the snapshot, and the client ids of the replicas that get nothing more (streams only).
-    Preface(Vec<u8>, Vec<u64>),
+    /// What comes before the snapshot, by client id. The other replicas get nothing (streams only).
+    Preface(Vec<(u64, Vec<u8>)>),
     /// Bytes of a core's chunk, or the header.
     Write(CoreId, Uncounted),
     Finish,
+}
+
+impl Job {
+    /// The bytes of the snapshot that it holds.
+    pub fn len_bytes(&self) -> u64 {
+        if let Job::Write(_, bytes) = self { bytes.len() as u64 } else { 0 }
+    }
 }
 
 /// What the writer reports.
@@ -67,10 +74,10 @@ impl SnapshotTarget {
         Ok(SnapshotTarget { destination, jobs, thread })
     }
 
-    /// Sends a stream's bytes that go before the snapshot. The replicas with the `excluded` client ids get nothing more.
-    pub fn preface(&self, bytes: Vec<u8>, excluded: Vec<u64>) {
+    /// Sends the bytes that go before the snapshot of a stream, by client id. The other replicas get nothing.
+    pub fn preface(&self, prefaces: Vec<(u64, Vec<u8>)>) {
         if let Destination::Replicas { .. } = self.destination {
-            let _ = self.jobs.send(Job::Preface(bytes, excluded));
+            let _ = self.jobs.send(Job::Preface(prefaces));
         }
     }
 

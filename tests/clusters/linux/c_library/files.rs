@@ -41,6 +41,7 @@ replace! {
     }
 
     fn pread64(descriptor: c_int, into: *mut c_void, count: usize, offset: i64) -> isize {
+        delay_read();
         length(call(|kernel| kernel.read_file(descriptor, unsafe { bytes_mut(into, count) }, Some(offset as usize))))
     }
 
@@ -110,6 +111,12 @@ replace! {
             };
             inode.map(|inode| unsafe { into.write(facts(kernel.files(), inode)) })
         }))
+    }
+
+    // Holes are not simulated.
+    fn fallocate(_descriptor: c_int, _mode: c_int, _offset: i64, _length: i64) -> c_int {
+        Errno::EOPNOTSUPP.set();
+        -1
     }
 
     fn fstatfs64(_descriptor: c_int, into: *mut libc::statfs64) -> c_int {
@@ -251,6 +258,13 @@ pub fn delay_write(descriptor: c_int) {
         (!longest.is_zero() && kernel.open_file(descriptor).is_ok()).then(|| kernel.random.delay_ns(longest))
     });
     delay_ns.into_iter().for_each(scheduler::sleep);
+}
+
+fn delay_read() {
+    let delay = kernel::with(|kernel| kernel.files().disk.read_delay);
+    if !delay.is_zero() {
+        scheduler::sleep(delay.as_nanos() as u64);
+    }
 }
 
 fn wait_while_hung(descriptor: c_int) {

@@ -4,7 +4,7 @@
 //! leads, unless a new link or a full synchronisation replaces them first.
 
 use super::dealing::deal;
-use super::{buffered, dealer};
+use super::{buffered, dealer, is_dealing};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
 
@@ -35,23 +35,38 @@ pub fn apply_held_units(host: &mut impl Host) {
 /// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
 /// to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
 ///
-/// During CLIENT PAUSE nothing is applied.
+/// During CLIENT PAUSE nothing is applied. Of a large inbox, only the beginning is.
 pub fn apply_now(host: &mut impl Host) {
-    if !is_paused_by_client(host) {
-        apply_before_leading(host);
+    if !is_paused_by_client(host)
+        && !host.core().disk.loading
+        && let Some(host) = &mut host.first()
+    {
+        apply_received(host);
     }
 }
 
 /// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
-/// again.
+/// again. So all of the inbox is applied. Promotions wait while that is large, unless the replica is paused.
 pub fn apply_before_leading(host: &mut impl Host) {
     if !host.core().disk.loading
         && let Some(host) = &mut host.first()
     {
-        apply::run_own(host);
-        buffered::put_aside(host);
-        deal_put_aside(host, false);
+        apply_received(host);
+        while dealer(host).aside_bytes == 0 && !is_dealing(host) {
+            dealer(host).buffered.inbox.await_next();
+            buffered::put_aside(host);
+            if dealer(host).aside_bytes == 0 {
+                break;
+            }
+            deal_put_aside(host, false);
+        }
     }
+}
+
+fn apply_received(host: &mut impl FirstHost) {
+    apply::run_own(host);
+    buffered::put_aside(host);
+    deal_put_aside(host, false);
 }
 
 /// Like [`apply_before_leading`], for a caller without a loan. Returns false if the rest waits for the keys of other
@@ -76,16 +91,17 @@ pub fn wants_loan(host: &impl Host) -> bool {
     wants_barrier(host) && !host.core().cluster.enabled && !host.core().is_at_barrier
 }
 
-/// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
-/// then: the primary may have failed, and have acknowledged these writes.
+/// Whether this is the connection to the primary, and it has left bytes in its inbox, or bytes that may need a loan. It must
+/// not be removed then: the primary may have failed, and have acknowledged these writes.
 pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
-    let (core, is_link) = (host.core(), primary::following(host).client().is_some_and(|link| link.index == index));
-    is_link
-        && (state(host).dealer.aside_bytes > 0 || !state(host).dealer.queue.is_empty())
+    let (core, dealer) = (host.core(), &state(host).dealer);
+    let may_need_loan = (dealer.aside_bytes > 0 || !dealer.queue.is_empty())
         && !core.cluster.enabled
         && core.are_slots_spread()
         && !core.disk.loading
-        && !is_paused_by_client(host)
+        && !is_paused_by_client(host);
+    primary::following(host).client().is_some_and(|link| link.index == index)
+        && (may_need_loan || !dealer.buffered.inbox.is_empty())
 }
 
 pub(super) fn may_apply(host: &impl Host) -> bool {

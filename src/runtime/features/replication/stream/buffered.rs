@@ -1,57 +1,148 @@
-//! Applies the part of the stream that has come before the snapshot was loaded (`sync_buffer`), one block in a turn.
+//! Applies what is in the link's `inbox`, in slices: the stream that has come during a full synchronisation, and the frames of a
+//! compressed link.
+//!
+//! The link goes on receiving meanwhile. If it ends, it counts as up until its inbox is empty (`aside::outlasts_link`).
+
+use bytes::BytesMut;
 
 use super::{dealer, is_dealing, take_copy};
-use crate::runtime::features::replication::sync_buffer::SyncBuffer;
-use crate::runtime::features::replication::{primary, state};
-use crate::runtime::features::{FirstHost, Host};
+use crate::engine::client::CloseReason;
+use crate::runtime::features::replication::inbox::Inbox;
+use crate::runtime::features::replication::{ReplicationDriver, primary, publish_role, state};
+use crate::runtime::features::{FirstHost, Host, retired};
 use crate::runtime::process::allocator::Uncounted;
 
-/// Puts these bytes before all that comes over the new link. Nothing more is received until they have gone to the cores.
-pub fn begin_with(host: &mut impl Host, buffer: SyncBuffer) {
-    if !buffer.is_empty() {
-        host.core_mut().stats.received_bytes += buffer.len_bytes();
-        host.core_mut().stats.replication_received_bytes += buffer.len_bytes();
-        dealer(host).buffer = buffer;
-        let index = dealer(host).link.index;
-        host.pause_receiving(index);
+/// A slice ends after so many bytes. It is also the most for one receive.
+const SLICE_BYTES: usize = 256 << 10;
+/// So much may be applied at once. A replica with more is not promoted before the slices have brought it below that.
+const AT_ONCE_BYTES_MAX: usize = 16 << 20;
+
+/// The state of this file.
+#[derive(Default)]
+pub struct Buffered {
+    pub inbox: Inbox,
+    /// Nothing is received, because the inbox takes no more.
+    pub holds_input: bool,
+    /// The memory for receives in place, and whether the receive under way has it.
+    room: BytesMut,
+    pub is_room_lent: bool,
+}
+
+impl Buffered {
+    pub(super) fn lend_room(&mut self) -> BytesMut {
+        self.is_room_lent = true;
+        self.room.clear();
+        self.room.reserve(SLICE_BYTES);
+        std::mem::take(&mut self.room)
     }
 }
 
-/// Whether a block can be applied now.
-#[inline]
-pub fn has_buffered_work(host: &impl Host) -> bool {
-    !(state(host).dealer.buffer.is_empty() || primary::following(host).applying.is_paused())
+/// Whether this inbox cannot be applied at once, because it is too large or needs the disk.
+pub fn is_large(inbox: &Inbox) -> bool {
+    inbox.buffer().len_bytes() > AT_ONCE_BYTES_MAX as u64 || inbox.buffer().needs_disk()
 }
 
-#[cold]
-pub(super) fn apply_block(host: &mut impl FirstHost) {
-    if let Some(block) = pop(host) {
+/// Puts an inbox before all that comes over the new link.
+pub fn begin_with(host: &mut impl FirstHost, mut inbox: Inbox) {
+    inbox.begin_applying();
+    dealer(host).buffered.inbox = inbox;
+    follow_inbox(host);
+}
+
+/// Takes back the memory of [`Buffered::lend_room`], with the bytes that have come.
+pub(super) fn input_in_place(host: &mut impl FirstHost, room: BytesMut) {
+    input(host, &room);
+    let own = &mut dealer(host).buffered;
+    own.is_room_lent = false;
+    if !own.inbox.is_bypassed() {
+        own.room = room;
+    }
+}
+
+/// Takes bytes of the link.
+pub(super) fn input(host: &mut impl FirstHost, bytes: &[u8]) {
+    let inbox = &mut dealer(host).buffered.inbox;
+    let is_buffering = !inbox.buffer().is_empty();
+    inbox.receive(bytes);
+    // A buffer gets its slice later in the turn.
+    if is_buffering { follow_inbox(host) } else { apply_slice(host) }
+}
+
+/// Whether a slice can be applied now.
+#[inline]
+pub fn has_buffered_work(host: &impl Host) -> bool {
+    state(host).dealer.buffered.inbox.is_ready() && !primary::following(host).applying.is_paused()
+}
+
+/// Applies the next slice if there is one, and lets the inbox go on.
+#[inline(never)]
+pub(super) fn apply_slice(host: &mut impl FirstHost) {
+    let mut applied_bytes = 0;
+    while applied_bytes < SLICE_BYTES
+        && has_buffered_work(host)
+        && let Some(block) = next(host)
+    {
+        applied_bytes += block.len();
         let link = dealer(host).link;
         take_copy(host, link, &block);
     }
+    follow_inbox(host);
 }
 
-/// Puts the queue and the buffer aside. Applying them at once holds the core, but the primary may never send them again.
-pub(super) fn put_aside(host: &mut impl Host) {
+/// Puts the queue aside, and as much of the inbox as may be applied at once and is in memory.
+pub(super) fn put_aside(host: &mut impl FirstHost) {
     dealer(host).empty_queue();
     while !is_dealing(host)
-        && let Some(block) = pop(host)
+        && dealer(host).aside_bytes < 2 * AT_ONCE_BYTES_MAX
+        && let Ok(Some(block)) = dealer(host).buffered.inbox.next()
     {
         dealer(host).stream.receive(&block);
         dealer(host).aside_bytes += block.len();
     }
+    follow_inbox(host);
 }
 
-fn pop(host: &mut impl Host) -> Option<Uncounted> {
-    let block = dealer(host).buffer.pop()?;
-    let link = dealer(host).link;
-    let now = host.core().clock.monotonic();
-    if dealer(host).buffer.is_empty()
-        && let Some(client) = host.core_mut().own_client(link)
+/// Drops the inbox. Its bytes count as not received.
+pub(super) fn discard(host: &mut impl FirstHost) {
+    let own = &mut dealer(host).buffered;
+    own.room = BytesMut::new();
+    std::mem::take(&mut own.inbox).discard(host);
+    follow_inbox(host);
+}
+
+/// Returns the next bytes of the inbox. After a fault there, the link is closed.
+fn next(host: &mut impl FirstHost) -> Option<Uncounted> {
+    dealer(host).buffered.inbox.next().unwrap_or_else(|line| {
+        tracing::warn!("{line}");
+        let link = dealer(host).link;
+        // Once the link is closing, nothing more of it is taken.
+        if host.core_mut().own_client(link).is_some() {
+            host.close(link.index, CloseReason::Killed);
+        }
+        discard(host);
+        None
+    })
+}
+
+/// Lets the inbox go on, and draws the conclusions from its size: for receiving, its file, and a promotion.
+fn follow_inbox(host: &mut impl FirstHost) {
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    let (own, link) = (&mut dealer.buffered, dealer.link);
+    own.inbox.poll(&core.config);
+    let (thread, is_large) = (own.inbox.release_buffer(), is_large(&own.inbox));
+    let holds_input = !own.inbox.wants_input(&core.config);
+    let now = core.clock.monotonic();
+    if std::mem::replace(&mut own.holds_input, holds_input) != holds_input
+        && let Some(client) = core.own_client(link)
     {
         // The primary has not been silent: this node has not listened.
         client.last_interaction = now;
-        host.resume_receiving(link.index);
+        if holds_input { host.pause_receiving(link.index) } else { host.resume_receiving(link.index) }
     }
-    Some(block)
+    retired::join_later(host, thread);
+    let upstream = host.node_mut().replication.upstream.as_mut();
+    if let Some(upstream) = upstream.filter(|upstream| upstream.has_large_buffer && !is_large) {
+        upstream.has_large_buffer = false;
+        publish_role(host);
+    }
 }

@@ -7,7 +7,7 @@
 //! of the parsing (`indexing`).
 //!
 //! This file receives the bytes, `aside` keeps those that must wait, and `dealing` gives them to the cores.
-//! `buffered` applies what has come during a full synchronisation.
+//! `buffered` applies what has come during a full synchronisation, or compressed.
 
 mod aside;
 mod buffered;
@@ -18,7 +18,7 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
-pub(super) use buffered::{begin_with, has_buffered_work};
+pub(super) use buffered::{begin_with, has_buffered_work, is_large};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
 
@@ -27,7 +27,6 @@ use bytes::BytesMut;
 use super::apply::{ApplyBatch, Origin, SpanningUnit};
 use super::indexing::{self, Index, Job, Queue};
 use super::lists::Lists;
-use super::sync_buffer::SyncBuffer;
 use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -44,8 +43,8 @@ use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 /// What has come of the stream, and has not gone to the cores.
 #[derive(Default)]
 pub(super) struct Dealer {
-    /// What follows the bytes of `queue`, after a full synchronisation.
-    pub buffer: SyncBuffer,
+    /// What follows the bytes of `queue`.
+    pub buffered: buffered::Buffered,
     /// What follows the bytes of `stream`.
     pub queue: Queue,
     stream: Stream,
@@ -107,21 +106,22 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
     (dealer.link, dealer.takeover_offset, dealer.fills_queue) = (link, None, false);
+    dealer.buffered.is_room_lent = false;
 }
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
 pub(super) fn cut_off(host: &mut impl FirstHost) {
     buffered::put_aside(host);
-    dealer(host).buffer = SyncBuffer::default();
+    buffered::discard(host);
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
 }
 
 /// Drops everything that has come and has not gone to the cores.
 pub(super) fn discard(host: &mut impl FirstHost) {
+    buffered::discard(host);
     let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
     dealer.stream = Stream::new(dealer.stream.db());
     dealer.queue.clear();
-    dealer.buffer = SyncBuffer::default();
     (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
     core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
@@ -158,9 +158,11 @@ fn link_at(host: &impl Host, index: u32) -> Option<ClientRef> {
 /// Lends memory for the next receive of a connection, if that is the link to the primary. It comes back with
 /// [`input_in_place`]. Its capacity is not 0, and may be more or less than `wanted_bytes`.
 pub fn lend_room(host: &mut impl Host, index: u32, wanted_bytes: usize) -> Option<BytesMut> {
-    // The first receive of a link with a buffer is cancelled at once.
-    link_at(host, index).filter(|_| state(host).dealer.buffer.is_empty())?;
+    link_at(host, index)?;
     let dealer = dealer(host);
+    if !dealer.buffered.inbox.is_bypassed() {
+        return Some(dealer.buffered.lend_room());
+    }
     dealer.fills_queue |= !dealer.queue.is_empty();
     Some(if dealer.fills_queue { dealer.queue.lend_room(wanted_bytes) } else { dealer.stream.lend_room(wanted_bytes) })
 }
@@ -169,6 +171,9 @@ pub fn lend_room(host: &mut impl Host, index: u32, wanted_bytes: usize) -> Optio
 pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
     let Some(client) = link_at(host, index) else { return };
     let Some(host) = &mut host.require_first() else { return };
+    if dealer(host).buffered.is_room_lent {
+        return buffered::input_in_place(host, room);
+    }
     let length = room.len();
     let is_busy = length >= indexing::INDEXED_BYTES_MIN && may_index(host);
     if !std::mem::replace(&mut dealer(host).fills_queue, is_busy) {
@@ -198,7 +203,11 @@ fn may_index(host: &impl Host) -> bool {
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(client) = link_at(host, index) else { return };
     let Some(host) = &mut host.require_first() else { return };
-    if dealer(host).buffer.is_empty() { take_copy(host, client, chunk) } else { dealer(host).buffer.push(chunk) }
+    if dealer(host).buffered.inbox.is_bypassed() {
+        take_copy(host, client, chunk)
+    } else {
+        buffered::input(host, chunk)
+    }
 }
 
 fn take_copy(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8]) {
@@ -232,8 +241,8 @@ pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
 #[inline]
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let is_buffered = has_buffered_work(host);
-    if is_buffered {
-        buffered::apply_block(host);
+    if !dealer(host).buffered.inbox.is_empty() {
+        buffered::apply_slice(host);
     }
     let is_queued = !dealer(host).queue.is_empty();
     if is_queued {

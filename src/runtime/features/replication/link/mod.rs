@@ -5,8 +5,10 @@
 //! One thread for each attempt, begun by core 0. It reports by a channel and wakes core 0. An attempt that nobody wants any
 //! more is cancelled by shutting its socket down; the thread clears away what it has begun.
 
+mod peer;
+
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -14,14 +16,14 @@ use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use crate::base::clock::{Clock, monotonic_us};
+use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::config::RdbVersionCheck;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
-use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
+use crate::replication::frames::{DamagedFrame, Decoder};
+use crate::replication::handshake::{Handshake, Introduction, Next};
 use crate::replication::payload::{Form, Payload, Taken};
-use crate::replication::second_channel::Channel;
-use crate::resp::write_request;
+use crate::replication::second_channel::SecondChannel;
 use crate::runtime::features::Host;
 use crate::runtime::features::disk::{self, reason};
 use crate::runtime::features::loading::{Location, Surveyor};
@@ -29,13 +31,12 @@ use crate::runtime::features::retired::{Cancellation, Reporter, ReportingThread,
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::dial::{DialError, Dialer};
 use crate::runtime::net::transport::Transport;
+use peer::{Peer, is_timeout};
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 256 << 10;
-/// Bytes of one read.
-const READ_BYTES: usize = 256 << 10;
-/// A read that waits checks so often whether `repl-timeout`, which may change, has passed.
-const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// A second connection that takes longer to open or to answer counts as refused, as by a proxy that allows only one.
+const SECOND_PATIENCE: Duration = Duration::from_secs(5);
 /// The disk is this far behind at most.
 const SYNC_STEP_BYTES: u64 = 8 << 20;
 
@@ -60,6 +61,8 @@ pub struct LinkSettings {
     pub file_name: String,
     /// `repl-diskless-load`: the file is one of memory.
     pub in_memory: bool,
+    /// `appendonly`: the disk needs room for another copy of the data.
+    pub has_files: bool,
     /// `rdbchecksum`.
     pub checksum: bool,
     /// `rdb-version-check`.
@@ -75,6 +78,8 @@ pub struct LinkSettings {
 pub enum Report {
     /// The socket is connected, and the handshake begins.
     Connected,
+    /// The second connection was refused. The handshake begins again, for one connection.
+    SecondRefused,
     /// All data of this history will come.
     Full(HexId),
     /// The stream behind them comes over this link. With `awaits_ack`, the primary sends nothing before it hears that its data
@@ -99,6 +104,8 @@ pub struct Made {
     pub socket: Transport,
     /// Bytes of it that have been read already.
     pub rest: Vec<u8>,
+    /// The stream comes in `frames`.
+    pub is_compressed: bool,
 }
 
 /// The primary's data.
@@ -119,6 +126,10 @@ pub struct Received {
 struct Shared {
     total_bytes: AtomicU64,
     read_bytes: AtomicU64,
+    /// What the sockets have brought since core 0 last looked.
+    wire_bytes: AtomicU64,
+    /// The room that the snapshot and the files made of it will still take on the disk, as far as that can be told.
+    reserve_bytes: Arc<AtomicU64>,
     /// Monotonic time in milliseconds of the last bytes that came.
     heard_ms: AtomicU64,
     /// `repl-timeout`: the longest silence.
@@ -154,7 +165,8 @@ impl PrimaryAttempt {
     /// # Errors
     /// A line for the log, when a thread cannot be had.
     pub fn begin(settings: LinkSettings, waker: Waker) -> Result<PrimaryAttempt, String> {
-        let shared = Arc::new(Shared { timeout_s: settings.timeout_s.into(), ..Shared::default() });
+        let reserve_bytes = Arc::new(u64::MAX.into());
+        let shared = Arc::new(Shared { timeout_s: settings.timeout_s.into(), reserve_bytes, ..Shared::default() });
         // One that was called off may still be there when the next one begins.
         let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let name =
@@ -172,6 +184,16 @@ impl PrimaryAttempt {
     /// Bytes of data that are to come (0 when that is not known), and that have come.
     pub fn transferred(&self) -> (u64, u64) {
         (self.shared.total_bytes.load(Ordering::Relaxed), self.shared.read_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns the bytes that have come over the link since the last call.
+    pub fn take_wire_bytes(&self) -> u64 {
+        self.shared.wire_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// The free bytes that a spill file must leave on the disk. It is all of them until the snapshot has begun.
+    pub fn reserve_bytes(&self) -> Arc<AtomicU64> {
+        self.shared.reserve_bytes.clone()
     }
 
     /// Monotonic time in milliseconds at which something came last; 0 when nothing did.
@@ -202,7 +224,7 @@ struct Attempt {
 
 impl Attempt {
     fn run(self) {
-        let report = self.make().unwrap_or_else(Report::Failed);
+        let report = self.make(&self.settings.introduction).unwrap_or_else(Report::Failed);
         if !self.shared.cancellation.finish() {
             let _ = fs::remove_file(&self.temporary);
             return;
@@ -210,58 +232,89 @@ impl Attempt {
         self.reporter.tell(report);
     }
 
-    fn make(&self) -> Result<Report, String> {
-        let mut peer = self.open()?;
+    fn make(&self, introduction: &Introduction) -> Result<Report, String> {
+        let mut peer = self.open(self.shared.timeout())?;
         self.reporter.tell(Report::Connected);
         tracing::info!("Non blocking connect for SYNC fired the event.");
-        let mut handshake = Handshake::new(self.settings.introduction.clone());
+        let mut handshake = Handshake::new(introduction.clone());
         peer.send(&handshake.begin())?;
         loop {
-            match handshake.answer(&peer.line()?) {
+            let next = handshake.answer(&peer.line()?);
+            let is_compressed = handshake.is_compressed();
+            match next {
                 Next::Wait => {}
                 Next::Send(bytes) => peer.send(&bytes)?,
                 Next::Failed(line) => return Err(line),
                 Next::Refused(line) => return Ok(Report::Refused(line)),
-                Next::Continue { id } => return peer.into_made().map(|link| Report::Continues { id, link }),
+                Next::Continue { id } => {
+                    return peer.into_made(is_compressed).map(|link| Report::Continues { id, link });
+                }
                 Next::Full { id, place } => {
                     self.reporter.tell(Report::Full(id));
-                    let report = self.receive_snapshot(&mut peer, id, place)?;
+                    let report = self.receive_snapshot(&mut peer, (id, place), is_compressed)?;
                     if let Report::Received(received) = &report {
-                        self.reporter.tell(Report::Stream { link: peer.into_made()?, awaits_ack: received.by_mark });
+                        let link = peer.into_made(is_compressed)?;
+                        self.reporter.tell(Report::Stream { link, awaits_ack: received.by_mark });
                     }
                     return Ok(report);
                 }
-                Next::FullOver(channel) => {
-                    let mut second = self.open()?;
-                    let (id, place) = channel.open(&self.settings.introduction, &mut peer, &mut second)?;
-                    tracing::info!("Full resync from master over a second channel: {id}:{place}");
-                    self.reporter.tell(Report::Full(id));
-                    self.reporter.tell(Report::Stream { link: peer.into_made()?, awaits_ack: false });
-                    return self.receive_snapshot(&mut second, id, place);
-                }
+                Next::FullOver(channel) => return self.use_second(introduction, &channel, peer, is_compressed),
+            }
+        }
+    }
+
+    /// Gets the snapshot over a second connection. If that is refused, begins again with one.
+    fn use_second<'a>(
+        &'a self,
+        introduction: &Introduction,
+        channel: &SecondChannel,
+        mut first: Peer<'a>,
+        is_compressed: bool,
+    ) -> Result<Report, String> {
+        let opened = self.open(SECOND_PATIENCE.min(self.shared.timeout())).and_then(|mut second| {
+            second.first_patience = Some(SECOND_PATIENCE);
+            Ok((channel.open(introduction, &mut first, &mut second)?, second))
+        });
+        match opened {
+            Ok(((id, place), mut second)) => {
+                tracing::info!("Full resync from master over a second channel: {id}:{place}");
+                self.reporter.tell(Report::Full(id));
+                self.reporter.tell(Report::Stream { link: first.into_made(is_compressed)?, awaits_ack: false });
+                self.receive_snapshot(&mut second, (id, place), is_compressed)
+            }
+            Err(line) if !(introduction.takes_rdb_channel || introduction.takes_dual_channel) => Err(line),
+            Err(line) => {
+                tracing::info!("The second connection to the master has failed, so one must do: {line}");
+                self.reporter.tell(Report::SecondRefused);
+                first.close();
+                // A node that was asked to take over has done so.
+                let (takes_rdb_channel, takes_dual_channel, hands_over) = Default::default();
+                self.make(&Introduction { takes_rdb_channel, takes_dual_channel, hands_over, ..introduction.clone() })
             }
         }
     }
 
     /// Opens a connection for a handshake.
-    fn open(&self) -> Result<Peer<'_>, String> {
-        let socket = self.connect()?;
-        let ready = socket.socket().set_read_timeout(Some(READ_TIMEOUT));
-        ready.map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
-        let buffer = vec![0; READ_BYTES];
-        Ok(Peer { socket, shared: &self.shared, timeout_line: HANDSHAKE_TIMED_OUT, buffer, begin: 0, end: 0 })
+    fn open(&self, patience: Duration) -> Result<Peer<'_>, String> {
+        Peer::new(self.connect(patience)?, &self.shared)
     }
 
-    /// Returns `Received`, `Broken` or `Unusable`.
-    fn receive_snapshot(&self, peer: &mut Peer<'_>, id: HexId, place: u64) -> Result<Report, String> {
+    /// Receives the snapshot that is at this place of this history. Returns `Received`, `Broken` or `Unusable`.
+    fn receive_snapshot(
+        &self,
+        peer: &mut Peer<'_>,
+        (id, place): (HexId, u64),
+        is_compressed: bool,
+    ) -> Result<Report, String> {
         peer.timeout_line = TRANSFER_TIMED_OUT;
-        let (target, by_mark, libraries) = match self.receive(peer, self.target()?) {
-            Ok(received) => received,
-            Err(report) => {
-                let _ = fs::remove_file(&self.temporary);
-                return Ok(report);
-            }
-        };
+        let (target, by_mark, libraries) =
+            match self.receive(peer, self.target()?, is_compressed.then(Decoder::default)) {
+                Ok(received) => received,
+                Err(report) => {
+                    let _ = fs::remove_file(&self.temporary);
+                    return Ok(report);
+                }
+            };
         let location = match self.settings.in_memory {
             true => Location::Memory(Arc::new(target.file)),
             false => Location::Path(self.temporary.clone()),
@@ -270,7 +323,7 @@ impl Attempt {
     }
 
     /// Connects, with everything set that a link needs.
-    fn connect(&self) -> Result<Transport, String> {
+    fn connect(&self, patience: Duration) -> Result<Transport, String> {
         let settings = &self.settings;
         if settings.host.is_empty() {
             return Err("Unable to connect to MASTER: its address is not known".to_owned());
@@ -279,9 +332,9 @@ impl Attempt {
             let (kind, value) = if settings.dialer.is_tls() { ("TLS", "yes") } else { ("plain", "no") };
             return Err(format!("Unable to connect to MASTER: it has no {kind} port, and tls-replication is {value}"));
         }
-        let connected = settings.dialer.connect(&settings.host, settings.port, self.shared.timeout(), |socket| {
-            self.shared.cancellation.share(socket)
-        });
+        let connected = settings
+            .dialer
+            .connect(&settings.host, settings.port, patience, |socket| self.shared.cancellation.share(socket));
         connected.map_err(|error| match error {
             DialError::Name(error) => format!("Unable to connect to MASTER: {}", reason(&error)),
             DialError::Connect(error) if is_timeout(&error) => HANDSHAKE_TIMED_OUT.to_owned(),
@@ -310,6 +363,7 @@ impl Attempt {
         &self,
         peer: &mut Peer<'_>,
         mut target: Target<'a>,
+        mut decoder: Option<Decoder>,
     ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), Report> {
         let form = loop {
             if let Some(form) = peer.line().and_then(|line| Form::parse(&line)).map_err(Report::Broken)? {
@@ -333,23 +387,48 @@ impl Attempt {
         let survey = Survey::new(reader, self.settings.databases, self.settings.limits);
         let mut surveyor = Surveyor::new(survey, self.settings.cores_count);
         while !payload.is_empty() {
-            let chunk = peer.chunk(payload.wanted_max()).map_err(Report::Broken)?;
+            let frame =
+                decoder.as_mut().map(|decoder| next_frame(peer, decoder)).transpose().map_err(Report::Broken)?;
+            let chunk = match &frame {
+                Some(plain) => plain,
+                None => peer.chunk(payload.wanted_max()).map_err(Report::Broken)?,
+            };
             let taken = payload.take(chunk, |bytes| {
                 surveyor.take(bytes).map_err(unreadable)?;
                 target.write(bytes)
             });
             let taken = taken.map_err(Report::Unusable)?;
             self.shared.read_bytes.store(target.bytes, Ordering::Relaxed);
+            self.reserve_room(total_bytes.or(surveyor.writer_memory_bytes()).unwrap_or(0), target.bytes);
             if let Taken::End { rest } = taken {
-                peer.give_back(rest);
+                // The snapshot ends with a frame. What has come after that is the stream.
+                peer.give_back(decoder.map_or(rest, |decoder| decoder.pending_bytes()));
                 break;
             }
         }
+        self.reserve_room(target.bytes, target.bytes);
         let libraries = surveyor.finish().map_err(unreadable).map_err(Report::Unusable)?;
         if !target.in_memory {
             target.file.sync_all().map_err(|error| Report::Unusable(target.failed(&error)))?;
         }
         Ok((target, matches!(form, Form::Mark(_)), libraries))
+    }
+
+    /// Notes the room on the disk that a snapshot of about `total_bytes` still needs.
+    fn reserve_room(&self, total_bytes: u64, received_bytes: u64) {
+        let files_bytes = if self.settings.has_files { total_bytes.max(received_bytes) } else { 0 };
+        let reserve_bytes = total_bytes.saturating_sub(received_bytes).saturating_add(files_bytes);
+        self.shared.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
+    }
+}
+
+/// Returns the plain bytes of the next frame. The error is a line for the log.
+fn next_frame(peer: &mut Peer<'_>, decoder: &mut Decoder) -> Result<Vec<u8>, String> {
+    loop {
+        match decoder.expand().map_err(|DamagedFrame| DamagedFrame::LINE)? {
+            Some(plain) => return Ok(plain),
+            None => decoder.push(peer.chunk(u64::MAX)?),
+        }
     }
 }
 
@@ -382,111 +461,7 @@ impl Target<'_> {
     }
 }
 
-/// The primary's end of the socket.
-struct Peer<'a> {
-    socket: Transport,
-    shared: &'a Shared,
-    /// What the log says if the primary is silent now.
-    timeout_line: &'static str,
-    buffer: Vec<u8>,
-    /// What was read and not used.
-    begin: usize,
-    end: usize,
-}
-
-impl Channel for Peer<'_> {
-    fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-        let mut request = Vec::new();
-        write_request(&mut request, words.iter().copied());
-        self.send(&request)?;
-        while !self.shared.cancellation.is_cancelled() {
-            let line = self.line()?;
-            if !line.is_empty() {
-                return Ok(line);
-            }
-        }
-        Err("The attempt was cancelled".to_owned())
-    }
-}
-
-impl Peer<'_> {
-    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let sent = self.socket.write_all(bytes).and_then(|()| self.socket.flush());
-        sent.map_err(|error| format!("Sending command to master: {}", reason(&error)))
-    }
-
-    /// The next line, without its end.
-    fn line(&mut self) -> Result<Vec<u8>, String> {
-        let mut line = Vec::new();
-        loop {
-            let chunk = self.chunk(u64::MAX)?;
-            let end = memchr::memchr(b'\n', chunk);
-            let (count, used) = end.map_or((chunk.len(), chunk.len()), |end| (end, end + 1));
-            line.extend_from_slice(chunk.get(..count).unwrap_or_default());
-            let rest = chunk.len() - used;
-            self.give_back(rest);
-            if line.len() > LINE_BYTES_MAX {
-                return Err("The master's reply has no end".to_owned());
-            }
-            if end.is_some() {
-                if line.last() == Some(&b'\r') {
-                    line.pop();
-                }
-                return Ok(line);
-            }
-        }
-    }
-
-    /// What has come, waiting for it if need be; `wanted` bytes at most.
-    fn chunk(&mut self, wanted: u64) -> Result<&[u8], String> {
-        if self.begin == self.end {
-            let count = self.read()?;
-            self.shared.heard_ms.store(monotonic_us() / 1000, Ordering::Relaxed);
-            (self.begin, self.end) = (0, count);
-        }
-        let count = usize::try_from(wanted).map_or(self.end - self.begin, |wanted| wanted.min(self.end - self.begin));
-        let begin = self.begin;
-        self.begin += count;
-        Ok(self.buffer.get(begin..self.begin).unwrap_or_default())
-    }
-
-    /// Fills the buffer with at least one byte, and returns their number.
-    fn read(&mut self) -> Result<usize, String> {
-        let begun_us = monotonic_us();
-        loop {
-            match self.socket.read(&mut self.buffer) {
-                Ok(0) => return Err("I/O error trying to sync with MASTER: connection lost".to_owned()),
-                Ok(count) => return Ok(count),
-                // A read with a timeout ends like this when the process is stopped and continued.
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if is_timeout(&error) => {
-                    if Duration::from_micros(monotonic_us().saturating_sub(begun_us)) >= self.shared.timeout() {
-                        return Err(self.timeout_line.to_owned());
-                    }
-                }
-                Err(error) => return Err(format!("I/O error trying to sync with MASTER: {}", reason(&error))),
-            }
-        }
-    }
-
-    /// So many of the bytes that came last are for somebody else.
-    fn give_back(&mut self, count: usize) {
-        self.begin -= count;
-    }
-
-    fn into_made(self) -> Result<Made, String> {
-        let rest = self.buffer.get(self.begin..self.end).unwrap_or_default().to_vec();
-        let socket = self.socket;
-        let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
-        ready.map(|()| Made { socket, rest }).map_err(|error| reason(&error))
-    }
-}
-
 /// Without the offset, which is another one each time while the primary is written to.
 fn unreadable(error: RdbError) -> String {
     format!("The data of the master cannot be loaded: {}", error.reason)
-}
-
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }

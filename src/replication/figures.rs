@@ -76,7 +76,7 @@ impl ReplicationFigures {
                 replica.facts.port,
                 replica.state.name(),
                 replica.acked.unwrap_or(0),
-                if replica.facts.is_compressed { ",compression=zstd" } else { "" },
+                if replica.facts.channel.is_compressed { ",compression=zstd" } else { "" },
             )
         };
         ReplicationFigures {

@@ -49,8 +49,6 @@ pub struct PeerFacts {
     pub lacks_databases: bool,
     pub modules: PeerModules,
     pub channel: ChannelFacts,
-    /// It gets its snapshot and its stream in `frames`.
-    pub is_compressed: bool,
 }
 
 impl PeerFacts {

@@ -26,7 +26,7 @@ pub enum Protocol {
     Valkey,
 }
 
-/// What a client has said about the second channel with REPLCONF.
+/// What a client has said about its connections with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelFacts {
     /// The protocols that the replica wants to use.
@@ -37,6 +37,8 @@ pub struct ChannelFacts {
     pub main_client_id: Option<u64>,
     /// With Valkey's protocol, the first connection has named the second one.
     pub snapshot_client_id: Option<u64>,
+    /// It gets its snapshot and its stream in `frames`, over one connection or two.
+    pub is_compressed: bool,
 }
 
 /// A replica's second connection, as its primary keeps it.

@@ -94,7 +94,6 @@ const CLIENT_WALKS: &[(&str, &str)] = &[
     ("engine/tracking/mod.rs", "all keys are flushed"),
     ("runtime/features/group/dismissal.rs", "the primary of a group hands over"),
     ("runtime/features/scaling/mod.rs", "the core has few clients"),
-    ("runtime/features/snapshots/mod.rs", "a full synchronisation begins"),
     ("runtime/server/departures.rs", "the node is no longer the primary of its group"),
     ("runtime/server/gather.rs", "a command shows the buffers of clients"),
     ("runtime/server/held_output.rs", "the node no longer leads an in-sync set"),

@@ -193,7 +193,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             b"compression" if !is_word(value, "ZSTD") => {
                 break Err(CommandError::quoting("ERR Unsupported compression: ", value, ""));
             }
-            b"compression" if cx.core.config.repl_compression => facts.is_compressed = true,
+            b"compression" if cx.core.config.repl_compression => facts.channel.is_compressed = true,
             b"compression" => break Err(CommandError::text_static("ERR repl-compression is no on the master")),
             b"rdb-filter-only" => match parse_filter(value) {
                 Ok(filter) => facts.filter = Some(filter),

@@ -195,7 +195,7 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
 
     fn push(&mut self, replica: &Replica, piece: Piece<'_>) {
         match piece {
-            piece if replica.facts.is_compressed => self.sending.encoder(replica.client.id).push(&piece),
+            piece if replica.facts.channel.is_compressed => self.sending.encoder(replica.client.id).push(&piece),
             Piece::Borrowed(bytes) => self.connections.write(replica.client.index, bytes),
             Piece::Shared(block) => self.connections.write_shared(replica.client.index, block.into_bytes()),
         }
@@ -207,7 +207,7 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
 
     fn note_waiting(&mut self, replica: &Replica, waiting: Waiting) {
         let (index, bytes) = (replica.client.index, waiting.bytes());
-        if replica.facts.is_compressed && replica.reads_log() {
+        if replica.facts.channel.is_compressed && replica.reads_log() {
             let frames = self.sending.encoder(replica.client.id).take();
             if !frames.is_empty() {
                 self.connections.write(index, &frames);

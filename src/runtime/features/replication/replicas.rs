@@ -351,7 +351,8 @@ fn sinks(host: &mut impl FirstHost, firsts: &[ClientRef]) -> Vec<Sink> {
     let mut sinks = Vec::new();
     for first in firsts {
         let Some(replica) = host.node_mut().replication.replicas.get_mut(first.id) else { continue };
-        let (client, name, is_compressed) = (replica.snapshot_client(), replica.name(), replica.facts.is_compressed);
+        let (client, name, is_compressed) =
+            (replica.snapshot_client(), replica.name(), replica.facts.channel.is_compressed);
         // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
         let connection = host.connection(client.index).filter(|connection| is_quiet(connection));
         let socket = connection.ok_or("it has not read its earlier replies").and_then(|connection| {

@@ -37,6 +37,7 @@ pub mod slot;
 pub mod slot_map;
 pub mod sorting;
 pub mod sparse;
+pub mod spill;
 pub mod stamp;
 pub mod steps;
 pub mod system_memory;

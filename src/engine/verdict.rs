@@ -64,7 +64,7 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
     verdict.add(Question::Promotion, of_disk);
     verdict.add(Question::Promotion, (!is_replica).then_some(Reason::Primary));
     verdict.add(Question::Promotion, node.is_shutting_down().then_some(Reason::ShuttingDown));
-    verdict.add(Question::Writes, node.replication.replicas.write_limit.current.map(|_| Reason::SlowReplica));
+    verdict.add(Question::Writes, node.replication.replicas.write_limit.current.lowest().map(|_| Reason::SlowReplica));
 }
 
 /// Such a replica cannot know whether its primary has gone on without it, so it is never outdated.

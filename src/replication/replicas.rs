@@ -143,8 +143,8 @@ pub struct SyncPlan {
 pub struct Offer {
     pub replica: Replica,
     pub protocol: Protocol,
-    /// The first connection is gone. The offer stays for a time, because it shows that this replica cannot open another.
-    pub has_left: bool,
+    /// It will not come any more. The offer stays, so that this replica's next attempt gets none.
+    pub has_failed: bool,
 }
 
 impl Replica {

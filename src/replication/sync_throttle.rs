@@ -43,88 +43,100 @@ impl SyncThrottle {
     }
 }
 
-/// The clients that write on one core.
+/// The clients that write on one core. A client waits only while it has used up its own budget, and the core has too. So
+/// each keeps its half, and what one leaves unused goes to the others, as when load moves within a pool of connections.
 #[derive(Debug, Default)]
 pub struct WriterPaces {
-    /// The core's part of the node's rate, in bytes a second. A heavy writer gets at least an equal share of it, so that
-    /// one which was measured at a quiet moment is not held to that.
+    /// The core's part of the node's rate, in bytes a second. It gets at least that.
     core_rate: u64,
+    core: Pace,
     /// By client id.
     writers: HashMap<u64, Writer>,
-    heavy_count: u64,
     /// When paused writers were last forgotten, in monotonic microseconds like all times here.
     pruned_us: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Writer {
     last_write_us: u64,
-    stage: Stage,
+    pace: Pace,
+    /// Its first write waits for the core until then at the latest.
+    deferred_until_us: u64,
 }
 
+/// The budget of a writer or a core. It follows from the first second in which that writes much.
 #[derive(Debug)]
-enum Stage {
-    /// The bytes of the second that has begun at `begun_us`. With `is_heavy`, they will count as the writer's rate.
+enum Pace {
+    /// The bytes of the second that has begun at `begun_us`. With `is_heavy`, they will count as the rate.
     Counted { begun_us: u64, bytes: u64, is_heavy: bool },
     /// A token bucket: the bytes a second, and when the writes so far are paid for.
     Paced { rate: u64, paid_at_us: u64 },
 }
 
-impl WriterPaces {
-    pub fn new(core_rate: u64) -> WriterPaces {
-        WriterPaces { core_rate, ..WriterPaces::default() }
+impl Default for Pace {
+    fn default() -> Pace {
+        Pace::Counted { begun_us: 0, bytes: 0, is_heavy: false }
+    }
+}
+
+impl Pace {
+    fn charge(&mut self, now_us: u64, new_bytes: u64, rate_min: u64) {
+        if let Pace::Counted { begun_us, bytes, is_heavy } = *self
+            && now_us >= begun_us + SECOND_US
+        {
+            *self = match is_heavy {
+                true => Pace::Paced { rate: bytes.saturating_mul(KEPT_PERCENT) / 100, paid_at_us: now_us },
+                false => Pace::Counted { begun_us: now_us, bytes: 0, is_heavy },
+            };
+        }
+        match self {
+            Pace::Counted { begun_us, bytes, is_heavy } => {
+                *bytes += new_bytes;
+                if *bytes > LIGHT_BYTES && !std::mem::replace(is_heavy, true) {
+                    *begun_us = now_us;
+                }
+            }
+            Pace::Paced { rate, paid_at_us } => {
+                let cost_us = new_bytes.saturating_mul(SECOND_US) / (*rate).max(rate_min).max(LIGHT_BYTES);
+                *paid_at_us = ((*paid_at_us).max(now_us.saturating_sub(SECOND_US)) + cost_us).min(now_us + SECOND_US);
+            }
+        }
     }
 
+    fn is_in_debt(&self, now_us: u64) -> bool {
+        matches!(self, Pace::Paced { paid_at_us, .. } if *paid_at_us > now_us)
+    }
+}
+
+impl WriterPaces {
     pub fn set_core_rate(&mut self, core_rate: u64) {
         self.core_rate = core_rate;
     }
 
     /// Charges a client for the bytes that it has just written. Returns true if it must wait.
-    pub fn charge(&mut self, now_us: u64, client_id: u64, new_bytes: u64) -> bool {
-        self.forget_paused(now_us);
-        let count_anew = |is_heavy| Stage::Counted { begun_us: now_us, bytes: 0, is_heavy };
-        let writer = self.writers.entry(client_id).or_insert(Writer { last_write_us: 0, stage: count_anew(false) });
-        writer.last_write_us = now_us;
-        match writer.stage {
-            Stage::Counted { begun_us, is_heavy: false, .. } if now_us >= begun_us + SECOND_US => {
-                writer.stage = count_anew(false);
-            }
-            Stage::Counted { begun_us, bytes, is_heavy: true } if now_us >= begun_us + SECOND_US => {
-                writer.stage = Stage::Paced { rate: bytes.saturating_mul(KEPT_PERCENT) / 100, paid_at_us: now_us };
-                self.heavy_count += 1;
-            }
-            _ => {}
-        }
-        match &mut writer.stage {
-            Stage::Counted { begun_us, bytes, is_heavy } => {
-                *bytes += new_bytes;
-                if *bytes > LIGHT_BYTES && !std::mem::replace(is_heavy, true) {
-                    *begun_us = now_us;
-                }
-                false
-            }
-            Stage::Paced { rate, paid_at_us } => {
-                let rate = (*rate).max(self.core_rate / self.heavy_count).max(LIGHT_BYTES);
-                let cost_us = new_bytes.saturating_mul(SECOND_US) / rate;
-                *paid_at_us = ((*paid_at_us).max(now_us.saturating_sub(SECOND_US)) + cost_us).min(now_us + SECOND_US);
-                *paid_at_us > now_us
-            }
-        }
-    }
-
-    /// Whether a client must go on waiting.
-    pub fn is_in_debt(&self, now_us: u64, client_id: u64) -> bool {
-        let stage = self.writers.get(&client_id).map(|writer| &writer.stage);
-        matches!(stage, Some(Stage::Paced { paid_at_us, .. }) if *paid_at_us > now_us)
-    }
-
-    fn forget_paused(&mut self, now_us: u64) {
+    pub fn charge(&mut self, now_us: u64, client_id: u64, bytes: u64) -> bool {
         if now_us >= self.pruned_us + SECOND_US {
             self.pruned_us = now_us;
             self.writers.retain(|_, writer| now_us < writer.last_write_us + FORGET_AFTER_US);
-            let heavy = self.writers.values().filter(|writer| matches!(writer.stage, Stage::Paced { .. }));
-            self.heavy_count = heavy.count() as u64;
         }
+        self.core.charge(now_us, bytes, self.core_rate);
+        let writer = self.writers.entry(client_id).or_default();
+        (writer.last_write_us, writer.deferred_until_us) = (now_us, 0);
+        writer.pace.charge(now_us, bytes, 0);
+        writer.pace.is_in_debt(now_us) && self.core.is_in_debt(now_us)
+    }
+
+    /// Whether a write must wait before it runs. Only a large first one does, because a client that opens a connection for each
+    /// write is never measured. `request_bytes` returns the size of the request.
+    pub fn defers(&self, now_us: u64, client_id: u64, request_bytes: impl FnOnce() -> u64) -> bool {
+        self.core.is_in_debt(now_us) && !self.writers.contains_key(&client_id) && request_bytes() > LIGHT_BYTES
+    }
+
+    /// Whether a client that waits must go on waiting. That lasts a second at most.
+    pub fn holds(&mut self, now_us: u64, client_id: u64) -> bool {
+        let deferred = Writer { last_write_us: now_us, deferred_until_us: now_us + SECOND_US, ..Writer::default() };
+        let writer = self.writers.entry(client_id).or_insert(deferred);
+        self.core.is_in_debt(now_us) && (writer.pace.is_in_debt(now_us) || now_us < writer.deferred_until_us)
     }
 }
 
@@ -132,37 +144,60 @@ impl WriterPaces {
 mod tests {
     use super::*;
 
-    /// Lets clients write `(bytes, period in milliseconds)` for a minute. Returns the percentage of its rate that each has kept.
-    fn kept_percents<const N: usize>(core_rate: u64, loads: [(u64, u64); N]) -> [u64; N] {
-        let mut paces = WriterPaces::new(core_rate);
-        let (mut counts, mut due_ms) = ([0; N], [0; N]);
+    /// Lets clients write for a minute. `load` gives a client's bytes and its period in milliseconds at a time. Returns the writes
+    /// of each in the last 40 s.
+    fn count_writes<const N: usize>(load: impl Fn(usize, u64) -> (u64, u64)) -> [u64; N] {
+        let mut paces = WriterPaces::default();
+        let (mut counts, mut due_ms, mut waits) = ([0; N], [0; N], [false; N]);
         for now_ms in 0..60_000 {
-            for (id, (bytes, period_ms)) in loads.into_iter().enumerate() {
-                if now_ms >= due_ms[id] && !paces.is_in_debt(now_ms * 1000, id as u64) {
-                    paces.charge(now_ms * 1000, id as u64, bytes);
-                    counts[id] += 1;
+            for id in 0..N {
+                waits[id] = waits[id] && paces.holds(now_ms * 1000, id as u64);
+                if now_ms >= due_ms[id] && !waits[id] {
+                    let (bytes, period_ms) = load(id, now_ms);
+                    waits[id] = paces.charge(now_ms * 1000, id as u64, bytes);
+                    counts[id] += u64::from(now_ms >= 20_000);
                     due_ms[id] = now_ms + period_ms;
                 }
             }
         }
-        std::array::from_fn(|id| counts[id] * loads[id].1 * 100 / 60_000)
+        counts
     }
 
     #[test]
     fn each_heavy_writer_keeps_a_little_over_half_and_a_light_one_all() {
-        let [large, steady, small, light] = kept_percents(0, [(1 << 20, 500), (60_000, 1), (1000, 10), (100, 100)]);
-        assert!([large, steady, small].iter().all(|kept| (50..65).contains(kept)), "{large} {steady} {small}");
+        let loads = [(1 << 20, 500), (60_000, 1), (1000, 10), (100, 100)];
+        let counts: [u64; 4] = count_writes(|id, _| loads[id]);
+        let [large, steady, small, light] = std::array::from_fn(|id| counts[id] * loads[id].1 / 400);
+        assert!(large >= 50 && small >= 50 && (50..60).contains(&steady), "{large} {steady} {small}");
         assert_eq!(light, 100);
     }
 
     #[test]
     fn a_rare_large_write_does_not_delay_the_next_one() {
-        assert_eq!(kept_percents(0, [(10 << 20, 3000)]), [100]);
+        assert_eq!(count_writes(|_, _| (10 << 20, 4000)), [10]);
     }
 
     #[test]
-    fn a_writer_below_its_equal_share_does_not_wait() {
-        assert_eq!(kept_percents(30 << 20, [(60_000, 1), (1000, 1)])[1], 100);
+    fn load_that_moves_to_another_connection_keeps_its_half() {
+        let is_busy = |id, now_ms| id == usize::from(now_ms >= 10_000);
+        let [_, second] = count_writes(|id, now_ms| if is_busy(id, now_ms) { (100_000, 10) } else { (10_000, 400) });
+        assert!((2000..2400).contains(&second), "{second} of 4000");
+    }
+
+    #[test]
+    fn a_client_with_a_connection_for_each_large_write_keeps_its_half() {
+        let (mut paces, mut waiting, mut count) = (WriterPaces::default(), None, 0);
+        for now_us in (0..20_000_000).step_by(10_000) {
+            let id = waiting.unwrap_or(now_us);
+            let must_wait =
+                if waiting.is_some() { paces.holds(now_us, id) } else { paces.defers(now_us, id, || 50_000) };
+            waiting = must_wait.then_some(id);
+            if !must_wait {
+                assert!(!paces.charge(now_us, id, 50_000));
+                count += 1;
+            }
+        }
+        assert!((1000..1250).contains(&count), "{count} of 2000");
     }
 
     #[test]

@@ -115,42 +115,42 @@ impl Drain {
     }
 }
 
-/// A limit for the writes of the node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limit {
-    /// In bytes a second.
-    pub rate: u64,
-    pub cause: Cause,
+/// The limits for the writes of the node, in bytes a second. Each has its own rule, so both apply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// A replica reads more slowly than the clients write.
+    pub lag: Option<u64>,
+    /// A full synchronisation would overflow again. Each writer keeps half of its rate, whatever the sum (`sync_throttle`).
+    pub full_sync: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// A replica reads more slowly than the clients write.
-    Lag,
-    /// A full synchronisation would overflow again. Each writer keeps half of its rate, whatever the sum (`sync_throttle`).
-    FullSync,
+impl Limits {
+    /// The lower one, if there is any.
+    pub fn lowest(self) -> Option<u64> {
+        self.lag.into_iter().chain(self.full_sync).min()
+    }
 }
 
 /// The node's limit as the cores know it, on core 0.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteLimit {
-    pub current: Option<Limit>,
+    pub current: Limits,
     /// How long there has been a limit since the node started.
     pub limited_ms: u64,
     updated: MonotonicMillis,
 }
 
 impl WriteLimit {
-    /// Takes over a new limit unless it is close to the old one. Returns true if the cores must be told.
-    pub fn update(&mut self, now: MonotonicMillis, limit: Option<Limit>) -> bool {
+    /// Takes over new limits unless they are close to the old ones. Returns true if the cores must be told.
+    pub fn update(&mut self, now: MonotonicMillis, limits: Limits) -> bool {
         let passed_ms = now.since(std::mem::replace(&mut self.updated, now));
-        self.limited_ms += self.current.map_or(0, |_| passed_ms.unsigned_abs());
-        let is_close = match (self.current, limit) {
-            (Some(old), Some(new)) => old.cause == new.cause && old.rate.abs_diff(new.rate) <= old.rate / 8,
-            (old, new) => old == new,
+        self.limited_ms += self.current.lowest().map_or(0, |_| passed_ms.unsigned_abs());
+        let is_near = |old: Option<u64>, new: Option<u64>| {
+            old.zip(new).map_or(old == new, |(old, new)| old.abs_diff(new) <= old / 8)
         };
+        let is_close = is_near(self.current.lag, limits.lag) && is_near(self.current.full_sync, limits.full_sync);
         if !is_close {
-            self.current = limit;
+            self.current = limits;
         }
         !is_close
     }
@@ -273,9 +273,9 @@ mod tests {
                 }
                 let reading =
                     Reading { waiting_bytes: self.written - offset, received_offset: || offset, acked_offset };
-                let limit = self.meter.update(now, reading, LIMIT).map(|rate| Limit { rate, cause: Cause::Lag });
+                let limit = Limits { lag: self.meter.update(now, reading, LIMIT), full_sync: None };
                 if self.limit.update(now, limit) {
-                    self.budget = self.limit.current.map(|Limit { rate, .. }| {
+                    self.budget = self.limit.current.lag.map(|rate| {
                         let mut budget = self.budget.unwrap_or(WriteBudget::new(rate, now_us, self.written));
                         budget.set_rate(rate, now_us);
                         budget
@@ -317,7 +317,7 @@ mod tests {
         model.run(1001, 400 * MB);
         assert!((0..10).all(|_| model.run(100, 0) > 3 * MB));
         model.run(50, 0);
-        assert!(model.run(100, 0) > 29 * MB && model.limit.current.is_none());
+        assert!(model.run(100, 0) > 29 * MB && model.limit.current.lag.is_none());
         assert!((1000..1010).contains(&model.limit.limited_ms), "{}", model.limit.limited_ms);
     }
 

@@ -1,12 +1,12 @@
 //! Full synchronisations and backups during which clients write more than the replica's output limit.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::cluster::script::{sleep_ms, with_cores};
-use crate::cluster::{Cluster, Node, slot_of, wait_until};
+use crate::cluster::{Cluster, Node, slot_of, start_tool, wait_until};
 use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{Disk, Link};
 use crate::replication::{follow, settle};
@@ -206,6 +206,7 @@ fn after_an_overflow_heavy_writers_keep_half_of_their_rate_and_light_ones_all() 
 fn a_replica_that_overflows_again_and_again_waits_longer_each_time_and_says_why() {
     simulate(1, |seed| {
         let [primary, replica] = two_nodes(seed, ["--rdb-key-save-delay 100000", NO_BUFFER]);
+        replica.must("CONFIG SET client-output-buffer-limit \"replica 2mb 0 0\"");
         follow(&replica, primary.host);
         write_until(&primary, 40_000, || number(&primary, CLOSED) == 4);
         for pause_s in [2, 4, 8] {
@@ -217,6 +218,70 @@ fn a_replica_that_overflows_again_and_again_waits_longer_each_time_and_says_why(
         replica.wait_for_log("4 full synchronisations in a row have broken off");
         wait_until("the link is up", || is_up(&replica));
         assert_synchronised(&primary, &replica, 5);
+    });
+}
+
+#[test]
+fn the_throttle_ends_with_the_snapshot_of_a_client_that_never_acknowledges() {
+    simulate(1, |seed| {
+        let [primary, _] = two_nodes(seed, [SLOW_SAVE, ""]);
+        let ask = || {
+            let mut link = TcpStream::connect(primary.address()).unwrap();
+            link.write_all(b"SYNC\r\n").unwrap();
+            thread::spawn(move || std::io::copy(&mut link, &mut std::io::sink()))
+        };
+        ask();
+        write_until(&primary, 20_000, || number(&primary, CLOSED) == 1);
+        ask();
+        write_until(&primary, 9000, || primary.info("slave0").contains("online"));
+        assert_ne!(primary.info("repl_writes_throttled_ms"), "0");
+        wait_until("the limit ends", || primary.info("write_stalls") == "none");
+    });
+}
+
+/// Sends requests on a new connection, and returns it with the last line of the replies.
+fn introduce(primary: &Node, requests: &[&str]) -> (TcpStream, String) {
+    let mut link = TcpStream::connect(primary.address()).unwrap();
+    link.write_all((requests.join("\r\n") + "\r\n").as_bytes()).unwrap();
+    let lines = BufReader::new(&link).lines().map(Result::unwrap);
+    let line = lines.filter(|line| !line.is_empty()).nth(requests.len() - 1).unwrap();
+    (link, line)
+}
+
+#[test]
+fn a_peer_whose_second_connection_never_comes_gets_one_connection_next() {
+    simulate(2, |seed| {
+        let [primary, _] = two_nodes(seed, ["--repl-timeout 5", ""]);
+        let (capability, offer) =
+            [("rdb-channel-repl", "+RDBCHANNELSYNC"), ("dual-channel", "+DUALCHANNELSYNC")][seed as usize % 2];
+        let ask =
+            || introduce(&primary, &[&format!("REPLCONF listening-port 1 capa eof capa {capability}"), "PSYNC ? -1"]);
+        let (_first, line) = ask();
+        assert!(line.starts_with(offer), "{line}");
+        sleep_ms(8000);
+        assert!(ask().1.starts_with("+FULLRESYNC"));
+        assert!(ask().1.starts_with(offer));
+    });
+}
+
+#[test]
+fn the_first_connection_of_valkey_outlasts_the_idle_timeout_and_joins_its_snapshot() {
+    simulate(3, |seed| {
+        let [primary, _] = two_nodes(seed, ["--timeout 1 --repl-diskless-sync-delay 5", ""]);
+        let (mut first, _) =
+            introduce(&primary, &["REPLCONF listening-port 1 capa eof capa dual-channel", "PSYNC ? -1"]);
+        let (_second, line) =
+            introduce(&primary, &["REPLCONF capa eof rdb-only 1 rdb-channel 1 listening-port 1", "SYNC"]);
+        let ["$ENDOFF", offset, id, "0", client_id] = line.split([':', ' ']).collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        let next = offset.parse::<u64>().unwrap() + 1;
+        write!(first, "REPLCONF set-rdb-client-id {client_id}\r\nPSYNC {id} {next}\r\n").unwrap();
+        primary.must("SET early 1");
+        let mut lines = BufReader::new(first).lines().map(Result::unwrap);
+        assert_eq!(lines.nth(1).unwrap(), format!("+CONTINUE {id}"));
+        assert!(lines.any(|line| line == "early"));
+        assert_eq!([primary.info("connected_slaves"), primary.info("sync_partial_ok")], ["1", "0"]);
     });
 }
 
@@ -320,7 +385,7 @@ fn a_promotion_waits_until_the_buffer_is_applied_in_slices() {
             _ => &["CLIENT PAUSE 5000 WRITE", "REPLICAOF NO ONE"],
         };
         let promotion = thread::spawn(move || client.ask_all(requests));
-        while seed % 3 < 2 && !promotion.is_finished() {
+        while !promotion.is_finished() {
             let begun = Instant::now();
             replica.must("PING");
             assert!(begun.elapsed() < Duration::from_millis(100), "{:?}", begun.elapsed());
@@ -328,6 +393,63 @@ fn a_promotion_waits_until_the_buffer_is_applied_in_slices() {
         }
         promotion.join().unwrap();
         assert_eq!([replica.info("role"), replica.ask("GET count").text()], ["master", "100"]);
+    });
+}
+
+#[test]
+fn a_promotion_that_waits_does_not_undo_a_later_order() {
+    simulate(3, |seed| {
+        let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
+        follow(&replica, primary.host);
+        buffer_and_kill(&primary, &replica);
+        let mut client = replica.client();
+        client.send(&["REPLICAOF NO ONE"]).unwrap();
+        sleep_ms(200);
+        replica.must("REPLICAOF 10.0.1.9 7000");
+        assert!(client.receive().is_err());
+        assert_eq!(replica.info("role"), "slave");
+    });
+}
+
+#[test]
+fn a_promotion_goes_on_without_a_buffer_that_the_disk_does_not_give_back() {
+    simulate(2, |seed| {
+        let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
+        follow(&replica, primary.host);
+        buffer_and_kill(&primary, &replica);
+        replica.host.set_disk(Disk { read_delay: Duration::from_secs(30), ..Disk::default() });
+        let (mut client, begun) = (replica.client(), Instant::now());
+        client.set_timeout(Duration::from_secs(60)).unwrap();
+        assert_eq!(client.ask("REPLICAOF NO ONE"), "+OK");
+        assert!((10..12).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
+        replica.wait_for_log("The promotion goes on without");
+    });
+}
+
+#[test]
+fn a_forced_handover_waits_until_the_buffer_is_applied() {
+    simulate(3, |seed| {
+        let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
+        follow(&replica, primary.host);
+        wait_until("the replica loads", || replica.info("loading") == "1");
+        write_until(&primary, 300_000, || primary.ask("GET count") == "'100'");
+        replica.host.set_disk(Disk { read_delay: Duration::from_millis(20), ..Disk::default() });
+        wait_until("the link is up", || is_up(&replica));
+        primary.must(&format!("FAILOVER TO {} {} TIMEOUT 100 FORCE", replica.address().ip(), replica.address().port()));
+        wait_until("the replica leads", || replica.info("role") == "master");
+        assert_eq!(replica.ask("GET count"), "'100'");
+    });
+}
+
+#[test]
+fn an_import_that_follows_keeps_the_writes_beside_its_snapshot() {
+    simulate(1, |seed| {
+        let [source, target] = two_nodes(seed, [SLOW_SAVE, ""]);
+        source.must("CONFIG SET client-output-buffer-limit \"replica 2mb 0 0\"");
+        start_tool(&format!("import {} --cluster-from {} --follow", target.address(), source.address()));
+        write_until(&source, 80_000, || source.ask("GET count") == "'300'");
+        wait_until("the target has all", || target.ask("GET count") == "'300'");
+        assert_eq!([number(&source, "sync_full"), number(&source, CLOSED)], [1, 0]);
     });
 }
 

@@ -7,7 +7,7 @@
 //! | file | has |
 //! |---|---|
 //! | `layout` | the shards of a cluster or of a standalone server |
-//! | `source` | the replication link: a snapshot, and the writes that follow it |
+//! | `source`, `early_writes` | the replication link: a snapshot, and the writes that follow it or come beside it |
 //! | `splitter` | RDB bytes into keys, libraries and search indexes |
 //! | `streams` | replicated XADD and XTRIM as a client must send them |
 //! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
@@ -27,6 +27,7 @@
 //! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
 
 mod batch;
+mod early_writes;
 mod expiries;
 mod fields;
 mod follow;

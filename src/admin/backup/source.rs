@@ -7,6 +7,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 use super::CHUNK_BYTES;
+use super::early_writes::EarlyWrites;
 use super::layout::Shard;
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
@@ -24,6 +25,9 @@ pub const ACK_INTERVAL: Duration = Duration::from_millis(500);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(3);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 const LINE_BYTES_MAX: u64 = 1024;
+/// Options of REPLCONF: for a snapshot alone, and for one that may come beside the writes (`replication::second_channel`).
+const RDB_ONLY: &str = "rdb-only 1";
+const TAKES_SECOND: &str = "capa rdb-channel-repl";
 
 /// A place in a primary's stream of writes.
 #[derive(Clone, Debug)]
@@ -40,6 +44,8 @@ pub struct Link {
     start: Position,
     /// The value of `consumed_bytes` at that place.
     start_bytes: u64,
+    /// While `reader` has the second connection, for the snapshot: the first one.
+    early: Option<EarlyWrites>,
 }
 
 impl Link {
@@ -48,7 +54,14 @@ impl Link {
     /// # Errors
     /// The node is gone or refuses.
     pub fn full_sync(node: &HostPort, credentials: &Credentials, follows: bool) -> Result<Link, Trouble> {
-        let (mut link, reply) = Link::psync(node, credentials, follows, "?", "-1")?;
+        let options = if follows { TAKES_SECOND } else { RDB_ONLY };
+        let (first, reply) = Link::psync(node, credentials, options, "?", "-1")?;
+        let (mut link, reply) = match reply.strip_prefix("+RDBCHANNELSYNC ") {
+            Some(id) => {
+                Link::open_second(first, credentials, id).or_else(|_| Link::psync(node, credentials, "", "?", "-1"))?
+            }
+            None => (first, reply),
+        };
         let position = reply.strip_prefix("+FULLRESYNC ").and_then(|rest| {
             let (id, offset) = rest.split_once(' ')?;
             Some(Position { replication_id: id.to_owned(), offset: offset.parse().ok()? })
@@ -63,7 +76,7 @@ impl Link {
     /// The node is gone or refuses.
     pub fn resume(node: &HostPort, credentials: &Credentials, position: &Position) -> Result<Option<Link>, Trouble> {
         let first_missing = position.offset.saturating_add(1).to_string();
-        let (mut link, reply) = Link::psync(node, credentials, true, &position.replication_id, &first_missing)?;
+        let (mut link, reply) = Link::psync(node, credentials, "", &position.replication_id, &first_missing)?;
         let Some(new_id) = reply.strip_prefix("+CONTINUE").map(str::trim) else { return Ok(None) };
         link.start = position.clone();
         if !new_id.is_empty() {
@@ -73,28 +86,36 @@ impl Link {
         Ok(Some(link))
     }
 
-    /// Sends PSYNC, and returns its reply unless that is an error.
+    /// Asks for the snapshot over a second connection. `client_id` is that of the first one, which brings the writes meanwhile.
+    fn open_second(first: Link, credentials: &Credentials, client_id: &str) -> Result<(Link, String), Trouble> {
+        let options = format!("{RDB_ONLY} rdb-channel 1 main-ch-client-id {client_id}");
+        let (mut second, reply) = Link::psync(&first.node, credentials, &options, "?", "-1")?;
+        let Input::Direct(stream) = first.reader.into_inner().input else { unreachable!("the link is new") };
+        second.early = Some(EarlyWrites::begin(stream).map_err(|error| second.broken(error))?);
+        Ok((second, reply))
+    }
+
+    /// Sends REPLCONF with these `options` too, and PSYNC. Returns the reply to that unless it is an error.
     fn psync(
         node: &HostPort,
         credentials: &Credentials,
-        follows: bool,
+        options: &str,
         id: &str,
         offset: &str,
     ) -> Result<(Link, String), Trouble> {
         let mut client = Client::connect(node, credentials)?;
         // Old servers refuse options that they do not know, and PSYNC works without them.
+        if !options.is_empty() {
+            client.raw(&Vec::from_iter(["REPLCONF"].into_iter().chain(options.split(' ')).map(str::as_bytes)))?;
+        }
         client.raw(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"field-expiry"])?;
         // Valkey 9 otherwise uses an older format, and breaks the transfer off at a value that does not fit it.
         client.raw(&[b"REPLCONF", b"version", b"9.0.0"])?;
-        if !follows {
-            client.raw(&[b"REPLCONF", b"rdb-only", b"1"])?;
-        }
         client.send_words(&[b"PSYNC", id.as_bytes(), offset.as_bytes()])?;
         client.wait_for_replies(ACK_INTERVAL);
-        let socket = Socket { stream: client.into_stream(), received_bytes: 0, acked_at: None };
         let start = Position { replication_id: String::new(), offset: 0 };
-        let reader = BufReader::with_capacity(CHUNK_BYTES, socket);
-        let mut link = Link { node: node.clone(), reader, start, start_bytes: 0 };
+        let reader = Socket::reader(Input::Direct(client.into_stream()));
+        let mut link = Link { node: node.clone(), reader, start, start_bytes: 0, early: None };
         let reply = link.next_line()?;
         Ok((link, reply))
     }
@@ -108,7 +129,13 @@ impl Link {
         let mut payload = Payload::new(form.ok_or_else(|| self.trouble(TroubleKind::NotRedis))?);
         loop {
             let chunk = match self.reader.fill_buf() {
-                Ok([]) => return Err(self.broken(ErrorKind::UnexpectedEof.into()).into()),
+                Ok([]) => {
+                    return Err(Failure::line(format!(
+                        "{} closed the connection during its snapshot; its log may say why, such as writes beyond its \
+                         client-output-buffer-limit for replicas",
+                        self.node
+                    )));
+                }
                 Ok(chunk) => chunk,
                 Err(error) => return Err(self.broken(error).into()),
             };
@@ -125,6 +152,9 @@ impl Link {
 
     /// Marks the beginning of the writes. From here on, reads also send the acknowledgements.
     pub fn begin_writes(&mut self) {
+        if let Some(early) = self.early.take() {
+            self.reader = Socket::reader(Input::Early(early));
+        }
         self.start_bytes = self.consumed_bytes();
         self.acknowledge();
     }
@@ -194,18 +224,57 @@ impl Link {
 
 /// The socket under a link. A read waits up to `SILENCE_LIMIT`, and sends the acknowledgements that are due.
 struct Socket {
-    stream: Stream,
+    input: Input,
     received_bytes: u64,
     /// `None` until the snapshot has ended.
     acked_at: Option<Instant>,
 }
 
+enum Input {
+    Direct(Stream),
+    /// Until the import has caught up with the writes that have come beside the snapshot.
+    Early(EarlyWrites),
+    /// These could not be read again.
+    Lost,
+}
+
 impl Socket {
+    fn reader(input: Input) -> BufReader<Socket> {
+        BufReader::with_capacity(CHUNK_BYTES, Socket { input, received_bytes: 0, acked_at: None })
+    }
+
+    fn read_once(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match std::mem::replace(&mut self.input, Input::Lost) {
+            Input::Direct(mut stream) => {
+                let outcome = stream.read(buffer);
+                self.input = Input::Direct(stream);
+                outcome
+            }
+            Input::Early(mut early) => match early.read(buffer)? {
+                0 => {
+                    let stream = early.into_stream()?;
+                    stream.limit(ACK_INTERVAL)?;
+                    self.input = Input::Direct(stream);
+                    Err(ErrorKind::Interrupted.into())
+                }
+                count => {
+                    self.input = Input::Early(early);
+                    Ok(count)
+                }
+            },
+            Input::Lost => Err(ErrorKind::BrokenPipe.into()),
+        }
+    }
+
     fn acknowledge(&mut self) {
         let mut request = Vec::new();
         write_request(&mut request, Names::from_environment().apply([&b"REPLCONF"[..], b"ACK", b"0"].into_iter()));
         // The next read reports a broken link, after the writes that have still arrived.
-        let _ = self.stream.write_all(&request).and_then(|()| self.stream.flush());
+        match &mut self.input {
+            Input::Direct(stream) => _ = stream.write_all(&request).and_then(|()| stream.flush()),
+            Input::Early(early) => early.acknowledge_with(request),
+            Input::Lost => {}
+        }
         self.acked_at = Some(Instant::now());
     }
 }
@@ -217,7 +286,7 @@ impl Read for Socket {
             if self.acked_at.is_some_and(|at| at.elapsed() >= ACK_INTERVAL) {
                 self.acknowledge();
             }
-            match self.stream.read(buffer) {
+            match self.read_once(buffer) {
                 Ok(count) => {
                     self.received_bytes += count as u64;
                     return Ok(count);

@@ -78,7 +78,7 @@ guards! {
     SyncThrottle: "sync_throttle", Delays, "repl-throttle-writes", [],
         "Heavy writers get half of their rate, because a replica's last full synchronisation has overflowed.",
         "Raise `client-output-buffer-limit` for replicas, or give the replica a faster link or disk.";
-    SyncBuffer: "sync_buffer", Delays, "replica-full-sync-buffer-limit", [],
+    SyncBuffer: "sync_buffer", Delays, "replica-full-sync-buffer-limit", [NewReplica],
         "This replica has no room for the stream of its full synchronisation, which waits on the primary.",
         "Give it a larger or faster disk, or raise the limit.";
     Search: "search", Delays, "", [Import],

@@ -8,27 +8,32 @@ use crate::replication::replicas::{Offer, PeerFacts, Replica, ReplicaState, Sync
 use crate::replication::screen::ReplicaKind;
 use crate::replication::second_channel::{Protocol, SnapshotChannel};
 
-/// With more open offers, a replica gets its snapshot over its first connection.
+/// With more open offers, a replica gets its snapshot over its first connection. Failed ones make room.
 const OFFERS_MAX: usize = 64;
+/// A failed offer is kept for so many times `repl-timeout`.
+const KEPT_TIMEOUTS: i64 = 10;
 
 /// Offers a replica the second channel, if both sides want that. Returns the answer to its PSYNC then.
 pub(super) fn offer(cx: &mut Context<'_>, replica: &Replica) -> Option<String> {
     let (config, facts, offers) = (cx.config, &replica.facts, &mut cx.books.replicas.offers);
     let is_slotcore = facts.kind == ReplicaKind::Complete;
     let protocol = match () {
-        () if facts.rdb_only || replica.is_old || offers.len() >= OFFERS_MAX => return None,
+        () if facts.rdb_only || replica.is_old => return None,
         () if facts.channel.takes_redis && config.repl_rdb_channel => Protocol::Redis,
         () if facts.channel.takes_valkey && config.dual_channel_replication_enabled && !is_slotcore => Protocol::Valkey,
         () => return None,
     };
+    let is_own = |offer: &Offer| offer.replica.host == replica.host && offer.replica.facts.port == facts.port;
+    let has_failed = offers.iter().any(is_own);
+    let is_full = offers.len() >= OFFERS_MAX;
+    offers.retain(|offer| !(offer.has_failed && (is_full || is_own(offer))));
     // slotcore goes on with one connection by itself. The others would try two again and again.
-    let has_failed =
-        offers.iter().any(|offer| offer.replica.host == replica.host && offer.replica.facts.port == facts.port);
-    if !is_slotcore && (has_failed || !config.repl_diskless_sync || facts.channel.snapshot_client_id.is_some()) {
+    let is_unfit = has_failed || !config.repl_diskless_sync || facts.channel.snapshot_client_id.is_some();
+    if is_unfit && !is_slotcore || offers.len() >= OFFERS_MAX {
         return None;
     }
     tracing::info!("Replica {} gets its snapshot over a second connection", replica.name());
-    offers.push(Offer { replica: replica.clone(), protocol, has_left: false });
+    offers.push(Offer { replica: replica.clone(), protocol, has_failed: false });
     Some(match protocol {
         Protocol::Redis => {
             cx.actions.push(Action::AdoptReplica(replica.client));
@@ -42,7 +47,7 @@ pub(super) fn offer(cx: &mut Context<'_>, replica: &Replica) -> Option<String> {
 pub(super) fn accept(cx: &mut Context<'_>, second: &Replica) -> Option<Replica> {
     let PeerFacts { port, channel, .. } = &second.facts;
     let fits = |offer: &Offer| match offer.protocol {
-        _ if offer.has_left || offer.replica.facts.port != *port => false,
+        _ if offer.has_failed || offer.replica.facts.port != *port => false,
         Protocol::Redis => channel.main_client_id == Some(offer.replica.client.id),
         Protocol::Valkey => channel.main_client_id.is_none() && offer.replica.host == second.host,
     };
@@ -76,10 +81,21 @@ pub(super) fn join(cx: &mut Context<'_>, first: &Replica, request: &SyncRequest)
     fits
 }
 
+/// Handles the end of a replica that was in the list.
+pub(super) fn replica_left(cx: &mut Context<'_>, mut replica: Replica) {
+    let has_not_joined = replica.sync.channel.is_some_and(|channel| channel.client == replica.client);
+    cx.actions.extend(close(&mut replica, Closing::Failed));
+    let offers = &mut cx.books.replicas.offers;
+    // A small snapshot may be loaded before the first connection has asked.
+    if has_not_joined && !replica.state.is_online() && offers.len() < OFFERS_MAX {
+        offers.push(Offer { replica, protocol: Protocol::Valkey, has_failed: true });
+    }
+}
+
 /// Handles the end of a connection that is no replica's first one any more, or not yet.
 pub(super) fn left(cx: &mut Context<'_>, client_id: u64) {
     let replicas = &mut cx.books.replicas;
-    replicas.offers.iter_mut().for_each(|offer| offer.has_left |= offer.replica.client.id == client_id);
+    replicas.offers.iter_mut().for_each(|offer| offer.has_failed |= offer.replica.client.id == client_id);
     let Some(replica) = replicas.by_snapshot_client(client_id) else { return };
     replica.sync.channel.iter_mut().for_each(|channel| channel.has_left = true);
     // Later, the thread that sends the snapshot finds out whether the replica has got all of it.
@@ -97,13 +113,15 @@ pub(super) fn close(replica: &mut Replica, closing: Closing) -> Option<Action> {
     channel.map(|channel| Action::Close(channel.client, closing))
 }
 
-/// Withdraws the offers that are older than `repl-timeout`.
+/// Lets the offers fail that are older than `repl-timeout`, and forgets them after some more of that.
 pub(super) fn expire_offers(cx: &mut Context<'_>) {
     let (now, timeout_ms) = (cx.clock.monotonic(), i64::from(cx.config.repl_timeout) * 1000);
-    for offer in cx.books.replicas.offers.extract_if(.., |offer| now.since(offer.replica.asked) > timeout_ms) {
-        if offer.protocol == Protocol::Redis && !offer.has_left {
+    let offers = &mut cx.books.replicas.offers;
+    for offer in offers.iter_mut().filter(|offer| now.since(offer.replica.asked) > timeout_ms) {
+        if !std::mem::replace(&mut offer.has_failed, true) && offer.protocol == Protocol::Redis {
             tracing::warn!("Disconnecting replica {}: its second connection has not come", offer.replica.name());
             cx.actions.push(Action::Close(offer.replica.client, Closing::Silent));
         }
     }
+    offers.retain(|offer| now.since(offer.replica.asked) <= KEPT_TIMEOUTS * timeout_ms);
 }

@@ -13,7 +13,7 @@ use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Gap, Replica, ReplicaState};
 use crate::replication::screen::{Obstacle, screen};
 use crate::replication::state::Replication;
-use crate::replication::throttle::{Cause, Limit, Reading};
+use crate::replication::throttle::{Limits, Reading};
 
 /// The window of an idle node. This is enough to keep a socket busy.
 const WINDOW_MIN_BYTES: u64 = 256 << 10;
@@ -79,7 +79,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
     // With twice the new bytes, a replica that is behind catches up under any load.
     let window_bytes = WINDOW_MIN_BYTES + 2 * new_bytes.min(NEW_BYTES_MAX);
     let throttles = config.repl_throttle_writes && upstream.is_none();
-    let mut limit = None;
+    let mut limits = Limits::default();
     let mut gaps = Vec::new();
     let mut least_unsent = None;
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
@@ -96,7 +96,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                     acked_offset: replica.acked,
                 };
                 let rate = replica.drain.update(now, reading, output_limit(config));
-                limit = lower(limit, rate, Cause::Lag);
+                limits.lag = limits.lag.into_iter().chain(rate).min();
             }
             let is_relayed = upstream.is_some() || history.is_inherited(begin);
             if !kind.needs_screening(is_relayed)
@@ -114,22 +114,20 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
         let snapshot_bytes = if replica.state == ReplicaState::Receives { outputs.snapshot_bytes() } else { 0 };
         let stream_bytes = if replica.needs_log() { log.end() - replica.place + unsent_bytes as u64 } else { 0 };
         let waiting = Waiting { offset: log.end(), stream_bytes, snapshot_bytes };
+        if replica.sync.throttle.is_some() && !replica.is_synchronising() {
+            replica.sync.throttle = None;
+            replicas.overflows.forget(&replica.host, replica.facts.port);
+        }
         if throttles && let Some(throttle) = &mut replica.sync.throttle {
             let rate = throttle.update(now, waiting.offset, waiting.bytes(), output_limit(config));
-            limit = lower(limit, rate, Cause::FullSync);
+            limits.full_sync = limits.full_sync.into_iter().chain(rate).min();
         }
         outputs.note_waiting(replica, waiting);
     }
     gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
     // A connection keeps the blocks allocated of which it has unsent slices. So the log keeps them too, and counts them.
     log.trim(config.repl_backlog_size, replicas.least_place().into_iter().chain(least_unsent).min());
-    replicas.write_limit.update(now, limit)
-}
-
-/// Returns the lower of a limit and one of `rate` bytes a second.
-#[inline]
-fn lower(limit: Option<Limit>, rate: Option<u64>, cause: Cause) -> Option<Limit> {
-    limit.into_iter().chain(rate.map(|rate| Limit { rate, cause })).min_by_key(|limit| limit.rate)
+    replicas.write_limit.update(now, limits)
 }
 
 /// Gives a replica the log up to the place `until`.
@@ -214,6 +212,22 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_for_a_full_synchronisation_does_not_replace_that_for_a_lagging_replica() {
+        let (books, config) = (&mut Replication::new(&mut Random::new(1), 1), &Config::default());
+        books.log.keep();
+        let facts = PeerFacts { kind: ReplicaKind::Complete, modules: PeerModules::ALL, ..PeerFacts::default() };
+        let mut replica = Replica::waiting(facts, String::new(), ClientRef::default(), MonotonicMillis(0));
+        books.replicas.add(Replica { state: ReplicaState::Online, acked: Some(0), ..replica.clone() });
+        replica.sync.throttle = Some(Default::default());
+        books.replicas.add(Replica { state: ReplicaState::Receives, ..replica });
+        feed(books, config, MonotonicMillis(0), &mut Sent::default());
+        books.log.append(&vec![0; 80 << 20]);
+        [5000, 5001].into_iter().for_each(|now| _ = feed(books, config, MonotonicMillis(now), &mut Sent::default()));
+        let limits = books.replicas.write_limit.current;
+        assert!(limits.full_sync.is_some() && limits.full_sync < limits.lag, "{limits:?}");
+    }
+
+    #[test]
     fn a_replica_catches_up_under_load_and_then_gets_all_that_each_turn_writes() {
         let (books, config, now) =
             (&mut Replication::new(&mut Random::new(1), 1), &Config::default(), Default::default());
@@ -226,7 +240,7 @@ mod tests {
         for number in 0..8 {
             books.log.append(&turn);
             feed(books, config, now, &mut sent);
-            assert!(number < 4 || sent.0 == books.log.end() && books.replicas.write_limit.current.is_none());
+            assert!(number < 4 || sent.0 == books.log.end() && books.replicas.write_limit.current.lag.is_none());
         }
     }
 }

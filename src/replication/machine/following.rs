@@ -27,8 +27,8 @@ use crate::resp::write_request;
 const RETRY_AFTER_MS: u64 = 1000;
 /// The pause after a transfer that has broken off. Without one, a primary that fails at once would be asked in a loop.
 const RETRY_TRANSFER_AFTER_MS: u64 = 250;
-/// So many transfers in a row may break off before the pauses grow.
-const QUICK_RETRIES: u32 = 3;
+/// After so many transfers in a row that seem to have overflowed, the pauses grow.
+const OVERFLOWS_BEFORE_PAUSE: u32 = 2;
 /// The pause is doubled each time that a snapshot cannot be stored or loaded for the same reason, up to this.
 const RETRY_AFTER_MAX_MS: u64 = 30_000;
 /// The primary hears at least so often how far this node is.
@@ -81,8 +81,8 @@ pub struct Following {
     is_loading: bool,
     /// Why the last full synchronisation has failed, and the pause that followed.
     obstacle: Option<(String, u64)>,
-    /// How many transfers in a row have broken off, although the primary could be reached each time.
-    breaks_count: u32,
+    /// The last full synchronisation, unless it has ended with a link, and how many before it seem to have overflowed.
+    unfinished: Option<(FullSync, u32)>,
     /// Why the primary could not be reached. `None` unless the last attempt has failed before it was connected.
     unreachable: Option<Repeats>,
     pub applying: Applying,
@@ -95,7 +95,7 @@ impl Following {
     /// The node has another primary, or none any more.
     pub fn follow(&mut self, cx: &mut Context<'_>, order: FollowOrder) {
         self.drop_link(cx);
-        (self.obstacle, self.unreachable, self.breaks_count) = (None, None, 0);
+        (self.obstacle, self.unreachable, self.unfinished) = (None, None, None);
         match order {
             FollowOrder::Begin => self.stage = Stage::Due(0),
             FollowOrder::End => cx.close_replicas(),
@@ -158,10 +158,7 @@ impl Following {
     /// cause is logged once a minute.
     pub fn failed(&mut self, cx: &mut Context<'_>, line: &str) {
         match cx.books.upstream.as_ref().is_some_and(|upstream| upstream.link == LinkState::Connecting) {
-            true => {
-                self.unreachable.get_or_insert_default().warn(cx.now_ms(), line);
-                self.breaks_count = 0;
-            }
+            true => _ = self.unreachable.get_or_insert_default().warn(cx.now_ms(), line),
             false => tracing::warn!("{line}"),
         }
         self.link_is_down(cx, cx.now_ms() + RETRY_AFTER_MS);
@@ -189,8 +186,15 @@ impl Following {
 
     // ---- full synchronisation ----------------------------------------------------------------------------------------
 
-    /// All data of the history `id` will come. This node keeps its own, and their place, until the loading begins.
-    pub fn full_sync_begins(&mut self, cx: &mut Context<'_>, id: HexId) {
+    /// All data will come. This node keeps its own, and their place, until the loading begins.
+    pub fn full_sync_begins(&mut self, cx: &mut Context<'_>, data: FullSync) {
+        let FullSync { id, place } = data;
+        // Redis and Valkey do not say why they have closed a link. The limit of the primary is probably that of this node.
+        let limit = cx.config.client_output_buffer_limit.replica;
+        let limit_bytes = [limit.soft_bytes, limit.hard_bytes].into_iter().find(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+        let overflowed =
+            self.unfinished.filter(|(last, _)| last.id == id && place.saturating_sub(last.place) >= limit_bytes);
+        self.unfinished = Some((data, overflowed.map_or(0, |(_, count)| count + 1)));
         hand_over::accepted(cx);
         let Some(upstream) = &mut cx.books.upstream else { return };
         upstream.link = LinkState::Syncing;
@@ -201,16 +205,16 @@ impl Following {
     /// The link has ended before all data have come. This is a line for the log.
     pub fn transfer_broke(&mut self, cx: &mut Context<'_>, line: &str) {
         tracing::warn!("{line}");
-        self.breaks_count += 1;
-        if self.breaks_count <= QUICK_RETRIES {
+        let overflows_count = self.unfinished.map_or(0, |(_, count)| count);
+        if overflows_count < OVERFLOWS_BEFORE_PAUSE {
             return self.link_is_down(cx, cx.now_ms() + RETRY_TRANSFER_AFTER_MS);
         }
         tracing::warn!(
-            "{} full synchronisations in a row have broken off. The usual cause is that the master's writes exceed its \
+            "{} full synchronisations in a row have broken off under heavy writes. These probably exceed the master's \
              client-output-buffer-limit for replicas: see its log.",
-            self.breaks_count
+            overflows_count + 1
         );
-        self.obstacle.take_if(|_| self.breaks_count == QUICK_RETRIES + 1);
+        self.obstacle.take_if(|_| overflows_count == OVERFLOWS_BEFORE_PAUSE);
         self.pause(cx, "broken off", "keeps its own data");
     }
 
@@ -313,7 +317,7 @@ impl Following {
     /// The stream comes over this connection from now on. With `awaits_ack`, the primary sends nothing before it hears
     /// that its data have come.
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
-        (self.stage, self.obstacle, self.breaks_count) = (Stage::Linked(client), None, 0);
+        (self.stage, self.obstacle, self.unfinished) = (Stage::Linked(client), None, None);
         self.applying.begin();
         (cx.books.lineage.own_writes, cx.books.lineage.files_reach) = (None, None);
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };

@@ -157,15 +157,9 @@ impl Serving {
             // Only from here on, because some tools send acknowledgements all the time.
             self.confirmed.insert(client_id);
         }
-        let replicas = &mut cx.books.replicas;
-        if let Some(replica) =
-            replicas.list.iter_mut().find(|one| one.client.id == client_id && !one.is_synchronising())
-        {
+        if let Some(replica) = cx.books.replicas.get_mut(client_id).filter(|replica| !replica.is_synchronising()) {
             // Until now, the replica may have been reading the end of its snapshot.
             cx.actions.extend(channels::close(replica, Closing::Done));
-            if replica.sync.throttle.take().is_some() {
-                replicas.overflows.forget(&replica.host, replica.facts.port);
-            }
         }
         // Members of an in-sync set acknowledge every batch. Receipts would wake all cores as often, so they get the tick.
         if cx.copy.is_none() || has_snapshot || cx.books.replicas.has_new_waiter {
@@ -176,9 +170,9 @@ impl Serving {
     /// The connection of a replica is gone.
     pub fn left(&mut self, cx: &mut Context<'_>, client_id: u64) {
         match cx.books.replicas.remove(client_id, cx.clock.monotonic()) {
-            Some(mut replica) => {
+            Some(replica) => {
                 tracing::info!("Connection with replica {} lost.", replica.name());
-                cx.actions.extend(channels::close(&mut replica, Closing::Failed));
+                channels::replica_left(cx, replica);
             }
             None => channels::left(cx, client_id),
         }
@@ -191,14 +185,17 @@ impl Serving {
         let is_meant = |one: &&Replica| one.client.id == client_id && one.is_synchronising() && one.needs_log();
         let Some(replica) = replicas.list.iter().find(is_meant) else { return };
         let overflow = replicas.overflows.note(&replica.host, replica.facts.port, cx.clock.monotonic());
-        let can_throttle = cx.config.repl_throttle_writes && cx.books.upstream.is_none();
+        let consequence = match overflow.pause_ms() / 1000 {
+            0 if cx.config.repl_throttle_writes && cx.books.upstream.is_none() => {
+                "In the next one, heavy writers may be slowed down to half of their rate".to_owned()
+            }
+            0 => "If the next one does too, it must pause".to_owned(),
+            pause_s => format!("It may try again in {pause_s} s"),
+        };
         tracing::warn!(
-            "The writes during the full synchronisation of replica {} have exceeded client-output-buffer-limit (attempt {}). \
-             It may try again in {} s{}.",
-            replica.name(),
+            "The writes have exceeded client-output-buffer-limit in attempt {} to synchronise replica {}. {consequence}.",
             overflow.count,
-            overflow.pause_ms() / 1000,
-            if can_throttle { ", and heavy writers may then be slowed down to half of their rate" } else { "" }
+            replica.name()
         );
     }
 

@@ -9,7 +9,6 @@ pub mod mapping;
 pub mod preflight;
 pub mod ring;
 pub mod socket;
-pub mod spill;
 #[cfg(test)]
 mod tests;
 pub mod wake;

@@ -145,6 +145,8 @@ fn is_shrink_due(index: usize, now_ms: u64, elapsed_ms: u64) -> bool {
 fn may_time_out(client: &Client, connection: &Connection) -> bool {
     !client.monitor
         && !client.is_node()
+        // Valkey's first connection is silent until the snapshot on its second one begins.
+        && !client.replica_facts.as_ref().is_some_and(|facts| facts.channel.takes_valkey)
         && !client.is_listening()
         && !connection.is_waiting
         && connection.pending.is_empty()

@@ -20,6 +20,7 @@ use crate::base::slot::Slot;
 use crate::commands;
 use crate::commands::replication::upstream::may_promote;
 use crate::engine::blocking::Span;
+use crate::engine::client::CloseReason;
 use crate::engine::core::Core;
 use crate::engine::gate::{self, Place};
 use crate::engine::key_moves;
@@ -44,6 +45,8 @@ pub struct Precautions {
     awaited_turns_us: BTreeMap<u64, (ClientRef, u64)>,
     /// By client id: the number of its request that has waited for the log.
     offset_readers: HashMap<u64, (ClientRef, u64)>,
+    /// By client id: the `ReplicationView::term` in which its promotion has begun to wait.
+    promoters: HashMap<u64, (ClientRef, u64)>,
 }
 
 #[derive(Default)]
@@ -125,21 +128,12 @@ impl Precautions {
         self.lockers.retain(|client| is_under_way(*client));
         self.awaited_turns_us.retain(|_, (client, _)| is_under_way(*client));
         self.offset_readers.retain(|_, (client, _)| is_under_way(*client));
+        self.promoters.retain(|_, (client, _)| is_under_way(*client));
         let ended: Vec<_> = self.waiters.extract_if(|_, (client, _)| !is_under_way(*client)).collect();
         ended.iter().for_each(|(_, (_, slots))| self.forget_slots(slots));
         let unused = self.announced.extract_if(|_, announcement| announcement.waiters_count == 0);
         unused.for_each(|(slot, _)| mesh.tied_slots.withdraw(slot));
     }
-}
-
-/// Whether this request is a promotion, and the buffer is being applied in slices. During CLIENT PAUSE it is not, and the
-/// promotion applies it at once.
-#[cold]
-fn awaits_buffer(core: &Core, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let queue = gate::queue_of_exec(&core.clients[client.index as usize], spec);
-    let promotes =
-        may_promote(spec, args) || queue.iter().any(|one| may_promote(one.command.spec(), &one.args.as_args()));
-    promotes && !core.stalls.is_paused_by_client(core.clock.unix())
 }
 
 impl CoreServer {
@@ -155,7 +149,9 @@ impl CoreServer {
         if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
             return Some(Until::KeysAreListed);
         }
-        if self.core.replication.has_large_buffer && awaits_buffer(&self.core, client, spec, args) {
+        if (self.core.replication.has_large_buffer || !self.precautions.promoters.is_empty())
+            && self.holds_promotion(client, spec, args)
+        {
             return Some(Until::NextTick);
         }
         let CoreServer { core, mesh, precautions, backlog, .. } = self;
@@ -169,6 +165,31 @@ impl CoreServer {
             _ if spec.run.is_for_first_core() => self.await_log(client, spec, args),
             _ => None,
         }
+    }
+
+    /// Whether this request is a promotion that must not run now, because the replica still applies a large buffer in slices.
+    /// If the node has got another role during that wait, the later order stands, and the client is closed.
+    #[cold]
+    fn holds_promotion(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> bool {
+        let queue = gate::queue_of_exec(&self.core.clients[client.index as usize], spec);
+        if !may_promote(spec, args) && !queue.iter().any(|one| may_promote(one.command.spec(), &one.args.as_args())) {
+            return false;
+        }
+        let view = self.core.replication;
+        let term = self.precautions.promoters.remove(&client.id).map_or(view.term, |(_, term)| term);
+        if term != view.term && view.role.is_replica() {
+            tracing::warn!(
+                "Closing client id={}: this node has got another master while its promotion waited",
+                client.id
+            );
+            self.departures().close(client.index, CloseReason::Killed);
+            return true;
+        }
+        if view.has_large_buffer {
+            self.precautions.promoters.insert(client.id, (client, term));
+            replication::note_waiting_promotion(self);
+        }
+        view.has_large_buffer
     }
 
     /// If a command shows the replication offset, lets the log get all writes that have been acknowledged. Clients compare that

@@ -60,10 +60,14 @@ impl CoreServer {
         if !self.core.stalls.has(Guard::SyncThrottle) {
             return resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
         }
-        let waiting = self.waits.line(Until::WritesAreAllowed).map(|wait| wait.client.id);
-        let due: Vec<u64> = waiting.filter(|id| !throttle::is_in_debt(self, *id)).collect();
-        due.into_iter().for_each(|id| self.waits.end(id));
-        self.resume_ended_waits();
+        let waiting: Vec<u64> = self.waits.line(Until::WritesAreAllowed).map(|wait| wait.client.id).collect();
+        for client_id in waiting {
+            let still_waits = self.waits.get(client_id).is_some_and(|wait| wait.until == Until::WritesAreAllowed);
+            if still_waits && !throttle::holds_writer(self, client_id) && !throttle::is_spent(self) {
+                self.waits.end(client_id);
+                self.resume_ended_waits();
+            }
+        }
     }
 
     #[inline]

@@ -358,7 +358,9 @@ impl CoreServer {
             || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
             || self.core.memory.work.screens_requests() && spec.run.is_for_owner()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
-            || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
+            || throttle::defers_write(self, call.caller.client.id, || call.args.wire_bytes())
+                && spec.run.is_for_owner()
+                && spec.may_write()
     }
 
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
@@ -416,7 +418,7 @@ impl CoreServer {
             return self.replies().hold(work, Until::WorkHasRoom);
         }
         let may_defer = !has_waited && verdict.is_ok() && !self.core.is_at_barrier && !self.core.is_borrowing();
-        if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
+        if may_defer && throttle::defers_write(self, caller.client.id, || work.deferrable_write_bytes()) {
             return self.replies().hold(work, Until::WritesAreAllowed);
         }
         self.run_judged(work, verdict);

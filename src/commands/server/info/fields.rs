@@ -536,7 +536,7 @@ pub const FIELDS: &[Field] = &[
     integer(Replicas, "repl_backlog_first_byte_offset", |f, n| n.format(f.replication.first_byte())),
     integer(Replicas, "repl_backlog_histlen", |f, n| n.format(f.replication.log.kept_bytes)),
     integer(Replicas, "repl_write_limit_bytes_per_sec", |f, n| {
-        n.format(f.replication.write_limit.current.map_or(0, |limit| limit.rate))
+        n.format(f.replication.write_limit.current.lowest().unwrap_or(0))
     }),
     integer(Replicas, "repl_writes_throttled_ms", |f, n| n.format(f.replication.write_limit.limited_ms)),
     integer(Replicas, "repl_discarded_write_bytes", |f, n| n.format(f.replication.discarded_bytes)),

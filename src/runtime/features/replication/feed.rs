@@ -137,12 +137,14 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
         unfit: Vec::new(),
     };
     let has_limit_changed = machine::feed(&mut node.replication, config, clock.monotonic(), &mut outputs);
-    let limit = node.replication.replicas.write_limit.current;
+    let limits = node.replication.replicas.write_limit.current;
     let (overrun, unfit) = outputs.into_closed();
     state_mut(host).transfers.sending = sending;
     if has_limit_changed {
-        ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(limit));
-        if limit.is_some() && matches!(snapshots::current(host), Some(SaveFor::Replicas | SaveFor::ReplicasFile)) {
+        ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(limits));
+        if limits.lowest().is_some()
+            && matches!(snapshots::current(host), Some(SaveFor::Replicas | SaveFor::ReplicasFile))
+        {
             ReplicationDriver::send_to_all(host, || ReplicationMessage::HurrySnapshot);
         }
     }

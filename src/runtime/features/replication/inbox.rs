@@ -14,6 +14,8 @@ use crate::runtime::features::Host;
 use crate::runtime::features::retired::{self, Retired};
 use crate::runtime::process::allocator::Uncounted;
 
+/// So much may be applied at once. A replica with more is not promoted before slices have brought it below that.
+pub const AT_ONCE_BYTES_MAX: usize = 16 << 20;
 /// While the buffer is applied, it takes so many eighths of that in new bytes. So it ends, and a replica that is only a little
 /// faster than the writes still lets nothing pile up on the primary.
 const REFILL_EIGHTHS: i64 = 7;
@@ -61,6 +63,11 @@ impl Inbox {
         self.buffer.is_ready() || self.buffer.is_empty() && (self.has_frame() || self.fault.is_some())
     }
 
+    /// Whether the buffer cannot be applied at once, because it is too large or needs the disk.
+    pub fn is_large(&self) -> bool {
+        self.buffer.len_bytes() > AT_ONCE_BYTES_MAX as u64 || self.buffer.needs_disk()
+    }
+
     /// Whether more should be received from the link.
     pub fn wants_input(&self, config: &Config) -> bool {
         self.fault.is_none() && !self.has_frame() && (self.buffer.is_empty() || self.may_fill(config))
@@ -89,7 +96,7 @@ impl Inbox {
             let Some(plain) = may_expand.then(|| self.expand()).flatten() else { break };
             self.fill(&plain);
         }
-        let outcome = self.buffer.poll(config);
+        let outcome = self.buffer.poll(config, self.credit_bytes.is_none() || self.is_large());
         self.note_read(outcome);
     }
 
@@ -113,12 +120,6 @@ impl Inbox {
         }
         let plain = self.expand();
         self.fault.clone().map_or(Ok(plain.map(Uncounted::from)), Err)
-    }
-
-    /// Blocks the core until the next bytes have come from the disk.
-    pub fn await_next(&mut self) {
-        let outcome = self.buffer.await_first();
-        self.note_read(outcome);
     }
 
     /// Returns the thread of a buffer that has been applied. The thread closes the file, and ends.

@@ -47,7 +47,7 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
     Action, Closing, Commit, CommitTerm, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
 };
-use crate::replication::throttle::Limit;
+use crate::replication::throttle::Limits;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -93,8 +93,10 @@ pub enum ReplicationMessage {
         halt: Box<Halt>,
     },
     Hold(HoldMessage),
-    /// From now on the node writes within this limit, or without one.
-    LimitWrites(Option<Limit>),
+    /// From now on the node writes within these limits.
+    LimitWrites(Limits),
+    /// A client of the sender waits to promote this replica, which must first apply its buffer.
+    PromotionWaits,
     /// Writers are slowed down until the snapshot under way has ended.
     HurrySnapshot,
 }
@@ -159,7 +161,8 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Applied(batch) => host.on_first(|host| stream::batch_applied(host, batch)),
             ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
-            ReplicationMessage::LimitWrites(limit) => throttle::set_limit(host, limit),
+            ReplicationMessage::LimitWrites(limits) => throttle::set_limits(host, limits),
+            ReplicationMessage::PromotionWaits => host.on_first(|host| stream::promotion_waits(host)),
             ReplicationMessage::HurrySnapshot => snapshots::hurry(host),
         }
     }
@@ -353,6 +356,11 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         }
         Action::Lead => lead(host),
     }
+}
+
+/// Tells core 0 that a client of this core waits to promote this replica. Call this with each tick of the wait.
+pub fn note_waiting_promotion(host: &mut impl Host) {
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::PromotionWaits);
 }
 
 /// Makes this node a primary, with everything that it has received.

@@ -196,7 +196,9 @@ fn note_buffer(host: &mut impl FirstHost) {
     if link.waiting.is_some() && !buffer.has_room(&core.config) && !std::mem::replace(&mut link.has_overrun, true) {
         let cause =
             buffer.refusal().unwrap_or(if spilled_bytes > 0 { "the disk is too slow" } else { "it uses no file" });
-        tracing::warn!("The buffer for the master's stream is full at {len_bytes} bytes: {cause}");
+        tracing::warn!(
+            "The buffer for the master's stream is full at {len_bytes} bytes: {cause}. Its limit in memory is replica-full-sync-buffer-limit."
+        );
         core.note_guard(Guard::SyncBuffer, 1);
     }
     host.node_mut().replication.replicas.syncs.note_buffered(len_bytes, spilled_bytes);
@@ -298,10 +300,10 @@ fn reported(host: &mut impl FirstHost, report: Report) {
     match report {
         Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),
         Report::SecondRefused => state_mut(host).link.avoids_second = true,
-        Report::Full(id) => {
+        Report::Full(data) => {
             let link = &mut state_mut(host).link;
             (link.avoids_second, link.has_overrun) = (false, false);
-            step(host, |machines, cx| machines.following.full_sync_begins(cx, id));
+            step(host, |machines, cx| machines.following.full_sync_begins(cx, data));
         }
         Report::Stream { link, awaits_ack } => {
             let waiting = WaitingLink::new(link, awaits_ack, spill_settings(host), host.core().clock.monotonic());
@@ -356,7 +358,7 @@ fn take_link_up(host: &mut impl FirstHost, mut link: Made, inbox: Inbox, awaits_
     state_mut(host).link.avoids_spill = false;
     stream::begin(host, client);
     let upstream = host.node_mut().replication.upstream.iter_mut();
-    upstream.for_each(|upstream| upstream.has_large_buffer = stream::is_large(&inbox));
+    upstream.for_each(|upstream| upstream.has_large_buffer = inbox.is_large());
     step(host, |machines, cx| machines.following.linked(cx, client, awaits_ack));
     stream::begin_with(host, inbox);
     if !link.rest.is_empty() {

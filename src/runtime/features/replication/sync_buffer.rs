@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::base::spill::{Extent, SpillFile};
 use crate::config::Config;
 use crate::runtime::features::disk::reason;
 use crate::runtime::features::retired::{Reporter, ReportingThread, Retired};
-use crate::runtime::io::spill::{Extent, SpillFile};
 use crate::runtime::io::wake::Waker;
 use crate::runtime::process::allocator::Uncounted;
 
@@ -148,29 +148,18 @@ impl SyncBuffer {
         Some(block)
     }
 
-    /// Takes in what the thread has done, and gives it more to do.
+    /// Takes in what the thread has done, and gives it more to do. Only with `may_spill` do more blocks go to the disk.
     ///
     /// # Errors
     /// A block cannot be read again.
-    pub fn poll(&mut self, config: &Config) -> Result<(), Unreadable> {
+    pub fn poll(&mut self, config: &Config, may_spill: bool) -> Result<(), Unreadable> {
         while let Some(done) = self.spill.as_ref().and_then(|spill| spill.thread.report()) {
             self.note(done)?;
         }
         let kept_count = ((limit_bytes(config) / 2).min(KEPT_BYTES_MAX) as usize / BLOCK_BYTES).max(1);
         self.load_ahead(kept_count.min(JOBS_MAX));
-        self.store_behind(kept_count);
-        Ok(())
-    }
-
-    /// Blocks the core until the first block is in memory.
-    ///
-    /// # Errors
-    /// It cannot be read again.
-    pub fn await_first(&mut self) -> Result<(), Unreadable> {
-        while !self.is_empty() && !self.is_ready() {
-            self.load_ahead(JOBS_MAX);
-            let done = self.spill.as_ref().and_then(|spill| spill.thread.reports.recv().ok());
-            self.note(done.expect("the thread has the block, and lives as long as its jobs can come"))?;
+        if may_spill {
+            self.store_behind(kept_count);
         }
         Ok(())
     }

@@ -4,22 +4,18 @@ use super::{ReplicationDriver, state, state_mut};
 use crate::base::guards::Guard;
 use crate::engine::core::Core;
 use crate::replication::sync_throttle::WriterPaces;
-use crate::replication::throttle::{Allowances, Cause, Limit, WriteBudget};
+use crate::replication::throttle::{Allowances, Limits, WriteBudget};
 use crate::runtime::features::Host;
 
 /// One core's state while writes are limited.
+#[derive(Default)]
 pub(super) struct Throttle {
-    rule: Rule,
+    lag: Option<(WriteBudget, Allowances)>,
+    full_sync: Option<WriterPaces>,
     /// What this core has given to replicas beside its journal.
     published_bytes: u64,
     /// The position after the last request, or at the beginning of the turn.
     seen_position: u64,
-}
-
-/// Who waits, by the cause of the limit.
-enum Rule {
-    Lag { budget: WriteBudget, allowances: Allowances },
-    FullSync(WriterPaces),
 }
 
 impl Throttle {
@@ -29,24 +25,27 @@ impl Throttle {
     }
 }
 
-/// Takes over the node's limit. The cores with slots get equal shares.
-pub(super) fn set_limit(host: &mut impl Host, limit: Option<Limit>) {
+/// Takes over the node's limits. The cores with slots get equal shares.
+pub(super) fn set_limits(host: &mut impl Host, limits: Limits) {
     let (core, ReplicationDriver { throttle, .. }) = host.split();
-    let cause = limit.map(|limit| limit.cause);
-    core.stalls.set(Guard::Replica, cause == Some(Cause::Lag));
-    core.stalls.set(Guard::SyncThrottle, cause == Some(Cause::FullSync));
-    let Some(Limit { rate, cause }) = limit else { return *throttle = None };
-    let share = rate / core.layout().cores_with_slots(&core.config).len() as u64;
-    let (now_us, position) = (core.clock.monotonic_us(), core.journal.recorded_bytes());
-    let rule = match (throttle.as_mut().map(|own| &mut own.rule), cause) {
-        (Some(Rule::Lag { budget, .. }), Cause::Lag) => return budget.set_rate(share, now_us),
-        (Some(Rule::FullSync(paces)), Cause::FullSync) => return paces.set_core_rate(share),
-        (_, Cause::Lag) => {
-            Rule::Lag { budget: WriteBudget::new(share, now_us, position), allowances: Allowances::default() }
-        }
-        (_, Cause::FullSync) => Rule::FullSync(WriterPaces::new(share)),
-    };
-    *throttle = Some(Box::new(Throttle { rule, published_bytes: 0, seen_position: position }));
+    core.stalls.set(Guard::Replica, limits.lag.is_some());
+    core.stalls.set(Guard::SyncThrottle, limits.full_sync.is_some());
+    if limits.lowest().is_none() {
+        return *throttle = None;
+    }
+    let cores_count = core.layout().cores_with_slots(&core.config).len() as u64;
+    let own = throttle.get_or_insert_with(|| {
+        Box::new(Throttle { seen_position: core.journal.recorded_bytes(), ..Throttle::default() })
+    });
+    let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
+    match (&mut own.lag, limits.lag.map(|rate| rate / cores_count)) {
+        (Some((budget, _)), Some(share)) => budget.set_rate(share, now_us),
+        (lag, share) => *lag = share.map(|share| (WriteBudget::new(share, now_us, position), Allowances::default())),
+    }
+    match limits.full_sync {
+        Some(rate) => own.full_sync.get_or_insert_default().set_core_rate(rate / cores_count),
+        None => own.full_sync = None,
+    }
 }
 
 /// Whether writes are limited. Each write must then be followed by [`slows_writer`].
@@ -63,18 +62,17 @@ pub(super) fn begin_turn(host: &mut impl Host) {
     }
 }
 
-/// Whether the clients that wait must go on waiting, because this core has used up its budget.
+/// Whether the clients that wait must all go on waiting, because this core has used up its budget for a lagging replica.
 pub fn is_spent(host: &mut impl Host) -> bool {
     let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
     let position = own.position(core);
-    let Rule::Lag { budget, .. } = &mut own.rule else { return false };
-    budget.is_spent(core.clock.monotonic_us(), position)
+    own.lag.as_mut().is_some_and(|(budget, _)| budget.is_spent(core.clock.monotonic_us(), position))
 }
 
-/// Whether a client that waits must go on waiting, because it has used up a budget of its own.
-pub fn is_in_debt(host: &impl Host, client_id: u64) -> bool {
-    let rule = state(host).throttle.as_ref().map(|own| &own.rule);
-    matches!(rule, Some(Rule::FullSync(paces)) if paces.is_in_debt(host.core().clock.monotonic_us(), client_id))
+/// Whether a client that waits must go on waiting because of a full synchronisation.
+pub fn holds_writer(host: &mut impl Host, client_id: u64) -> bool {
+    let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
+    own.full_sync.as_mut().is_some_and(|paces| paces.holds(core.clock.monotonic_us(), client_id))
 }
 
 /// Charges a client for what its request has just written. Returns true if it must wait.
@@ -84,22 +82,25 @@ pub fn slows_writer(host: &mut impl Host, client_id: u64) -> bool {
     std::hint::cold_path();
     let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
     let bytes = position.saturating_sub(std::mem::replace(&mut own.seen_position, position));
-    match &mut own.rule {
-        Rule::Lag { budget, allowances } => {
-            let is_heavy = bytes > 0 && allowances.add(now_us, client_id, bytes) > allowances.each_bytes(budget);
-            budget.is_spent(now_us, position) && is_heavy
-        }
-        Rule::FullSync(paces) => bytes > 0 && paces.charge(now_us, client_id, bytes),
-    }
+    let is_paced = bytes > 0 && own.full_sync.as_mut().is_some_and(|paces| paces.charge(now_us, client_id, bytes));
+    let is_lagged = own.lag.as_mut().is_some_and(|(budget, allowances)| {
+        let is_heavy = bytes > 0 && allowances.add(now_us, client_id, bytes) > allowances.each_bytes(budget);
+        budget.is_spent(now_us, position) && is_heavy
+    });
+    is_paced || is_lagged
 }
 
-/// Whether a write must wait before it runs. `request_bytes` returns the size of its request.
+/// Whether a write of a client must wait before it runs. `request_bytes` returns the size of its request.
 #[inline]
-pub fn defers_write(host: &impl Host, request_bytes: impl FnOnce() -> usize) -> bool {
-    let Some(Rule::Lag { budget, allowances }) = state(host).throttle.as_ref().map(|own| &own.rule) else {
-        return false;
+pub fn defers_write(host: &impl Host, client_id: u64, request_bytes: impl Fn() -> usize) -> bool {
+    let Some(own) = &state(host).throttle else { return false };
+    std::hint::cold_path();
+    let (now_us, request_bytes) = (host.core().clock.monotonic_us(), || request_bytes() as u64);
+    let is_lagged = |(budget, allowances): &(WriteBudget, Allowances)| {
+        budget.is_deep_in_debt(now_us) && request_bytes() > allowances.each_bytes(budget)
     };
-    budget.is_deep_in_debt(host.core().clock.monotonic_us()) && request_bytes() as u64 > allowances.each_bytes(budget)
+    own.lag.as_ref().is_some_and(is_lagged)
+        || own.full_sync.as_ref().is_some_and(|paces| paces.defers(now_us, client_id, request_bytes))
 }
 
 /// Counts bytes that go to replicas and are in no journal.

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
 use super::target::{Job, Written};
+use crate::base::spill::{Extent, SpillFile};
 use crate::runtime::features::retired::Reporter;
-use crate::runtime::io::spill::{Extent, SpillFile};
 use crate::runtime::process::allocator::Uncounted;
 
 /// When and where pieces go to the disk.

@@ -22,6 +22,7 @@ use crate::config::RdbVersionCheck;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::frames::{DamagedFrame, Decoder};
 use crate::replication::handshake::{Handshake, Introduction, Next};
+use crate::replication::machine::FullSync;
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::replication::second_channel::SecondChannel;
 use crate::runtime::features::Host;
@@ -80,8 +81,8 @@ pub enum Report {
     Connected,
     /// The second connection was refused. The handshake begins again, for one connection.
     SecondRefused,
-    /// All data of this history will come.
-    Full(HexId),
+    /// All data will come.
+    Full(FullSync),
     /// The stream behind them comes over this link. With `awaits_ack`, the primary sends nothing before it hears that its data
     /// have come.
     Stream { link: Made, awaits_ack: bool },
@@ -250,7 +251,7 @@ impl Attempt {
                     return peer.into_made(is_compressed).map(|link| Report::Continues { id, link });
                 }
                 Next::Full { id, place } => {
-                    self.reporter.tell(Report::Full(id));
+                    self.reporter.tell(Report::Full(FullSync { id, place }));
                     let report = self.receive_snapshot(&mut peer, (id, place), is_compressed)?;
                     if let Report::Received(received) = &report {
                         let link = peer.into_made(is_compressed)?;
@@ -278,10 +279,11 @@ impl Attempt {
         match opened {
             Ok(((id, place), mut second)) => {
                 tracing::info!("Full resync from master over a second channel: {id}:{place}");
-                self.reporter.tell(Report::Full(id));
+                self.reporter.tell(Report::Full(FullSync { id, place }));
                 self.reporter.tell(Report::Stream { link: first.into_made(is_compressed)?, awaits_ack: false });
                 self.receive_snapshot(&mut second, (id, place), is_compressed)
             }
+            Err(line) if self.shared.cancellation.is_cancelled() => Err(line),
             Err(line) if !(introduction.takes_rdb_channel || introduction.takes_dual_channel) => Err(line),
             Err(line) => {
                 tracing::info!("The second connection to the master has failed, so one must do: {line}");

@@ -46,14 +46,13 @@ pub fn apply_now(host: &mut impl Host) {
 }
 
 /// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
-/// again. So all of the inbox is applied. Promotions wait while that is large, unless the replica is paused.
+/// again. So all of the inbox is applied. Promotions wait while that is large.
 pub fn apply_before_leading(host: &mut impl Host) {
     if !host.core().disk.loading
         && let Some(host) = &mut host.first()
     {
         apply_received(host);
         while dealer(host).aside_bytes == 0 && !is_dealing(host) {
-            dealer(host).buffered.inbox.await_next();
             buffered::put_aside(host);
             if dealer(host).aside_bytes == 0 {
                 break;
@@ -69,9 +68,13 @@ fn apply_received(host: &mut impl FirstHost) {
     deal_put_aside(host, false);
 }
 
-/// Like [`apply_before_leading`], for a caller without a loan. Returns false if the rest waits for the keys of other
-/// cores, which have been asked for. Call it again then.
-pub fn try_apply_before_leading(host: &mut impl Host) -> bool {
+/// Like [`apply_before_leading`], for a caller without a loan. Returns false if the buffer is large, or if the rest waits for
+/// the keys of other cores, which have been asked for. Call it again then.
+pub fn try_apply_before_leading(host: &mut impl FirstHost) -> bool {
+    if host.node().replication.has_large_buffer() {
+        buffered::promotion_waits(host);
+        return false;
+    }
     apply_before_leading(host);
     let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().disk.loading;
     dealer(host).overrides_pause = lacks_keys;
@@ -108,7 +111,8 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.is_borrowing() && core.cluster.enabled;
-    let is_paused = is_paused_by_client(host) && !state(host).dealer.overrides_pause;
+    let is_wanted = || state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms());
+    let is_paused = is_paused_by_client(host) && !is_wanted();
     !(core.disk.loading || core.is_under_script() || lacks_keys || is_paused)
 }
 

@@ -7,15 +7,17 @@ use bytes::BytesMut;
 
 use super::{dealer, is_dealing, take_copy};
 use crate::engine::client::CloseReason;
-use crate::runtime::features::replication::inbox::Inbox;
-use crate::runtime::features::replication::{ReplicationDriver, primary, publish_role, state};
+use crate::runtime::features::replication::inbox::{AT_ONCE_BYTES_MAX, Inbox};
+use crate::runtime::features::replication::{ReplicationDriver, primary, publish_role, state, state_mut};
 use crate::runtime::features::{FirstHost, Host, retired};
 use crate::runtime::process::allocator::Uncounted;
 
 /// A slice ends after so many bytes. It is also the most for one receive.
 const SLICE_BYTES: usize = 256 << 10;
-/// So much may be applied at once. A replica with more is not promoted before the slices have brought it below that.
-const AT_ONCE_BYTES_MAX: usize = 16 << 20;
+/// A promotion that waits says so with each tick. It counts as gone after so long without that.
+const PROMOTION_GONE_MS: u64 = 2000;
+/// It goes on without the buffer if that has not moved for so long, as with a disk that hangs.
+const PROMOTION_PATIENCE_MS: u64 = 10_000;
 
 /// The state of this file.
 #[derive(Default)]
@@ -26,9 +28,24 @@ pub struct Buffered {
     /// The memory for receives in place, and whether the receive under way has it.
     room: BytesMut,
     pub is_room_lent: bool,
+    promotion: Option<Promotion>,
+}
+
+/// A promotion that waits for a large buffer. Its times are monotonic milliseconds.
+struct Promotion {
+    heard_ms: u64,
+    /// The end of the backlog, and since when it has been that.
+    offset: u64,
+    moved_ms: u64,
 }
 
 impl Buffered {
+    /// Whether a promotion waits. The buffer is then applied also during CLIENT PAUSE.
+    #[inline]
+    pub(super) fn is_awaited(&self, now_ms: u64) -> bool {
+        self.promotion.as_ref().is_some_and(|promotion| now_ms < promotion.heard_ms + PROMOTION_GONE_MS)
+    }
+
     pub(super) fn lend_room(&mut self) -> BytesMut {
         self.is_room_lent = true;
         self.room.clear();
@@ -37,16 +54,33 @@ impl Buffered {
     }
 }
 
-/// Whether this inbox cannot be applied at once, because it is too large or needs the disk.
-pub fn is_large(inbox: &Inbox) -> bool {
-    inbox.buffer().len_bytes() > AT_ONCE_BYTES_MAX as u64 || inbox.buffer().needs_disk()
-}
-
 /// Puts an inbox before all that comes over the new link.
 pub fn begin_with(host: &mut impl FirstHost, mut inbox: Inbox) {
     inbox.begin_applying();
     dealer(host).buffered.inbox = inbox;
     follow_inbox(host);
+}
+
+/// Notes that a promotion waits while `Upstream::has_large_buffer` is true. Call this with each tick of the wait.
+#[cold]
+pub fn promotion_waits(host: &mut impl FirstHost) {
+    if !host.node().replication.has_large_buffer() {
+        return;
+    }
+    let (now_ms, offset) = (host.now_ms(), host.node().replication.place_of_all());
+    let own = &mut dealer(host).buffered;
+    let is_known = own.is_awaited(now_ms);
+    let unmoved = own.promotion.as_ref().filter(|last| is_known && last.offset == offset);
+    let moved_ms = unmoved.map_or(now_ms, |last| last.moved_ms);
+    own.promotion = Some(Promotion { heard_ms: now_ms, offset, moved_ms });
+    if now_ms - moved_ms >= PROMOTION_PATIENCE_MS {
+        let bytes = own.inbox.buffer().len_bytes();
+        tracing::warn!(
+            "The buffer of the master's stream has not moved for {} s. The promotion goes on without its {bytes} bytes.",
+            PROMOTION_PATIENCE_MS / 1000
+        );
+        give_up(host);
+    }
 }
 
 /// Takes back the memory of [`Buffered::lend_room`], with the bytes that have come.
@@ -114,14 +148,18 @@ pub(super) fn discard(host: &mut impl FirstHost) {
 fn next(host: &mut impl FirstHost) -> Option<Uncounted> {
     dealer(host).buffered.inbox.next().unwrap_or_else(|line| {
         tracing::warn!("{line}");
-        let link = dealer(host).link;
-        // Once the link is closing, nothing more of it is taken.
-        if host.core_mut().own_client(link).is_some() {
-            host.close(link.index, CloseReason::Killed);
-        }
-        discard(host);
+        give_up(host);
         None
     })
+}
+
+/// Drops the inbox, and closes the link. Nothing more of a link that is closing is taken, so the stream gets no gap.
+fn give_up(host: &mut impl FirstHost) {
+    let link = dealer(host).link;
+    if host.core_mut().own_client(link).is_some() {
+        host.close(link.index, CloseReason::Killed);
+    }
+    discard(host);
 }
 
 /// Lets the inbox go on, and draws the conclusions from its size: for receiving, its file, and a promotion.
@@ -129,7 +167,7 @@ fn follow_inbox(host: &mut impl FirstHost) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     let (own, link) = (&mut dealer.buffered, dealer.link);
     own.inbox.poll(&core.config);
-    let (thread, is_large) = (own.inbox.release_buffer(), is_large(&own.inbox));
+    let (thread, is_large) = (own.inbox.release_buffer(), own.inbox.is_large());
     let holds_input = !own.inbox.wants_input(&core.config);
     let now = core.clock.monotonic();
     if std::mem::replace(&mut own.holds_input, holds_input) != holds_input
@@ -143,6 +181,7 @@ fn follow_inbox(host: &mut impl FirstHost) {
     let upstream = host.node_mut().replication.upstream.as_mut();
     if let Some(upstream) = upstream.filter(|upstream| upstream.has_large_buffer && !is_large) {
         upstream.has_large_buffer = false;
+        state_mut(host).dealer.buffered.promotion = None;
         publish_role(host);
     }
 }

@@ -18,7 +18,7 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
-pub(super) use buffered::{begin_with, has_buffered_work, is_large};
+pub(super) use buffered::{begin_with, has_buffered_work, promotion_waits};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
 
@@ -359,7 +359,8 @@ fn note_offsets(host: &mut impl FirstHost) {
     let books = &mut core.node_mut().replication;
     let place = own.machines.following.applying.place(books.place_of_all());
     if let Some(upstream) = &mut books.upstream {
-        (upstream.applied, upstream.aside_bytes) =
-            (place, (own.dealer.aside_bytes + own.dealer.queue.len_bytes()) as u64);
+        let buffered_bytes = own.dealer.buffered.inbox.buffer().len_bytes();
+        upstream.applied = place;
+        upstream.aside_bytes = (own.dealer.aside_bytes + own.dealer.queue.len_bytes()) as u64 + buffered_bytes;
     }
 }

@@ -110,6 +110,23 @@ fn on_a_healthy_disk_the_tail_stays_in_use_and_a_kill_around_a_touch_loses_nothi
 }
 
 #[test]
+fn a_slow_command_is_not_taken_for_a_slow_disk() {
+    simulate(2, |_| {
+        // It has one core, so the command runs where the write is under way.
+        let node = node_with_tail(0);
+        node.host.set_disk(Disk { write_delay_max: Duration::from_millis(20), ..Disk::default() });
+        let mut client = node.client();
+        for _ in 0..5 {
+            increment(&node, 5, 25);
+            client.ask("INCR a");
+            assert!(!client.ask("DEBUG SLEEP 0.15").is_error());
+            sleep_ms(50);
+            assert_eq!(node.info("aof_tail"), "in-use");
+        }
+    });
+}
+
+#[test]
 fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
     simulate(2, |seed| {
         let node = node_with_tail(seed);

@@ -140,6 +140,7 @@ impl Feature for WriterDriver {
         own.recorder.has_orders()
             || !own.faults.is_empty()
             || !own.answers.own.is_empty()
+            || own.tail.needs_poll()
             || !host.core().stamps.for_file.is_empty()
     }
 
@@ -163,6 +164,12 @@ impl Feature for WriterDriver {
             true => append(host, backend),
             false => host.core_mut().journal.discard(),
         }
+    }
+
+    #[inline]
+    fn submit(host: &mut impl Host, _: &mut dyn Backend) {
+        let (core, WriterDriver { tail, .. }) = host.split();
+        tail.before_poll(|| core.nanos.now_ns() / 1000);
     }
 
     /// Begins to write and fsync everything that was recorded.
@@ -425,11 +432,11 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
         };
         let Some(operation) = recorder.next_operation(disk.can_link(), may_write) else { break };
         if let recorder::Operation::Write { file, offset, .. } = operation {
-            tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset }, now_us);
+            tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset });
         }
         if !matches!(operation, recorder::Operation::Write { then_sync: false, .. }) {
             *sync_begun_ns = core.nanos.now_ns();
-            tail.on_sync_begun(now_us);
+            tail.on_sync_begun();
         }
         // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
         if let Some(ended) = unsafe { disk.begin(backend, operation) } {

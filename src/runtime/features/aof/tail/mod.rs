@@ -81,9 +81,9 @@ impl Tail {
     }
 
     /// Notes that the backend begins a write at this place.
-    pub fn on_write_begun(&mut self, begin: FileEnd, now_us: u64) {
+    pub fn on_write_begun(&mut self, begin: FileEnd) {
         self.writing = Some(begin);
-        self.disk.on_write_begun(now_us);
+        self.disk.on_write_begun();
     }
 
     /// Notes the end of that write. `result` is a number of bytes, or a negated error number.
@@ -112,12 +112,24 @@ impl Tail {
         }
     }
 
-    pub fn on_sync_begun(&mut self, now_us: u64) {
-        self.disk.on_sync_begun(now_us);
+    pub fn on_sync_begun(&mut self) {
+        self.disk.on_sync_begun();
     }
 
     pub fn on_sync_ended(&mut self) {
         self.disk.on_sync_ended();
+    }
+
+    /// See [`DiskPace::before_poll`].
+    #[inline]
+    pub fn before_poll(&mut self, now_us: impl Fn() -> u64) {
+        self.disk.before_poll(now_us);
+    }
+
+    /// See [`DiskPace::needs_poll`].
+    #[inline]
+    pub fn needs_poll(&self) -> bool {
+        self.disk.needs_poll()
     }
 
     /// Removes the file, unless it has bytes that are not written yet.

@@ -127,6 +127,30 @@ fn a_slow_command_is_not_taken_for_a_slow_disk() {
 }
 
 #[test]
+fn a_command_that_is_cut_from_the_file_stays_away_although_its_write_was_slow() {
+    simulate(2, |_| {
+        let node = node_with_tail(0);
+        sleep_ms(20);
+        node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+        assert!(is_answered(&node, "DEL a"));
+        sleep_ms(400);
+        node.host.set_disk(Disk::default());
+        sleep_ms(50);
+        assert_eq!(node.info("aof_tail"), "slow-disk");
+        node.kill();
+        node.host.run(|| {
+            let mut paths = std::fs::read_dir("/data/appendonlydir").unwrap().map(|entry| entry.unwrap().path());
+            let path = paths.find(|path| path.to_string_lossy().ends_with(".incr.aof")).unwrap();
+            let command = b"*2\r\n$3\r\nDEL\r\n";
+            let offset = std::fs::read(&path).unwrap().windows(command.len()).rposition(|bytes| bytes == command);
+            std::fs::File::options().write(true).open(path).unwrap().set_len(offset.unwrap() as u64).unwrap();
+        });
+        restart(&node);
+        assert_eq!(node.ask("GET a"), "'100'");
+    });
+}
+
+#[test]
 fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
     simulate(2, |seed| {
         let node = node_with_tail(seed);

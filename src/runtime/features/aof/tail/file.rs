@@ -3,13 +3,13 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{self, FsType};
 
 use super::segments::{self, Segments};
 use crate::persistence::aof::format::FileEnd;
-use crate::persistence::aof::recorder::Unwritten;
 use crate::runtime::io::mapping::FileMapping;
 
 const SUFFIX: &str = ".tail";
@@ -44,12 +44,15 @@ impl TailFile {
     }
 
     /// See [`Segments::copy`].
-    pub fn copy(&mut self, unwritten: &Unwritten<'_, File>) -> bool {
+    pub fn copy<'a, S: Iterator<Item = &'a [u8]>>(
+        &mut self,
+        sequence: u64,
+        unwritten: &Range<u64>,
+        slices_from: impl FnOnce(u64) -> S,
+    ) -> bool {
         let TailFile { mapping, segments, .. } = self;
-        let slices_from = |offset| unwritten.slices_from(offset);
         !mapping.has_failed()
-            && mapping.change(|tail| segments.copy(tail, unwritten.file.sequence, &unwritten.offsets, slices_from))
-                == Some(true)
+            && mapping.change(|tail| segments.copy(tail, sequence, unwritten, slices_from)) == Some(true)
     }
 
     /// Notes that an append-only file is written up to here. This makes no store.
@@ -66,6 +69,10 @@ impl TailFile {
     pub fn touch(&mut self) {
         self.mapping.touch();
         self.store_owed();
+    }
+
+    pub fn owes_store(&self) -> bool {
+        self.segments.owes_store()
     }
 
     pub fn has_unwritten(&self) -> bool {

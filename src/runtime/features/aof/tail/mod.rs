@@ -15,6 +15,8 @@ mod file;
 mod pace;
 pub mod recovery;
 mod segments;
+#[cfg(test)]
+mod tests;
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -36,7 +38,7 @@ const RETRY_AFTER_US: u64 = 60_000_000;
 enum State {
     /// With the reason, and the monotonic microsecond from which a tail may be created.
     Absent(TailStatus, u64),
-    /// Another thread creates or touches the file, which has no unwritten bytes. With the status to show meanwhile.
+    /// Another thread creates or changes the file, which has no unwritten bytes. With the status to show meanwhile.
     Away(TailStatus, Receiver<io::Result<Box<TailFile>>>),
     Mapped(Box<TailFile>),
 }
@@ -68,12 +70,15 @@ impl Tail {
     pub fn copy(&mut self, unwritten: &Unwritten<'_, File>, now_us: u64) -> bool {
         match &mut self.state {
             _ if !self.disk.is_fast(now_us) => {}
-            State::Mapped(file) if now_us < self.touched_until_us => return file.copy(unwritten),
+            State::Mapped(file) if now_us < self.touched_until_us => {
+                return file.copy(unwritten.file.sequence, &unwritten.offsets, |offset| unwritten.slices_from(offset));
+            }
             State::Mapped(file) if !file.has_unwritten() => self.touch(now_us),
             State::Absent(_, retry_us) if now_us >= *retry_us => {
                 let path = file::new_path(&unwritten.file.prefix, unwritten.file.sequence, now_us);
                 self.sequence = unwritten.file.sequence;
-                self.send_away(TailStatus::Idle, now_us, move || TailFile::create(path).map(Box::new));
+                self.touched_until_us = now_us + TOUCH_LASTS_US;
+                self.send_away(TailStatus::Idle, move || TailFile::create(path).map(Box::new));
             }
             State::Absent(..) | State::Away(..) | State::Mapped(_) => {}
         }
@@ -96,11 +101,20 @@ impl Tail {
             State::Mapped(_) if end.sequence > self.sequence => self.remove(),
             State::Mapped(file) => {
                 file.note_written(end);
-                if self.disk.is_fast(now_us) {
+                let is_fast = self.disk.is_fast(now_us);
+                if is_fast && now_us < self.touched_until_us {
                     file.store_owed();
                 }
-                if file.has_failed() && !file.has_unwritten() {
-                    self.give_up(&io::Error::other("the kernel has refused a store to it (SIGBUS)"), now_us);
+                match () {
+                    // Another write follows.
+                    () if file.has_unwritten() => {}
+                    () if file.has_failed() => {
+                        self.give_up(&io::Error::other("the kernel has refused a store to it (SIGBUS)"), now_us);
+                    }
+                    // This may be the last write. If the store stayed owed, a start would undo a cut of the file.
+                    () if file.owes_store() && is_fast => self.touch(now_us),
+                    () if file.owes_store() => self.lend(TailFile::store_owed),
+                    () => {}
                 }
             }
             State::Away(_, returned) => match returned.try_recv() {
@@ -164,25 +178,26 @@ impl Tail {
 
     #[cold]
     fn touch(&mut self, now_us: u64) {
-        let State::Mapped(mut file) = std::mem::take(&mut self.state) else { unreachable!("only a file is touched") };
-        self.send_away(TailStatus::InUse, now_us, move || {
-            file.touch();
+        self.touched_until_us = now_us + TOUCH_LASTS_US;
+        self.lend(TailFile::touch);
+    }
+
+    /// Lets another thread make stores that may wait for the disk.
+    #[cold]
+    fn lend(&mut self, store: impl FnOnce(&mut TailFile) + Send + 'static) {
+        let State::Mapped(mut file) = std::mem::take(&mut self.state) else { unreachable!("only a file is lent") };
+        self.send_away(TailStatus::InUse, move || {
+            store(&mut file);
             Ok(file)
         });
     }
 
-    /// Lets another thread run `prepare`, which returns the file with all pages touched.
+    /// Lets another thread run `prepare`. The core takes the file from it at the end of a later write.
     #[cold]
-    fn send_away(
-        &mut self,
-        status: TailStatus,
-        now_us: u64,
-        prepare: impl FnOnce() -> io::Result<Box<TailFile>> + Send + 'static,
-    ) {
+    fn send_away(&mut self, status: TailStatus, prepare: impl FnOnce() -> io::Result<Box<TailFile>> + Send + 'static) {
         let (sender, returned) = sync_channel(1);
         self.jobs.push(Box::new(move || _ = sender.send(prepare())));
         self.state = State::Away(status, returned);
-        self.touched_until_us = now_us + TOUCH_LASTS_US;
     }
 
     #[cold]

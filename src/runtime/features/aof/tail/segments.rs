@@ -130,7 +130,7 @@ impl Segments {
         }
     }
 
-    /// Stores how far the file is written. Until then a start compares more bytes, and finds that the file has them.
+    /// Stores how far the file is written. Until then a start would add these bytes again if somebody cut them from the file.
     #[inline]
     pub fn store_owed(&mut self, tail: &mut (impl Memory + ?Sized)) {
         if self.owes_written {
@@ -138,6 +138,11 @@ impl Segments {
             self.overlaps = true;
             self.store_written(tail);
         }
+    }
+
+    /// Whether [`Segments::store_owed`] would make a store.
+    pub fn owes_store(&self) -> bool {
+        self.owes_written
     }
 
     /// Whether the tail has bytes that the file may lack.

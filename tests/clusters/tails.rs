@@ -151,6 +151,19 @@ fn a_command_that_is_cut_from_the_file_stays_away_although_its_write_was_slow() 
 }
 
 #[test]
+fn a_long_cleanup_does_not_keep_a_core_from_its_tail() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        node.process().set_lag("disk-cleanup", Duration::from_secs(100_000));
+        // The tail needs a touch after this pause.
+        sleep_ms(600);
+        increment(&node, 20, 1);
+        node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+        assert!(is_answered(&node, "INCR a"));
+    });
+}
+
+#[test]
 fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
     simulate(2, |seed| {
         let node = node_with_tail(seed);

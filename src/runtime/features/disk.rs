@@ -24,14 +24,16 @@ pub enum Queue {
     Cluster,
     /// The names of data files, manifests, markers, and the snapshot of `FLUSHALL`.
     Data,
-    /// Closing and removing files, and creating tails. To free a large one can take seconds.
+    /// Closing and removing files. To free a large one can take seconds.
     Cleanup,
     /// The files of CONFIG, ACL and TLS.
     Settings,
+    /// The tails of the append-only files. A core cannot use its tail while a job for it waits.
+    Tails,
 }
 
 /// By [`Queue`].
-const THREAD_NAMES: [&str; 4] = ["disk-cluster", "disk-data", "disk-cleanup", "disk-settings"];
+const THREAD_NAMES: [&str; 5] = ["disk-cluster", "disk-data", "disk-cleanup", "disk-settings", "disk-tails"];
 
 /// File calls for another thread.
 pub type Job = Box<dyn FnOnce() + Send>;
@@ -43,11 +45,10 @@ pub struct DiskDriver {
 }
 
 impl Feature for DiskDriver {
-    /// A job for [`Queue::Cleanup`].
-    type Message = Job;
+    type Message = (Queue, Job);
 
-    fn receive(host: &mut impl Host, _: CoreId, job: Job) {
-        host.state_mut::<Self>().push(Queue::Cleanup, job);
+    fn receive(host: &mut impl Host, _: CoreId, (queue, job): (Queue, Job)) {
+        host.state_mut::<Self>().push(queue, job);
     }
 
     fn begin_tick(host: &mut impl Host) {
@@ -142,21 +143,21 @@ pub fn run<T: Send + 'static>(
     Task { result, kind: PhantomData }
 }
 
-/// Runs a job of any core in [`Queue::Cleanup`].
-pub fn run_detached(host: &mut impl Host, job: Job) {
-    DiskDriver::send(host, CoreId::FIRST, job);
+/// Runs a job of any core behind the earlier jobs of the queue.
+pub fn run_detached(host: &mut impl Host, queue: Queue, job: Job) {
+    DiskDriver::send(host, CoreId::FIRST, (queue, job));
 }
 
 /// Drops a value that has open files. The last close of a removed file frees its blocks.
 pub fn discard(host: &mut impl Host, value: impl Send + 'static) {
-    DiskDriver::send(host, CoreId::FIRST, Box::new(move || drop(value)));
+    run_detached(host, Queue::Cleanup, Box::new(move || drop(value)));
 }
 
 /// Removes files whose names are never used again. Errors are ignored.
 pub fn remove(host: &mut impl Host, paths: Vec<PathBuf>) {
     if !paths.is_empty() {
         let job = move || paths.iter().for_each(|path| _ = std::fs::remove_file(path));
-        DiskDriver::send(host, CoreId::FIRST, Box::new(job));
+        run_detached(host, Queue::Cleanup, Box::new(job));
     }
 }
 

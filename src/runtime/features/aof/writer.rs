@@ -531,7 +531,7 @@ fn act(host: &mut impl Host) {
         }
     }
     while let Some(job) = state_mut(host).tail.next_job() {
-        disk::run_detached(host, job);
+        disk::run_detached(host, disk::Queue::Tails, job);
     }
 }
 

@@ -164,6 +164,22 @@ fn a_long_cleanup_does_not_keep_a_core_from_its_tail() {
 }
 
 #[test]
+fn the_state_slow_disk_ends_without_another_write() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        sleep_ms(20);
+        node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+        assert!(is_answered(&node, "INCR a"));
+        sleep_ms(400);
+        node.host.set_disk(Disk::default());
+        sleep_ms(9800);
+        assert_eq!(node.info("aof_tail"), "slow-disk");
+        sleep_ms(400);
+        assert_eq!(node.info("aof_tail"), "in-use");
+    });
+}
+
+#[test]
 fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
     simulate(2, |seed| {
         let node = node_with_tail(seed);

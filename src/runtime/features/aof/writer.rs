@@ -97,8 +97,10 @@ impl Feature for WriterDriver {
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
         detect_hang(host);
-        if !host.core().config.aof_tail {
-            state_mut(host).tail.remove_if_written();
+        let (core, WriterDriver { tail, .. }) = host.split();
+        tail.tick(core.clock.monotonic_us());
+        if !core.config.aof_tail {
+            tail.remove_if_written();
         }
         host.first().iter_mut().for_each(offset_marks::tick);
         let figures = host.core().append_figures;
@@ -111,10 +113,10 @@ impl Feature for WriterDriver {
     }
 
     fn needs_ticks(host: &impl Host) -> bool {
-        let WriterDriver { recorder, receipts, .. } = state(host);
+        let WriterDriver { recorder, receipts, tail, .. } = state(host);
         let owes_fsync = !recorder.is_all_durable() && host.core().config.appendfsync != AppendFsync::No;
         let waits = recorder.blocked_since_ms().or(receipts.waiting_since_ms()).is_some();
-        recorder.is_recording() && (owes_fsync || waits || recorder.failure().is_some())
+        recorder.is_recording() && (owes_fsync || waits || recorder.failure().is_some() || tail.needs_ticks())
     }
 
     #[inline]

@@ -134,6 +134,15 @@ impl Tail {
         self.disk.on_sync_ended();
     }
 
+    pub fn tick(&mut self, now_us: u64) {
+        self.disk.tick(now_us);
+    }
+
+    /// Whether a later tick changes the status.
+    pub fn needs_ticks(&self) -> bool {
+        self.disk.was_slow()
+    }
+
     /// See [`DiskPace::before_poll`].
     #[inline]
     pub fn before_poll(&mut self, now_us: impl Fn() -> u64) {

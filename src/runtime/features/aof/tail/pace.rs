@@ -60,7 +60,7 @@ impl DiskPace {
         now_us < self.alive_until_us && !matches!(self.sync, Progress::Overdue | Progress::Slow)
     }
 
-    /// Whether the disk counted as slow when the last write ended.
+    /// Whether the disk counted as slow at the last tick, or at the end of a later write.
     pub fn was_slow(&self) -> bool {
         self.slow_until_us.is_some()
     }
@@ -79,6 +79,11 @@ impl DiskPace {
         self.write == Progress::Overdue || self.sync == Progress::Overdue
     }
 
+    /// Forgets a slow write that is long ago.
+    pub fn tick(&mut self, now_us: u64) {
+        self.slow_until_us.take_if(|until_us| now_us >= *until_us);
+    }
+
     pub fn on_write_begun(&mut self) {
         self.write = Progress::Begun;
     }
@@ -87,7 +92,7 @@ impl DiskPace {
         if std::mem::take(&mut self.write) == Progress::Slow {
             self.slow_until_us = Some(now_us + SLOW_LASTS_US);
         }
-        self.slow_until_us.take_if(|until_us| now_us >= *until_us);
+        self.tick(now_us);
         self.alive_until_us = if self.was_slow() { 0 } else { now_us + ALIVE_US };
     }
 

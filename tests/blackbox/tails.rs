@@ -159,14 +159,14 @@ fn writable_bytes(server: &Server) -> u64 {
 }
 
 #[test]
-fn all_pages_of_a_tail_become_writable_ahead_of_use_also_after_a_write_back() {
+fn the_pages_of_a_tail_become_writable_ahead_of_use_also_after_a_write_back() {
     let server = server("everysec", &[]);
     let mut client = server.connect();
     for _ in 0..3 {
-        // These writes are too few to reach every page.
+        // These writes are too few to reach every page of the smallest room, which is 16 KiB in each segment.
         let is_writable = || {
             client.must("INCR b");
-            client.info("aof_tail").unwrap() == "unsupported-file-system" || writable_bytes(&server) > 512 << 10
+            client.info("aof_tail").unwrap() == "unsupported-file-system" || writable_bytes(&server) > 32 << 10
         };
         assert!(holds_within(OVER_SLOW_WRITES, is_writable));
         tails(&server.dir).iter().for_each(|tail| File::open(tail).unwrap().sync_data().unwrap());

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{Ordering, compiler_fence};
 
 use memmap2::MmapMut;
@@ -53,11 +54,12 @@ impl FileMapping {
         (!self.has_failed).then_some(result)
     }
 
-    /// Takes the page faults that the next stores would take, and changes no byte. This can wait for the disk, and can fail
-    /// the mapping. Stores then take no fault until the kernel writes their page back.
-    pub fn touch(&mut self) {
+    /// Takes the page faults that the next stores to these bytes would take, and changes no byte. This can wait for the disk, and
+    /// can fail the mapping. Stores then take no fault until the kernel writes their page back.
+    pub fn touch(&mut self, bytes: Range<usize>) {
         self.change(|memory| {
-            for byte in memory.iter_mut().step_by(PAGE_BYTES_MIN).map(std::ptr::from_mut) {
+            let pages = &mut memory[bytes.start - bytes.start % PAGE_BYTES_MIN..bytes.end];
+            for byte in pages.iter_mut().step_by(PAGE_BYTES_MIN).map(std::ptr::from_mut) {
                 // SAFETY: the pointer comes from a mutable reference.
                 unsafe { byte.write_volatile(byte.read_volatile()) };
             }
@@ -110,13 +112,13 @@ mod tests {
         // Another program may have the kernel write the pages back at any moment, so not every round must succeed.
         let spares_faults = |_| {
             file.sync_data().unwrap();
-            mapping.touch();
+            mapping.touch(100..content.len());
             assert_eq!(std::fs::read(&path).unwrap(), content);
             faults_of(|| _ = mapping.change(|bytes| bytes.fill(7))) == 0
         };
         assert!((0..10).any(spares_faults));
         file.set_len(0).unwrap();
-        mapping.touch();
+        mapping.touch(0..1);
         assert!(mapping.has_failed());
         std::fs::remove_file(path).unwrap();
     }

@@ -26,6 +26,8 @@ pub struct TailFile {
     path: PathBuf,
     mapping: FileMapping,
     segments: Segments,
+    /// So many bytes of each segment were touched last. The others take no copies.
+    room_bytes: usize,
 }
 
 impl TailFile {
@@ -38,9 +40,11 @@ impl TailFile {
         let mapped = check_file_system(&file)
             .and_then(|()| file.write_all(&segments::empty_tail(SEGMENT_BYTES)))
             .and_then(|()| FileMapping::new(&file));
-        let mut mapping = mapped.inspect_err(|_| _ = fs::remove_file(&path))?;
-        mapping.touch();
-        Ok(TailFile { path, mapping, segments: Segments::default() })
+        let mapping = mapped.inspect_err(|_| _ = fs::remove_file(&path))?;
+        let mut tail = TailFile { path, mapping, segments: Segments::default(), room_bytes: 0 };
+        // All pages are dirty anyway.
+        tail.touch(SEGMENT_BYTES);
+        Ok(tail)
     }
 
     /// See [`Segments::copy`].
@@ -50,9 +54,9 @@ impl TailFile {
         unwritten: &Range<u64>,
         slices_from: impl FnOnce(u64) -> S,
     ) -> bool {
-        let TailFile { mapping, segments, .. } = self;
+        let TailFile { mapping, segments, room_bytes, .. } = self;
         !mapping.has_failed()
-            && mapping.change(|tail| segments.copy(tail, sequence, unwritten, slices_from)) == Some(true)
+            && mapping.change(|tail| segments.copy(tail, *room_bytes, sequence, unwritten, slices_from)) == Some(true)
     }
 
     /// Notes that an append-only file is written up to here. This makes no store.
@@ -65,10 +69,18 @@ impl TailFile {
         self.mapping.change(|tail| self.segments.store_owed(tail));
     }
 
-    /// Makes all pages writable, so that the next stores take no page fault. This can wait for the disk.
-    pub fn touch(&mut self) {
-        self.mapping.touch();
+    /// Makes so many bytes of each segment writable, so that the next stores take no page fault. This can wait for the disk.
+    pub fn touch(&mut self, room_bytes: usize) {
+        self.room_bytes = room_bytes;
+        for range in segments::used_ranges(segments::tail_bytes(SEGMENT_BYTES), room_bytes) {
+            self.mapping.touch(range);
+        }
         self.store_owed();
+    }
+
+    /// Whether so many bytes are more than a segment takes now, and a touch could change that.
+    pub fn is_outgrown(&self, bytes: usize) -> bool {
+        self.room_bytes < bytes.min(SEGMENT_BYTES)
     }
 
     pub fn owes_store(&self) -> bool {

@@ -8,8 +8,11 @@
 //!
 //! A page fault in a mapped file can wait for the disk, and would stop the core with its reads. The first store to a page
 //! faults, and so does the first one after the kernel has written the page back. So another thread takes these faults ahead of
-//! the core: it *touches* all pages, again and again while the tail is in use. The kernel gives no notice of a write-back, so
+//! the core: it *touches* the pages, again and again while the tail is in use. The kernel gives no notice of a write-back, so
 //! the core still takes a few faults. That is why it makes no store unless the disk is fast (`pace`).
+//!
+//! A touched page goes to the disk even if it gets no copy. So a touch covers only the *room* that the last writes suggest,
+//! and the core uses no other page.
 
 mod file;
 mod pace;
@@ -22,7 +25,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use self::file::TailFile;
+use self::file::{SEGMENT_BYTES, TailFile};
 use self::pace::DiskPace;
 use crate::base::folder::reason;
 use crate::persistence::aof::books::TailStatus;
@@ -32,6 +35,9 @@ use crate::runtime::features::disk::Job;
 
 /// The core uses the pages for so long after it has asked for a touch. For each touch, replies wait for about three writes.
 const TOUCH_LASTS_US: u64 = 500_000;
+/// A touch makes room in each segment for so many times the bytes that were written since the last one, and for a minimum.
+const ROOM_FACTOR: usize = 2;
+const ROOM_BYTES_MIN: usize = 16 << 10;
 /// After a failure, the next tail is created so much later.
 const RETRY_AFTER_US: u64 = 60_000_000;
 
@@ -60,6 +66,8 @@ pub struct Tail {
     disk: DiskPace,
     /// From then on, the pages must be touched again before a store.
     touched_until_us: u64,
+    /// What was written to the append-only file since the last touch.
+    written_bytes: usize,
     /// Calls that wait for the disk, for another thread.
     jobs: Vec<Job>,
     was_warned: bool,
@@ -95,12 +103,16 @@ impl Tail {
     pub fn on_write_ended(&mut self, result: i32, now_us: u64) {
         let Some(mut end) = self.writing.take().filter(|_| result > 0) else { return self.disk.on_write_failed() };
         end.length_bytes += result as u64;
+        self.written_bytes = self.written_bytes.saturating_add(result as usize);
         self.disk.on_written(now_us);
         match &mut self.state {
             // Each file gets a new tail, so that a rewrite also replaces one that somebody has deleted.
             State::Mapped(_) if end.sequence > self.sequence => self.remove(),
             State::Mapped(file) => {
                 file.note_written(end);
+                if file.is_outgrown(self.written_bytes) {
+                    self.touched_until_us = 0;
+                }
                 let is_fast = self.disk.is_fast(now_us);
                 if is_fast && now_us < self.touched_until_us {
                     file.store_owed();
@@ -188,7 +200,8 @@ impl Tail {
     #[cold]
     fn touch(&mut self, now_us: u64) {
         self.touched_until_us = now_us + TOUCH_LASTS_US;
-        self.lend(TailFile::touch);
+        let wanted_bytes = std::mem::take(&mut self.written_bytes).saturating_mul(ROOM_FACTOR);
+        self.lend(move |file| file.touch(wanted_bytes.clamp(ROOM_BYTES_MIN, SEGMENT_BYTES)));
     }
 
     /// Lets another thread make stores that may wait for the disk.

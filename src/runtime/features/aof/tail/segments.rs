@@ -58,11 +58,22 @@ impl Memory for [u8] {
     }
 }
 
+/// The size of a tail whose segments have this size.
+pub fn tail_bytes(segment_bytes: usize) -> usize {
+    HEAD_BYTES + 2 * segment_bytes
+}
+
 /// A new tail whose segments have this size.
 pub fn empty_tail(segment_bytes: usize) -> Vec<u8> {
-    let mut tail = vec![0; HEAD_BYTES + 2 * segment_bytes];
+    let mut tail = vec![0; tail_bytes(segment_bytes)];
     tail[..MAGIC.len()].copy_from_slice(MAGIC);
     tail
+}
+
+/// All that [`Segments::copy`] can change in a tail of this size, if it is given `room_bytes`.
+pub fn used_ranges(tail_bytes: usize, room_bytes: usize) -> [Range<usize>; 2] {
+    let second = HEAD_BYTES + segment_bytes(tail_bytes);
+    [0..HEAD_BYTES + room_bytes, second..second + room_bytes]
 }
 
 /// What the writer of a tail knows of it. It never reads the tail.
@@ -81,26 +92,30 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// Copies those bytes of a file at the offsets `unwritten` that the tail lacks, if they fit half of a segment. All before
+    /// Copies those bytes of a file at the offsets `unwritten` that the tail lacks, if they fit half of `room_bytes`. All before
     /// them must be written, also in earlier files. Returns true if the tail has them all, and counts.
+    ///
+    /// It uses only the first `room_bytes` of each segment. That number may change from call to call.
     pub fn copy<'a, S: Iterator<Item = &'a [u8]>>(
         &mut self,
         tail: &mut (impl Memory + ?Sized),
+        room_bytes: usize,
         sequence: u64,
         unwritten: &Range<u64>,
         slices_from: impl FnOnce(u64) -> S,
     ) -> bool {
         let segment_bytes = segment_bytes(tail.len_bytes());
+        assert!(room_bytes <= segment_bytes, "the room is part of a segment");
         let continues = sequence == self.sequence && unwritten.start <= self.offsets.end;
         let start = if continues { self.offsets.end } else { unwritten.start };
-        if unwritten.end - start > segment_bytes as u64 / 2 {
+        if unwritten.end - start > room_bytes as u64 / 2 {
             return false;
         }
         self.store_owed(tail);
         if !continues {
             *self = Segments { current: self.current, sequence, written_offset: start, ..Segments::default() };
             self.begin_segment(tail, start);
-        } else if unwritten.end - self.offsets.start > segment_bytes as u64 {
+        } else if unwritten.end - self.offsets.start > room_bytes as u64 {
             // The other segment is needed until the current one overlaps the file.
             if self.written_offset <= self.offsets.start {
                 return false;

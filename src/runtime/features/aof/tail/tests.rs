@@ -1,4 +1,4 @@
-//! Which thread makes the stores to a real tail. The tests run its jobs themselves.
+//! Which thread makes the stores to a real tail, and where. The tests run its jobs themselves.
 
 use std::path::PathBuf;
 
@@ -41,4 +41,32 @@ fn another_thread_notes_the_last_write_if_the_core_could_take_a_fault() {
         tail.next_job().into_iter().for_each(|job| job());
         assert!(!claims_bytes());
     }
+}
+
+#[test]
+fn the_room_shrinks_with_the_load_and_grows_before_the_next_touch_is_due() {
+    let (mut tail, _) = mapped("room");
+    let finish_touch = |tail: &mut Tail, offset| {
+        tail.next_job().expect("a touch has begun")();
+        write(tail, offset..offset + 1, TOUCH_LASTS_US);
+    };
+    let large = SEGMENT_BYTES as u64 / 2;
+    copy(&mut tail, 0..10);
+    write(&mut tail, 0..10, TOUCH_LASTS_US);
+    finish_touch(&mut tail, 10);
+    copy(&mut tail, 11..20);
+    write(&mut tail, 11..20, TOUCH_LASTS_US);
+    assert!(copy(&mut tail, 20..30));
+    write(&mut tail, 20..30, TOUCH_LASTS_US);
+    assert!(!copy(&mut tail, 30..30 + large));
+    assert!(tail.touched_until_us > TOUCH_LASTS_US);
+    write(&mut tail, 30..30 + large, TOUCH_LASTS_US);
+    assert_eq!(tail.touched_until_us, 0);
+    tail.touch(TOUCH_LASTS_US);
+    finish_touch(&mut tail, 30 + large);
+    copy(&mut tail, 31 + large..40 + large);
+    write(&mut tail, 31 + large..40 + large, TOUCH_LASTS_US);
+    assert!(copy(&mut tail, 40 + large..40 + 2 * large));
+    tail.remove();
+    tail.next_job().expect("the file is removed")();
 }

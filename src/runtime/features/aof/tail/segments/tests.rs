@@ -8,8 +8,8 @@ const SEGMENT_BYTES: usize = 128;
 /// A loss of power keeps or loses so many bytes of the tail together.
 const SECTOR_BYTES: usize = 96;
 
-/// Each state that the tail has had.
-struct States(Vec<Vec<u8>>);
+/// Each state that the tail has had, and the room in its segments.
+struct States(Vec<Vec<u8>>, usize);
 
 impl Memory for States {
     fn len_bytes(&self) -> usize {
@@ -17,6 +17,8 @@ impl Memory for States {
     }
 
     fn store(&mut self, position: usize, bytes: &[u8]) {
+        let is_inside = |range: &Range<usize>| range.start <= position && position + bytes.len() <= range.end;
+        assert!(used_ranges(self.len_bytes(), self.1).iter().any(is_inside), "a store is outside of the room");
         let mut next = self.0.last().unwrap().clone();
         next[..].store(position, bytes);
         self.0.push(next);
@@ -38,14 +40,16 @@ struct World {
     segments: Segments,
     /// The first one has the sequence 1.
     files: Vec<AppendedFile>,
+    changes_room: bool,
 }
 
 impl World {
-    /// Runs some steps, and checks a kill after each store.
+    /// Runs some steps, and checks a kill after each store. From the seed `SEEDS_COUNT` on, the room changes too.
     fn run(seed: u64) -> World {
-        let states = States(vec![empty_tail(SEGMENT_BYTES)]);
+        let states = States(vec![empty_tail(SEGMENT_BYTES)], SEGMENT_BYTES);
         let files = vec![AppendedFile::default()];
-        let mut world = World { random: Random::new(seed), states, segments: Segments::default(), files };
+        let changes_room = seed >= SEEDS_COUNT;
+        let mut world = World { random: Random::new(seed), states, segments: Segments::default(), files, changes_room };
         for _ in 0..1 + world.below(150) {
             let first = world.states.0.len() - 1;
             let acknowledged = world.step();
@@ -64,6 +68,10 @@ impl World {
     /// Returns up to where replies may leave now.
     fn step(&mut self) -> usize {
         let [kind, small, large] = [20, 24, 100].map(|end| self.below(end));
+        if self.changes_room && self.below(10) == 0 {
+            self.states.1 = SEGMENT_BYTES >> self.below(3);
+        }
+        let room_bytes = self.states.1;
         let sequence = self.files.len() as u64;
         let file = self.files.last_mut().unwrap();
         match kind {
@@ -81,7 +89,7 @@ impl World {
                 file.recorded.extend((0..=if kind == 9 { large } else { small }).map(|_| self.random.next_u32() as u8));
                 let unwritten = file.confirmed as u64..file.recorded.len() as u64;
                 let slices_from = |offset| file.recorded[offset as usize..].chunks(16);
-                if kind != 10 && self.segments.copy(&mut self.states, sequence, &unwritten, slices_from) {
+                if kind != 10 && self.segments.copy(&mut self.states, room_bytes, sequence, &unwritten, slices_from) {
                     return file.recorded.len();
                 }
             }
@@ -120,6 +128,12 @@ fn added(tail: &[u8], sequence: u64, file: &[u8]) -> Vec<u8> {
 fn a_kill_at_any_store_loses_nothing_that_was_acknowledged() {
     let needs_tail = |seed: &u64| World::run(*seed).files.iter().any(|file| file.acknowledged > file.length);
     assert!((0..SEEDS_COUNT).filter(needs_tail).count() > 300);
+}
+
+#[test]
+fn while_the_room_changes_no_store_leaves_it_and_a_kill_loses_nothing() {
+    let needs_tail = |seed: &u64| World::run(*seed).files.iter().any(|file| file.acknowledged > file.length);
+    assert!((SEEDS_COUNT..2 * SEEDS_COUNT).filter(needs_tail).count() > 100);
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub struct Replication {
     own_end: u64,
     /// Counts the changes of the role.
     pub term: u64,
+    /// Counts the orders to follow the present primary that have come while a promotion may have waited.
+    pub repeated_orders_count: u64,
     /// What holds commands that write, and how far it is.
     holds: [Option<HoldStage>; Hold::COUNT],
     /// The hold for the cluster ends at this time at the latest, in monotonic milliseconds.
@@ -83,6 +85,8 @@ pub struct ReplicationView {
     pub has_large_buffer: bool,
     /// Counts the changes of the role.
     pub term: u64,
+    /// Like `term`, with the orders that have confirmed the present primary.
+    pub orders_count: u64,
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
     pub good_replicas: usize,
 }
@@ -118,6 +122,7 @@ impl Replication {
             own_begin: 0,
             own_end: 0,
             term: 0,
+            repeated_orders_count: 0,
             holds: [None; Hold::COUNT],
             cluster_hold_until_ms: None,
             leaves_by: None,
@@ -180,6 +185,7 @@ impl Replication {
             is_failing_over: self.failover.is_some(),
             has_large_buffer: self.has_large_buffer(),
             term: self.term,
+            orders_count: self.term + self.repeated_orders_count,
             good_replicas,
         }
     }

@@ -50,6 +50,9 @@ pub struct WriterPaces {
     /// The core's part of the node's rate, in bytes a second. It gets at least that.
     core_rate: u64,
     core: Pace,
+    /// The large first writes of all clients count as one writer, because a client that opens a connection for each write
+    /// is never measured.
+    first_writes: Pace,
     /// By client id.
     writers: HashMap<u64, Writer>,
     /// When paused writers were last forgotten, in monotonic microseconds like all times here.
@@ -60,7 +63,8 @@ pub struct WriterPaces {
 struct Writer {
     last_write_us: u64,
     pace: Pace,
-    /// Its first write waits for the core until then at the latest.
+    has_written: bool,
+    /// Its first write waits until then at the latest.
     deferred_until_us: u64,
 }
 
@@ -122,21 +126,27 @@ impl WriterPaces {
         self.core.charge(now_us, bytes, self.core_rate);
         let writer = self.writers.entry(client_id).or_default();
         (writer.last_write_us, writer.deferred_until_us) = (now_us, 0);
+        if !std::mem::replace(&mut writer.has_written, true) && bytes > LIGHT_BYTES {
+            self.first_writes.charge(now_us, bytes, 0);
+        }
         writer.pace.charge(now_us, bytes, 0);
         writer.pace.is_in_debt(now_us) && self.core.is_in_debt(now_us)
     }
 
-    /// Whether a write must wait before it runs. Only a large first one does, because a client that opens a connection for each
-    /// write is never measured. `request_bytes` returns the size of the request.
+    /// Whether a write must wait before it runs. Only a large first one does. `request_bytes` returns the size of the request.
     pub fn defers(&self, now_us: u64, client_id: u64, request_bytes: impl FnOnce() -> u64) -> bool {
-        self.core.is_in_debt(now_us) && !self.writers.contains_key(&client_id) && request_bytes() > LIGHT_BYTES
+        self.core.is_in_debt(now_us)
+            && self.first_writes.is_in_debt(now_us)
+            && !self.writers.contains_key(&client_id)
+            && request_bytes() > LIGHT_BYTES
     }
 
     /// Whether a client that waits must go on waiting. That lasts a second at most.
     pub fn holds(&mut self, now_us: u64, client_id: u64) -> bool {
         let deferred = Writer { last_write_us: now_us, deferred_until_us: now_us + SECOND_US, ..Writer::default() };
         let writer = self.writers.entry(client_id).or_insert(deferred);
-        self.core.is_in_debt(now_us) && (writer.pace.is_in_debt(now_us) || now_us < writer.deferred_until_us)
+        let is_deferred = now_us < writer.deferred_until_us && self.first_writes.is_in_debt(now_us);
+        self.core.is_in_debt(now_us) && (writer.pace.is_in_debt(now_us) || is_deferred)
     }
 }
 
@@ -188,6 +198,10 @@ mod tests {
     fn a_client_with_a_connection_for_each_large_write_keeps_its_half() {
         let (mut paces, mut waiting, mut count) = (WriterPaces::default(), None, 0);
         for now_us in (0..20_000_000).step_by(10_000) {
+            // From the fifth second on, this client alone keeps the core in debt.
+            if now_us >= 5_000_000 {
+                paces.charge(now_us, u64::MAX, 100_000);
+            }
             let id = waiting.unwrap_or(now_us);
             let must_wait =
                 if waiting.is_some() { paces.holds(now_us, id) } else { paces.defers(now_us, id, || 50_000) };

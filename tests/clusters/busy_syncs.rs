@@ -11,6 +11,7 @@ use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{Disk, Link};
 use crate::replication::{follow, settle};
 use crate::run::simulate;
+use crate::slow_scripts::SPIN;
 
 const CLOSED: &str = "client_output_buffer_limit_disconnections";
 const BUFFERED: &str = "replica_full_sync_buffer_size";
@@ -359,10 +360,10 @@ fn with_one_connection_a_replica_keeps_the_stream_while_it_loads() {
     });
 }
 
-/// Lets the replica buffer 100 writes of 300 KB while it loads, and kills the primary.
-fn buffer_and_kill(primary: &Node, replica: &Node) {
+/// Lets the replica buffer so many writes of 300 KB while it loads, and kills the primary.
+fn buffer_and_kill(primary: &Node, replica: &Node, writes_count: u64) {
     wait_until("the replica loads", || replica.info("loading") == "1");
-    write_until(primary, 300_000, || primary.ask("GET count") == "'100'");
+    write_until(primary, 300_000, || primary.ask("GET count") == format!("'{writes_count}'").as_str());
     sleep_ms(200);
     primary.kill();
     assert!(replica.info("loading") == "1" && number(replica, SPILLED) > 20 << 20);
@@ -376,7 +377,7 @@ fn a_promotion_waits_until_the_buffer_is_applied_in_slices() {
     simulate(6, |seed| {
         let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
         follow(&replica, primary.host);
-        buffer_and_kill(&primary, &replica);
+        buffer_and_kill(&primary, &replica, 100);
         let mut client = replica.client();
         client.set_timeout(Duration::from_secs(60)).unwrap();
         let requests: &[&str] = match seed % 3 {
@@ -398,14 +399,18 @@ fn a_promotion_waits_until_the_buffer_is_applied_in_slices() {
 
 #[test]
 fn a_promotion_that_waits_does_not_undo_a_later_order() {
-    simulate(3, |seed| {
+    simulate(4, |seed| {
         let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
         follow(&replica, primary.host);
-        buffer_and_kill(&primary, &replica);
+        buffer_and_kill(&primary, &replica, 100);
         let mut client = replica.client();
         client.send(&["REPLICAOF NO ONE"]).unwrap();
         sleep_ms(200);
-        replica.must("REPLICAOF 10.0.1.9 7000");
+        if seed % 2 == 0 {
+            follow(&replica, primary.host)
+        } else {
+            _ = replica.must("REPLICAOF 10.0.1.9 7000")
+        }
         assert!(client.receive().is_err());
         assert_eq!(replica.info("role"), "slave");
     });
@@ -416,7 +421,7 @@ fn a_promotion_goes_on_without_a_buffer_that_the_disk_does_not_give_back() {
     simulate(2, |seed| {
         let [primary, replica] = two_nodes(seed, ["", &format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb")]);
         follow(&replica, primary.host);
-        buffer_and_kill(&primary, &replica);
+        buffer_and_kill(&primary, &replica, 100);
         replica.host.set_disk(Disk { read_delay: Duration::from_secs(30), ..Disk::default() });
         let (mut client, begun) = (replica.client(), Instant::now());
         client.set_timeout(Duration::from_secs(60)).unwrap();
@@ -453,21 +458,45 @@ fn an_import_that_follows_keeps_the_writes_beside_its_snapshot() {
     });
 }
 
+/// Returns a new replica in a cluster, which has just loaded its snapshot and whose primary is dead.
+fn orphan_with_buffer(cores: &str, writes_count: u64) -> Node {
+    let cluster = Cluster::joined(3, &[], "--cores 1");
+    let primary = cluster.primary_of(slot_of("count"));
+    (0..400).for_each(|key| _ = primary.must(&format!("SET {{count}}{key} 1")));
+    let replica = cluster.start_node_with(&format!("{cores} {SLOW_LOAD} --replica-full-sync-buffer-limit 4mb"));
+    replica.must(&format!("CLUSTER MEET {} {}", primary.address().ip(), primary.address().port()));
+    wait_until("the replica follows", || replica.ask(&format!("CLUSTER REPLICATE {}", primary.id())) == "+OK");
+    buffer_and_kill(&primary, &replica, writes_count);
+    assert_eq!(replica.info("replica_condition"), "loading");
+    replica
+}
+
+fn await_lead(replica: &Node) {
+    let is_ok = || replica.field("CLUSTER INFO", "cluster_state").is_some_and(|state| state == "ok");
+    wait_until("the replica leads", || replica.is_primary() && is_ok());
+}
+
 #[test]
 fn a_replica_is_elected_with_all_that_it_has_buffered() {
     simulate(2, |seed| {
-        let cluster = Cluster::joined(3, &[], &with_cores(seed, ""));
-        let primary = cluster.primary_of(slot_of("count"));
-        (0..200).for_each(|key| _ = primary.must(&format!("SET {{count}}{key} 1")));
-        let replica = cluster.start_node_with(&format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 4mb"));
-        replica.must(&format!("CLUSTER MEET {} {}", primary.address().ip(), primary.address().port()));
-        wait_until("the replica follows", || replica.ask(&format!("CLUSTER REPLICATE {}", primary.id())) == "+OK");
-        buffer_and_kill(&primary, &replica);
-        assert_eq!(replica.info("replica_condition"), "loading");
-        wait_until("the replica leads", || {
-            replica.is_primary() && replica.field("CLUSTER INFO", "cluster_state").is_some_and(|state| state == "ok")
-        });
+        let replica = orphan_with_buffer(&with_cores(seed, ""), 100);
+        await_lead(&replica);
         assert_eq!(replica.ask("GET count"), "'100'");
+    });
+}
+
+#[test]
+fn a_promotion_does_not_give_up_a_buffer_that_waits_for_a_busy_core() {
+    simulate(1, |_| {
+        let replica = orphan_with_buffer("--cores 4 --active-cores all --busy-reply-threshold 60000", 200);
+        let [mut first, mut second] = [(); 2].map(|()| replica.client());
+        first.set_timeout(Duration::from_secs(60)).and(second.set_timeout(Duration::from_secs(60))).unwrap();
+        assert_eq!(second.ask("READONLY"), "+OK");
+        second.send(&[format!("EVAL_RO \"{SPIN}\" 1 count 15000")]).unwrap();
+        sleep_ms(50);
+        assert_eq!(first.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
+        await_lead(&replica);
+        assert_eq!(replica.ask("GET count"), "'200'");
     });
 }
 

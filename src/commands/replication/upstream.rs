@@ -100,6 +100,13 @@ fn replicaof(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         tracing::info!(
             "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed."
         );
+        // This order takes back a promotion that waits for the buffer.
+        let replication = &mut cx.core.node_mut().replication;
+        if replication.has_large_buffer() {
+            replication.repeated_orders_count += 1;
+            let view = replication.view(0);
+            cx.core.effects.push(Effect::Publish(StateUpdate::Replication(view)));
+        }
         cx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub struct Precautions {
     awaited_turns_us: BTreeMap<u64, (ClientRef, u64)>,
     /// By client id: the number of its request that has waited for the log.
     offset_readers: HashMap<u64, (ClientRef, u64)>,
-    /// By client id: the `ReplicationView::term` in which its promotion has begun to wait.
+    /// By client id: `ReplicationView::orders_count` when its promotion began to wait.
     promoters: HashMap<u64, (ClientRef, u64)>,
 }
 
@@ -168,7 +168,7 @@ impl CoreServer {
     }
 
     /// Whether this request is a promotion that must not run now, because the replica still applies a large buffer in slices.
-    /// If the node has got another role during that wait, the later order stands, and the client is closed.
+    /// If the node has been told to follow a primary during that wait, the later order stands, and the client is closed.
     #[cold]
     fn holds_promotion(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> bool {
         let queue = gate::queue_of_exec(&self.core.clients[client.index as usize], spec);
@@ -176,17 +176,17 @@ impl CoreServer {
             return false;
         }
         let view = self.core.replication;
-        let term = self.precautions.promoters.remove(&client.id).map_or(view.term, |(_, term)| term);
-        if term != view.term && view.role.is_replica() {
+        let orders_count = self.precautions.promoters.remove(&client.id).map_or(view.orders_count, |(_, count)| count);
+        if orders_count != view.orders_count && view.role.is_replica() {
             tracing::warn!(
-                "Closing client id={}: this node has got another master while its promotion waited",
+                "Closing client id={}: this node was told to follow a master while its promotion waited",
                 client.id
             );
             self.departures().close(client.index, CloseReason::Killed);
             return true;
         }
         if view.has_large_buffer {
-            self.precautions.promoters.insert(client.id, (client, term));
+            self.precautions.promoters.insert(client.id, (client, orders_count));
             replication::note_waiting_promotion(self);
         }
         view.has_large_buffer

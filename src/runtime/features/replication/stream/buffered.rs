@@ -16,7 +16,7 @@ use crate::runtime::process::allocator::Uncounted;
 const SLICE_BYTES: usize = 256 << 10;
 /// A promotion that waits says so with each tick. It counts as gone after so long without that.
 const PROMOTION_GONE_MS: u64 = 2000;
-/// It goes on without the buffer if that has not moved for so long, as with a disk that hangs.
+/// It goes on without the buffer if the disk has kept that from moving for so long.
 const PROMOTION_PATIENCE_MS: u64 = 10_000;
 
 /// The state of this file.
@@ -68,9 +68,10 @@ pub fn promotion_waits(host: &mut impl FirstHost) {
         return;
     }
     let (now_ms, offset) = (host.now_ms(), host.node().replication.place_of_all());
+    let awaits_disk = !dealer(host).buffered.inbox.is_ready() || primary::has_full_buffer(host);
     let own = &mut dealer(host).buffered;
     let is_known = own.is_awaited(now_ms);
-    let unmoved = own.promotion.as_ref().filter(|last| is_known && last.offset == offset);
+    let unmoved = own.promotion.as_ref().filter(|last| is_known && awaits_disk && last.offset == offset);
     let moved_ms = unmoved.map_or(now_ms, |last| last.moved_ms);
     own.promotion = Some(Promotion { heard_ms: now_ms, offset, moved_ms });
     if now_ms - moved_ms >= PROMOTION_PATIENCE_MS {

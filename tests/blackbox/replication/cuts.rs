@@ -69,10 +69,8 @@ fn count() -> u64 {
 }
 
 #[test]
+#[ignore = "tests only redis-server; SLOTCORE_TEST_PROOF=1 tools/test runs it"]
 fn cuts_between_redis_servers() {
-    if !proves_itself() {
-        return;
-    }
     cut(Kind::Redis, Kind::Redis, count().min(15));
 }
 

@@ -8,7 +8,7 @@ use super::nodes::{follow, follow_nobody, granted, node, settle, wait_for_replic
 use super::seed;
 use crate::differential::requests::Mixed;
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Server, number_from_env, proves_itself};
+use crate::support::{Client, Kind, Server, number_from_env};
 
 const APPENDING: &[&str] = &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
 const MIXED_COMMANDS: u64 = 2000;
@@ -79,10 +79,8 @@ fn is_replicated_alike(request: &[Vec<u8>]) -> bool {
 }
 
 #[test]
+#[ignore = "tests only redis-server; SLOTCORE_TEST_PROOF=1 tools/test runs it"]
 fn redis_server_replicates_redis_server() {
-    if !proves_itself() {
-        return;
-    }
     replicate(Kind::Redis, Kind::Redis, &[]);
 }
 
@@ -192,10 +190,8 @@ fn chain(kinds: [Kind; 3]) {
 }
 
 #[test]
+#[ignore = "tests only redis-server; SLOTCORE_TEST_PROOF=1 tools/test runs it"]
 fn a_chain_of_redis_servers() {
-    if !proves_itself() {
-        return;
-    }
     chain([Kind::Redis; 3]);
 }
 

@@ -9,6 +9,7 @@ use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
 use crate::engine::pubsub::{publish, publish_in_shard, update_client, write_confirmation};
 use crate::engine::routing;
@@ -19,7 +20,8 @@ use crate::resp::{Args, write_request};
 /// what a primary's stream or a file has of them was told by whoever wrote it.
 fn tell_others(cx: &mut Context<'_>, args: &Args<'_>, is_sharded: bool) {
     if cx.core.cluster.enabled {
-        if !cx.core.obeys() {
+        // A node that loads its data keeps a message to itself.
+        if cx.caller.origin.applies(Check::Consequences) && !cx.core.hides_data() {
             let (channel, message) = (Bytes::copy_from_slice(&args[1]), Bytes::copy_from_slice(&args[2]));
             cx.core.effects.push(Effect::Broadcast { channel, message, is_sharded });
         }

@@ -7,6 +7,7 @@ use super::accounts::UserId;
 use super::error::CommandError;
 use super::fieldsets::Fieldsets;
 use super::memory_limit::Charge;
+use super::origin::Origin;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::stamps::Writes;
@@ -139,14 +140,15 @@ pub struct Caller {
     pub local: bool,
     /// What the command reads is remembered for client-side caching.
     pub tracks: bool,
-    /// In a transaction a blocking command answers at once that nothing came.
+    /// The command is part of something that must go on: a transaction, a script, a split request or a stream. So it
+    /// waits for nothing, and a blocking command answers at once that nothing came.
     pub must_not_wait: bool,
     /// When its transaction began, the node was above `maxmemory` and nothing could go.
     pub lacks_memory: bool,
     /// CLIENT REPLY has not turned the reply off.
     pub wants_reply: bool,
-    /// It is what another node's client has said there, and belongs to a slot that is on its way here.
-    pub is_import: bool,
+    /// Who has sent the command. That decides which checks apply.
+    pub origin: Origin,
     /// CLIENT IMPORT-SOURCE: in `import-mode`, the command also finds expired keys.
     pub is_import_source: bool,
     pub port: ClientPort,
@@ -164,8 +166,9 @@ pub struct Caller {
 
 impl Caller {
     /// Who runs commands that have run before: those of a file or of the primary. Nobody reads their replies.
-    pub fn of_node(client: ClientRef, db: u16) -> Caller {
+    pub fn of_node(origin: Origin, client: ClientRef, db: u16) -> Caller {
         Caller {
+            origin,
             client,
             user: UserId::NODE,
             db,

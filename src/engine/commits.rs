@@ -8,6 +8,7 @@
 
 use super::core::Core;
 use super::execute::Call;
+use super::origin::Check;
 use super::spec::{Flags, Keys};
 use super::stamps::ClientStamp;
 use crate::base::client_ref::ClientRef;
@@ -34,14 +35,14 @@ impl Core {
     /// Gives the caller the stamp that the reply to this call must wait for.
     pub(super) fn note_dependency(&mut self, call: &Call<'_>) {
         // A call that blocks has shown nothing yet, and runs again.
-        if self.obeys() || self.running.wait.is_some() {
+        if !call.caller.origin.applies(Check::ReplicaWait) || self.hides_data() || self.running.wait.is_some() {
             return;
         }
         let (spec, client) = (call.command.spec(), call.caller.client);
         // Functions are data too, and a script may show one without any call.
         let shows_functions = spec.runs_script() || matches!(spec.name, "function|list" | "function|dump");
         let uses_other_keys = shows_functions
-            || self.running.in_script
+            || call.caller.origin.is_script()
             || spec.flags.has_any(Flags::SORTS.and(Flags::TOUCHES_ARBITRARY_KEYS));
         let slot = call.slot.filter(|_| !uses_other_keys);
         if spec.flags.has(Flags::WRITE) {

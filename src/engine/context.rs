@@ -18,6 +18,7 @@ use super::journal::{Journal, removal};
 use super::long_reads::{self, LongRead};
 use super::memory_limit::{CoreMemory, Ledger, Room, WorkBudget};
 use super::node::FirstCore;
+use super::origin::Check;
 use super::spec::CommandResult;
 use super::table::table;
 use crate::base::account::Account;
@@ -144,7 +145,7 @@ impl<'a> DataContext<'a> {
     /// The budget that a handler checks before it copies or indexes a whole value. `None` if the command must not fail,
     /// because it has run before, or other writes depend on it.
     pub fn work_budget(&self) -> Option<&'a WorkBudget> {
-        Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && !self.obeys())
+        Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && self.applies(Check::WorkLimits))
     }
 
     /// Whether CLIENT REPLY BOUNDED applies to a read of one key. A command that builds its reply apart stops by itself.
@@ -205,13 +206,13 @@ impl<'a> DataContext<'a> {
 
     /// Whether a script has called the command.
     pub fn is_in_script(&self) -> bool {
-        self.running.in_script
+        self.caller.origin.is_script()
     }
 
-    /// Whether the command has run before, on this or another node (see `Core::obeys`).
-    #[inline]
-    pub fn obeys(&self) -> bool {
-        self.keyspace.expires_nothing && !self.caller.is_import_source
+    /// Whether this check applies to the origin of the command.
+    #[inline(always)]
+    pub fn applies(&self, check: Check) -> bool {
+        self.caller.origin.applies(check)
     }
 
     /// The most bytes that a command may make a string grow to. A replayed command has passed the `proto-max-bulk-len` of
@@ -220,12 +221,12 @@ impl<'a> DataContext<'a> {
     pub fn string_bytes_max(&self) -> u64 {
         const REPLAYED_BYTES_MAX: u64 = 4 << 30;
         let limit = self.config.proto_max_bulk_len;
-        if self.obeys() { limit.max(REPLAYED_BYTES_MAX) } else { limit }
+        if self.applies(Check::SizeLimits) { limit } else { limit.max(REPLAYED_BYTES_MAX) }
     }
 
     /// The keyspace, and what decides whether a command may make a large allocation in it.
     pub fn keyspace_with_room(&mut self) -> (&mut Keyspace, Room<'_>) {
-        let config = Some(self.config).filter(|_| !self.obeys());
+        let config = Some(self.config).filter(|_| self.applies(Check::WorkLimits));
         let room = Room::new(config, self.keyspace, self.memory, &mut **self.ledger);
         (self.keyspace, room)
     }
@@ -240,7 +241,7 @@ impl<'a> DataContext<'a> {
     /// expired, as it also does in `import-mode`.
     #[inline]
     pub fn removes_expired(&self) -> bool {
-        self.decides_expiry && !self.obeys() && !self.config.import_mode
+        self.decides_expiry && self.applies(Check::Expiry) && !self.config.import_mode
     }
 
     /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing

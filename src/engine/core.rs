@@ -204,7 +204,7 @@ impl Core {
                 self.disk = view;
                 self.note_end_of_files();
                 if has_loaded {
-                    // Requests follow in this turn, and must not count as replayed ones.
+                    // Requests follow in this turn, and must not find expired keys.
                     self.keyspace.expires_nothing = false;
                     super::blocking::look_again(self);
                     if self.keyspace.total_len() > 0 {
@@ -281,13 +281,6 @@ impl Core {
         self.order_time = None;
         super::search::views::follow_owners(self);
         self.blocked.follow_owners(&self.owners);
-    }
-
-    /// Whether the running command has run before, on this or another node: it comes from a file, from the primary or
-    /// from a migration. Such commands are not checked again.
-    #[inline]
-    pub fn obeys(&self) -> bool {
-        self.keyspace.expires_nothing && !self.running.serves_import_source
     }
 
     /// Loads the likely keys of the next requests into the CPU's cache. A wrong guess is harmless.

@@ -8,6 +8,7 @@ use crate::engine::client::Client;
 use crate::engine::command_log::CommandLogs;
 use crate::engine::hot_keys::Session;
 use crate::engine::latency::LatencyEvents;
+use crate::engine::origin::Origin;
 use crate::engine::slot_usage::SlotUsage;
 use crate::engine::tracking::{Prefixes, Redirects};
 
@@ -38,10 +39,8 @@ pub struct RunningCommand {
     /// The handler may leave a long read, and the one that it has left.
     pub may_read_long: bool,
     pub long_read: Option<LongRead>,
-    /// Whether a script has called the running command.
-    pub in_script: bool,
-    /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).
-    pub serves_import_source: bool,
+    /// The origin of the running command, for code that does not get its call. `Client` in background work.
+    pub origin: Origin,
 }
 
 /// What a core logs and measures of single calls.

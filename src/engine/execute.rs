@@ -15,6 +15,7 @@ use super::key_moves;
 use super::loans;
 use super::memory_limit;
 use super::migration::{Order, bundle};
+use super::origin::{Check, Origin};
 use super::own_expiries;
 use super::routing;
 use super::scripting::attempt;
@@ -115,7 +116,8 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     if core.config.maxmemory.bytes != 0 && !memory_limit::admits(core, call) {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
-    if call.caller.is_import | core.config.import_mode || core.keyspace.keeps_expired() && writes_on_primary(core, call)
+    if call.caller.origin.is_migration() | core.config.import_mode
+        || core.keyspace.keeps_expired() && writes_on_primary(core, call)
     {
         return run_beside_expired_keys(core, call, output);
     }
@@ -165,7 +167,7 @@ fn writes_on_primary(core: &Core, call: &Call<'_>) -> bool {
 /// (`import-mode`), or it is a write that runs while a pause begins or ends.
 #[cold]
 fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    if call.caller.is_import {
+    if call.caller.origin.is_migration() {
         return run_import(core, call, output);
     }
     // Replicas and files would find an expired key that a write has only read. So the write removes it.
@@ -185,11 +187,25 @@ fn with_expired_keys<T>(core: &mut Core, caller: &Caller, work: impl FnOnce(&mut
         return work(core);
     }
     // The calls of a script come here again.
-    let before = (core.keyspace.expires_nothing, core.running.serves_import_source);
-    (core.keyspace.expires_nothing, core.running.serves_import_source) = (true, true);
+    let before = std::mem::replace(&mut core.keyspace.expires_nothing, true);
     let result = work(core);
-    (core.keyspace.expires_nothing, core.running.serves_import_source) = before;
+    core.keyspace.expires_nothing = before;
     result
+}
+
+/// Prepares the core for a command that has run on another node. The command finds expired keys, because that node
+/// removes them. Returns the origin for [`end_repeated`].
+#[inline]
+pub fn begin_repeated(core: &mut Core, origin: Origin) -> Origin {
+    core.keyspace.expires_nothing = true;
+    std::mem::replace(&mut core.running.origin, origin)
+}
+
+/// Undoes [`begin_repeated`], which has returned `outer`.
+#[inline]
+pub fn end_repeated(core: &mut Core, outer: Origin) {
+    core.keyspace.expires_nothing = core.hides_data();
+    core.running.origin = outer;
 }
 
 /// Runs a command that has already run on another node, for a slot that is moving here. The command still finds expired
@@ -209,9 +225,9 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     }
     let mark = output.mark();
     let failed_before = core.stats.of(call.command).failed;
-    core.keyspace.expires_nothing = true;
+    let outer = begin_repeated(core, call.caller.origin);
     timed(core, call, 0, output, true, |cx| handle(cx, call));
-    core.keyspace.expires_nothing = core.hides_data();
+    end_repeated(core, outer);
     if core.stats.of(call.command).failed != failed_before {
         end_import(core, call);
     }
@@ -287,7 +303,9 @@ pub fn run_alone(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 /// # Errors
 /// The command has failed although the node that wrote the file had run it. The load must stop.
 pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> CommandResult {
+    const { assert!(Origin::File.enters_with(&[])) };
     let mark = scratch.mark();
+    let outer = std::mem::replace(&mut core.running.origin, call.caller.origin);
     core.running.client_id = call.caller.client.id;
     emptied_documents::make_way(core, call);
     let reply = Reply::new(scratch, call.caller.resp);
@@ -298,6 +316,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
     };
     scratch.truncate_to(mark);
     attention::settle(core);
+    core.running.origin = outer;
     outcome
 }
 
@@ -311,7 +330,7 @@ pub fn refuse(core: &mut Core, command: Option<CommandId>, error: &CommandError,
 
 /// Refuses a request on the core that was to run it. A migration cannot go on without one of its commands.
 pub fn refuse_late(core: &mut Core, call: &Call<'_>, error: &CommandError, output: &mut ReplyBuffer) {
-    if call.caller.is_import {
+    if call.caller.origin.is_migration() {
         end_import(core, call);
     }
     refuse(core, Some(call.command), error, output);
@@ -388,7 +407,7 @@ fn timed(
     if core.stamps.notes_calls {
         if core.commits.is_on {
             core.note_dependency(call);
-        } else if call.command.spec().flags.has(Flags::WRITE) && !core.obeys() {
+        } else if call.command.spec().flags.has(Flags::WRITE) && call.caller.origin.applies(Check::ReplicaWait) {
             own_expiries::written(core, call);
             core.note_local_write(call.caller.client);
         }
@@ -430,7 +449,7 @@ pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
-        (normal, _) if core.running.in_script => normal.max(core.config.proto_max_bulk_len),
+        (normal, _) if caller.origin.is_script() => normal.max(core.config.proto_max_bulk_len),
         (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
         (_, 0) => return None,
         (normal, subscriber) => normal.max(subscriber),
@@ -441,7 +460,7 @@ pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
 /// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
 #[cold]
 pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
-    if core.running.in_script {
+    if caller.origin.is_script() {
         return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
     }
     if caller.wants_reply {
@@ -467,7 +486,7 @@ fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mu
 /// script are left out, because the script's own duration includes them.
 #[inline(never)]
 fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usize) {
-    if core.running.in_script {
+    if call.caller.origin.is_script() {
         return;
     }
     let sent_bytes = if call.caller.wants_reply { reply_bytes as u64 } else { 0 };

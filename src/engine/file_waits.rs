@@ -10,6 +10,7 @@
 use super::core::Core;
 use super::execute::Call;
 use super::journal::JournalReader;
+use super::origin::Check;
 use super::spanning_units::{self, LastUnit};
 use super::spec::{Flags, Keys, Run};
 use super::stamps::ClientStamp;
@@ -71,8 +72,8 @@ impl Core {
     fn note_call_for_file(&mut self, call: &Call<'_>, has_recorded: bool) {
         match () {
             // A call that blocks runs again, and a script waits as a whole.
-            () if self.running.wait.is_some() || self.running.in_script => {}
-            () if !self.obeys() || call.caller.is_import => {
+            () if self.running.wait.is_some() || call.caller.origin.is_script() => {}
+            () if call.caller.origin.applies(Check::FileWait) && !self.hides_data() => {
                 self.depend_on_file(call.caller.client, keys_of(call), has_recorded)
             }
             // A command of the primary has no reply, but reads and the next acknowledgement may wait for it.

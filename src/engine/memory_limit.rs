@@ -56,6 +56,7 @@ use super::core::{Core, Effect};
 use super::execute::Call;
 use super::flush;
 use super::loans;
+use super::origin::Check;
 use super::spec::Flags;
 use crate::base::account::{DataBuffer, data_bytes};
 use crate::base::core_id::CoreId;
@@ -96,8 +97,8 @@ pub fn refuses(core: &mut Core, flags: Flags) -> bool {
 /// Makes room for a call, and returns false if it must be refused. Call it only when there is a limit.
 #[inline(never)]
 pub fn admits(core: &mut Core, call: &Call<'_>) -> bool {
-    // A transaction is refused as a whole.
-    if call.caller.must_not_wait {
+    // A transaction, a script and a migration have been checked as a whole.
+    if call.caller.must_not_wait || !call.caller.origin.applies(Check::MaxMemory) {
         return true;
     }
     let flags = call.command.spec().flags;
@@ -176,8 +177,8 @@ fn uncovered_bytes(core: &Core, excess_bytes: i64) -> i64 {
 fn relieve(core: &mut Core) -> Pressure {
     // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
     // replicas would hear of an eviction.
-    let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
-    if obeys || core.disk.loading || core.stalls.is_paused(core.clock.unix()) {
+    let ignores_limit = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
+    if ignores_limit || core.disk.loading || core.stalls.is_paused(core.clock.unix()) {
         // Packing changes no data, and a replica needs it to hold what its primary holds.
         if core.keyspace.packing.may_make_room() {
             packing::make_room(core, core.nanos.now_ns());

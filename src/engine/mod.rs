@@ -42,6 +42,7 @@ pub mod memory_limit;
 pub mod migration;
 pub mod monitor;
 pub mod node;
+pub mod origin;
 pub mod own_expiries;
 pub mod primary_stream;
 pub mod pubsub;

@@ -15,6 +15,7 @@ use super::core::Core;
 use super::error::CommandError;
 use super::flush;
 use super::keys;
+use super::origin::Check;
 use super::pubsub;
 use super::spec::{CommandSpec, Flags, Group, Keys};
 use super::transactions::Queued;
@@ -119,18 +120,18 @@ pub fn serve(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, Co
     judge_slot(core, slot, standing)
 }
 
-/// Whether the command is called by a script that has run before, such as one in an append-only file. It runs whichever
-/// node serves its slot now, and however the cluster stands.
+/// Whether the running command runs whichever node serves its slot now, and however the cluster stands. The calls of a
+/// script in an append-only file do.
 #[cold]
-pub(super) fn is_replayed_script(core: &Core) -> bool {
-    core.running.in_script && core.obeys()
+pub(super) fn skips_ownership(core: &Core) -> bool {
+    !core.running.origin.applies(Check::SlotOwnership)
 }
 
 /// Checks in this order: whether any node serves the slot, whether the cluster is healthy, and which node serves the
 /// slot.
 #[cold]
 fn judge_slot(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, CommandError> {
-    if is_replayed_script(core) {
+    if skips_ownership(core) {
         return Ok(false);
     }
     if core.cluster.serving(slot) == Serving::Nobody {

@@ -15,6 +15,7 @@ use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::rules;
 use super::journal::JournalReader;
+use super::origin::{Check, Origin};
 use crate::persistence::aof::changed_slots::KeyScope;
 
 use super::node::FirstCore;
@@ -246,13 +247,13 @@ pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>
 }
 
 /// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
-pub fn note_flush(core: &mut Core) {
+pub fn note_flush(core: &mut Core, origin: Origin) {
     let Some(mut core) = core.first() else { return };
     if !core.cluster.enabled {
         if !core.node().search.catalog.is_empty() {
             apply(&mut core, Update::clearing());
         }
-    } else if !core.obeys() {
+    } else if origin.applies(Check::Consequences) {
         let now_ms = core.clock.monotonic_us() / 1000;
         let search = &mut core.node_mut().search;
         search.flush = Some((search.catalog.latest_ms(), now_ms));
@@ -364,7 +365,7 @@ fn slot_view(core: &Core, owner: Option<CoreId>) -> SlotView {
 
 /// Why the gate would refuse a write now. The deletions of FT.DROPINDEX come long after it, and on other shards without it.
 pub fn write_refusal(core: &Core) -> Option<SearchError> {
-    rules::script_write_refusal(core, false).map(|error| SearchError(error.text().into_owned()))
+    rules::script_write_refusal(core, Origin::Client, false).map(|error| SearchError(error.text().into_owned()))
 }
 
 fn delete(core: &mut Core, key: &[u8], client: ClientRef) {

@@ -15,6 +15,7 @@ use super::client::{Caller, Client};
 use super::core::Core;
 use super::file_waits::FileChanges;
 use super::journal::JournalReader;
+use super::origin::Check;
 use super::spanning_units;
 use super::spec::Flags;
 use crate::base::client_ref::ClientRef;
@@ -274,7 +275,7 @@ impl Core {
     #[inline(never)]
     fn stamp_writer(&mut self, client: ClientRef) {
         self.stamps.last_writer = Some(client.id);
-        if self.obeys() || self.replication.role.is_replica() {
+        if !self.running.origin.applies(Check::ReplicaWait) || self.hides_data() || self.replication.role.is_replica() {
             return;
         }
         let Stamps { board, open, .. } = &mut self.stamps;
@@ -298,7 +299,10 @@ impl Core {
     /// Notes that a script has run a write command. Like one that the client sends itself, that ends a loss of its writes
     /// even if nothing was recorded.
     pub(super) fn note_writing_script(&mut self, caller: &Caller) {
-        if caller.stamp == Stamp::UNKNOWN && !self.obeys() && !self.replication.role.is_replica() {
+        if caller.stamp == Stamp::UNKNOWN
+            && caller.origin.applies(Check::ReplicaWait)
+            && !self.replication.role.is_replica()
+        {
             self.give_stamp(caller.client, Stamp::NONE);
         }
     }

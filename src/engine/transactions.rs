@@ -422,7 +422,7 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     }
     exec.caller.is_slot_open = false;
     Reply::new(output, exec.caller.resp).array(exec.queue.len());
-    if exec.may_be_undone && attempt::lacks_keys(core) {
+    if exec.may_be_undone && attempt::lacks_keys(core, exec.caller.origin) {
         attempt::begin(core, exec.caller.tracks);
     }
     run_queue(core, exec, output, true)

@@ -9,14 +9,15 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::RECORDED_KEYS_MAX;
+use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::{Disposal, Key};
 use crate::resp::Args;
 
 /// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]: removes the keys of a slot from all databases, with a `del` event for each.
 pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let is_replayed = cx.core.obeys();
-    if !is_replayed {
+    let checks_slot = cx.caller.origin.applies(Check::SlotOwnership);
+    if checks_slot {
         needs_cluster(cx)?;
     }
     if args.len() > 4 {
@@ -30,7 +31,7 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::Syntax),
     };
     // The source would hand over a slot that lacks keys.
-    if !is_replayed && cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
+    if checks_slot && cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
         return Err(CommandError::formatted(format!("ERR the slot {slot} is being migrated to this node")));
     }
     let (disposal, command) = if in_background { (Disposal::Background, "UNLINK") } else { (Disposal::Now, "DEL") };

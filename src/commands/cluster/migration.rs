@@ -29,6 +29,7 @@ use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
 use crate::engine::node::FirstCore;
+use crate::engine::origin::{Check, Origin};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
 use crate::engine::table::table;
 use crate::persistence::aof::format;
@@ -294,7 +295,7 @@ pub fn event(core: &mut FirstCore<'_>, job: &HexId, event: Event) {
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     if cx.core.keys_owner() == CoreId::FIRST
-        && cx.core.obeys()
+        && (matches!(cx.caller.origin, Origin::Primary | Origin::File) || cx.core.hides_data())
         && cx.core.cluster.enabled
         && let Some(core) = &mut cx.core.first()
     {
@@ -452,6 +453,8 @@ pub fn finish_refusal(core: &FirstCore<'_>, args: &Args<'_>) -> CommandError {
 /// Passes judgement on what the other end of a migration sends: words of the dialogue, and from a source, commands that write to the
 /// slots that are on their way here.
 pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    // The core that runs a command checks for a load (`gate::late`).
+    const { assert!(Origin::Migration.enters_with(&[Check::Rights, Check::ReadOnly, Check::Loading, Check::MaxMemory])) };
     let command = match gate::find_recorded(args) {
         Ok(command) => command,
         Err(refusal) => return refusal,

@@ -48,7 +48,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
         flush_own_slots(cx.core, db, disposal);
         if db.is_none_or(|db| db == 0) {
             // The port of core 0 speaks for the shard.
-            search::note_flush(cx.core);
+            search::note_flush(cx.core, cx.caller.origin);
         }
         cx.core.effects.extend(db.is_none().then_some(Effect::FlushSnapshot { client, is_partial: true }));
         return Ok(Part::done());
@@ -56,7 +56,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     record_flush(cx, args, db);
     if cx.core.keys_owner() == CoreId::FIRST {
         if db.is_none_or(|db| db == 0) {
-            search::note_flush(cx.core);
+            search::note_flush(cx.core, cx.caller.origin);
         }
         tell_node(cx.core, client, db);
     }

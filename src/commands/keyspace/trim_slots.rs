@@ -8,6 +8,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::tell_removals;
+use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::keyspace::Disposal;
 use crate::persistence::aof::format::values::UNLINK_MOVED;
@@ -37,7 +38,7 @@ fn parse(args: &Args<'_>) -> Result<SlotSet, CommandError> {
 /// it stands in this core's file and every server understands it.
 fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let (slots, core) = (parse(args)?, &mut *cx.core);
-    if !core.obeys() {
+    if cx.caller.origin.applies(Check::SlotOwnership) {
         if !core.cluster.enabled {
             return Err(CommandError::ClusterDisabled);
         }

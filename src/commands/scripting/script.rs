@@ -7,6 +7,7 @@ use crate::commands::answer_ok;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::scripting::cache;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
@@ -14,7 +15,7 @@ use crate::script::Digest;
 
 /// SCRIPT LOAD script: every core learns it.
 fn load_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let announces = cx.caller.client.core == cx.core.id && !cx.core.obeys();
+    let announces = cx.caller.client.core == cx.core.id && cx.caller.origin.applies(Check::Consequences);
     cache::load(cx.core, &args[2], announces).map(Part::new)
 }
 

@@ -7,6 +7,7 @@ use crate::acl::KeyUse;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::search::is_json_path;
@@ -69,7 +70,7 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let name = listed.name.to_vec();
     let subject = call.subject(cx, listed.id);
     // Where the command has run before, the deletions were recorded by themselves.
-    if deletes && !call.attempt.has_deleted && !cx.core.obeys() {
+    if deletes && !call.attempt.has_deleted && cx.caller.origin.applies(Check::Consequences) {
         call.check_rights(cx, &name, KeyUse { reads: false, writes: true })?;
         call.run(cx, Job::delete(subject), None)?;
     }

@@ -14,6 +14,7 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::accounts::{self, UserId};
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::search::{self, Attempt, Errand};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::engine::table::table;
@@ -53,7 +54,9 @@ impl<'a> SearchCall<'a> {
             let request = Request::new(command, self.args, 0, &cx.core.config);
             accounts.get(self.user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
         };
-        cx.core.obeys() || accounts.trusts(self.user) || table().find_recorded(&self.args[0], None).is_some_and(allows)
+        !cx.caller.origin.applies(Check::Rights)
+            || accounts.trusts(self.user)
+            || table().find_recorded(&self.args[0], None).is_some_and(allows)
     }
 
     /// Fails unless there is an index or alias with this name, and [`SearchCall::may_use`] allows it.
@@ -121,7 +124,7 @@ fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         let rights = &accounts.get(cx.caller.user).rights;
         rights.allows_prefixes(&request, &[Box::default()], KeyUse { reads: true, writes: true })
     };
-    let is_trusted = cx.core.obeys() || accounts.trusts(cx.caller.user);
+    let is_trusted = !cx.caller.origin.applies(Check::Rights) || accounts.trusts(cx.caller.user);
     if is_trusted || table().find_by_own_name(b"ft._define").is_some_and(allows) { Ok(()) } else { Err(DENIED) }
 }
 

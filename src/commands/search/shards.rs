@@ -9,6 +9,7 @@ use crate::base::immutable::Immutable;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
@@ -102,7 +103,8 @@ pub fn define(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let update = cx.core.node().search.catalog.decode_news(&args[1])?;
     apply_and_record(cx, update);
     let own = &cx.core.node().search;
-    let is_wanted = !cx.core.obeys() && senders_digest != Some(&own.catalog.full_digest().to_le_bytes());
+    let is_wanted = cx.caller.origin.applies(Check::Consequences)
+        && senders_digest != Some(&own.catalog.full_digest().to_le_bytes());
     let catalog =
         is_wanted.then(|| own.catalog.encode()).filter(|catalog| *catalog != args[1] || senders_digest.is_some());
     let reply = reply_to_exchange(own.flushed_until_ms(cx.core.clock.monotonic_us() / 1000), catalog.as_deref());

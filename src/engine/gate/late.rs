@@ -45,7 +45,7 @@ type Refusal = fn(&Core, Asked<'_>, &Caller) -> Option<CommandError>;
 
 fn judge_call_by(core: &Core, call: &Call<'_>, refusal: Refusal) -> Result<bool, CommandError> {
     let (spec, asked) = (call.command.spec(), asked_by(call));
-    if call.caller.is_import {
+    if call.caller.origin.is_migration() {
         // It has run on another node already. No client and no script sees its slot yet.
         let of_role = core.replication.role.is_replica().then_some(CommandError::ReadOnly);
         return of_role.or_else(|| rules::data_refusal(core, asked)).map_or(Ok(false), Err);

@@ -24,6 +24,7 @@ use super::fieldsets;
 use super::flush;
 use super::keys::for_each_key;
 use super::memory_limit;
+use super::origin::{Check, Origin};
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::{CommandId, table};
@@ -208,7 +209,20 @@ fn is_watch(spec: &CommandSpec) -> bool {
     spec.group == Group::Transactions && spec.name == "watch"
 }
 
+/// The checks that [`judge`] and the fast path make. Outside of a transaction, `execute` checks `maxmemory`.
+const CHECKS: [Check; 8] = [
+    Check::Authentication,
+    Check::Rights,
+    Check::SlotOwnership,
+    Check::ReadOnly,
+    Check::Loading,
+    Check::Health,
+    Check::Pauses,
+    Check::MaxMemory,
+];
+
 fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    const { assert!(Origin::Client.enters_with(&CHECKS)) };
     if core.clients[index as usize].is_replica && !may_replica_send(args) {
         return end_replica(core, index, args);
     }
@@ -495,7 +509,7 @@ pub(super) fn place(
 #[inline]
 fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, CommandError> {
     let bound = |slot| match core.cluster.serving(slot) {
-        Serving::Nobody if !routing::is_replayed_script(core) => Err(CommandError::ClusterDownUnbound),
+        Serving::Nobody if !routing::skips_ownership(core) => Err(CommandError::ClusterDownUnbound),
         _ => Ok(slot),
     };
     if let Keys::At(at, _) = spec.keys {

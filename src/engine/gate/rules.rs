@@ -8,6 +8,7 @@ use crate::cluster::view::GroupRole;
 use crate::engine::client::RoutingOptions;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
+use crate::engine::origin::{Check, Origin};
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::table;
 use crate::engine::transactions::Queued;
@@ -213,10 +214,10 @@ pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
 
 /// Why a script must not begin to write. Redis checks the role first here. A script that `follows_writes` of its
 /// transaction is refused only for the role: any other refusal would leave half of the transaction.
-pub fn script_write_refusal(core: &Core, follows_writes: bool) -> Option<CommandError> {
+pub fn script_write_refusal(core: &Core, origin: Origin, follows_writes: bool) -> Option<CommandError> {
     match () {
-        () if is_read_only(core) => Some(CommandError::ReadOnly),
-        () if follows_writes => None,
+        () if is_read_only(core) && origin.applies(Check::ReadOnly) => Some(CommandError::ReadOnly),
+        () if follows_writes || !origin.applies(Check::Health) => None,
         () if is_fenced(core) => Some(FENCED_WRITE),
         () => core.disk.refusal.as_ref().map(disk_error).or(lacks_replicas(core).then_some(CommandError::NoReplicas)),
     }

@@ -131,7 +131,7 @@ pub fn charge_reply(
     output: &ReplyBuffer,
     reply_bytes: usize,
 ) -> Result<(), CommandError> {
-    if reply_bytes < CHARGED_REPLY_BYTES_MIN || !call.caller.wants_reply || core.running.in_script {
+    if reply_bytes < CHARGED_REPLY_BYTES_MIN || !call.caller.wants_reply || call.caller.origin.is_script() {
         return Ok(());
     }
     if !keeps_reply(core, &call.caller, reply_bytes) {
@@ -167,6 +167,6 @@ fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
 /// What `maxmemory-clients` allows one reply of this caller.
 #[inline]
 fn client_bytes_max(core: &Core, caller: &Caller) -> usize {
-    let is_limited = || caller.wants_reply && !caller.no_evict && !core.running.in_script;
+    let is_limited = || caller.wants_reply && !caller.no_evict && !caller.origin.is_script();
     clients_limit_bytes(&core.config).filter(|_| is_limited()).map_or(usize::MAX, |bytes| bytes as usize)
 }

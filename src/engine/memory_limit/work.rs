@@ -316,7 +316,6 @@ pub fn pipeline_limit_bytes(core: &Core) -> usize {
 pub fn lua_limit_bytes(core: &Core) -> usize {
     let spare_bytes = core.memory.system_bytes.saturating_sub(core.config.maxmemory.bytes) / 2;
     match core.config.maxmemory_work {
-        _ if core.obeys() => usize::MAX,
         Some(BytesOrPercent::Bytes(_)) => hard_limit_bytes(core),
         Some(BytesOrPercent::Percent(_)) | None => hard_limit_bytes(core).max(spare_bytes as usize),
     }

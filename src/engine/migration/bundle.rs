@@ -66,7 +66,7 @@ pub const ROW: CommandSpec = CommandSpec {
 
 /// Whether a call is a bundle. All else that a source writes names its keys.
 pub fn is_bundle(call: &Call<'_>) -> bool {
-    call.caller.is_import && matches!(call.command.spec().keys, Keys::SlotNumber(_))
+    call.caller.origin.is_migration() && matches!(call.command.spec().keys, Keys::SlotNumber(_))
 }
 
 /// Runs the commands of a bundle, up to the first one that is refused. The import fails then, which drops their keys.

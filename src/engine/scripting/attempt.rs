@@ -20,6 +20,7 @@ use crate::engine::attention;
 use crate::engine::core::{Core, Effect};
 use crate::engine::journal::Savepoint;
 use crate::engine::loans;
+use crate::engine::origin::{Check, Origin};
 use crate::engine::spec::footprint::Links;
 use crate::engine::spec::{CommandSpec, Flags, Group, Run};
 use crate::engine::stats::StatsBackup;
@@ -129,8 +130,8 @@ pub(super) fn is_large(core: &Core) -> bool {
 }
 
 /// Whether a script without a proof needs an attempt here, because this core lacks keys.
-pub fn lacks_keys(core: &Core) -> bool {
-    core.are_slots_spread() && !core.has_all_keys() && !core.obeys()
+pub fn lacks_keys(core: &Core, origin: Origin) -> bool {
+    core.are_slots_spread() && !core.has_all_keys() && origin.applies(Check::ScriptReach)
 }
 
 /// Begins an attempt between two units of the journal. `tracks` says that its client caches what it reads.

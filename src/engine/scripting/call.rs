@@ -4,6 +4,7 @@ use super::attempt;
 use super::detour::{self, Detour};
 use super::run::Order;
 use crate::engine::flush;
+use crate::engine::origin::{Check, Origin};
 
 use crate::base::slot::Slot;
 use crate::engine::accounts::log::Place as LogPlace;
@@ -75,6 +76,8 @@ pub(super) struct Run {
     account: Option<AccountRef>,
     /// Its client while it stands still, and the client of a transaction that it is part of while it runs.
     other_guest: Option<Box<Client>>,
+    /// Likewise the origin of its commands, or that of the script itself.
+    other_origin: Origin,
     used_slots: UsedSlots,
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
@@ -123,21 +126,24 @@ impl Run {
         let core = &mut *cx.core;
         let is_in_transaction = cx.caller.must_not_wait;
         let lacks_memory = if is_in_transaction { cx.caller.lacks_memory } else { memory_limit::lacks_memory(core) };
-        judge(core, order, lacks_memory && !is_in_transaction)?;
+        let origin = cx.caller.origin.of_script();
+        judge(core, origin, order, lacks_memory && !is_in_transaction)?;
         let flags = order.flags;
         let has = |flag| flags.is_some_and(|flags: FunctionFlags| flags.has(flag));
-        let caller = Caller { must_not_wait: true, wants_reply: false, is_slot_open: false, ..cx.caller };
+        let caller = Caller { origin, must_not_wait: true, wants_reply: false, is_slot_open: false, ..cx.caller };
         let client = script_client(&caller, core);
+        let has_rules = origin.applies(Check::Rights) && !core.accounts.trusts(caller.user);
         Ok(Run {
             caller,
-            account: (!core.accounts.trusts(caller.user)).then(|| core.accounts.get(caller.user).clone()),
+            account: has_rules.then(|| core.accounts.get(caller.user).clone()),
             other_guest: Some(client),
+            other_origin: origin,
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
             unit: match () {
                 () if core.scripting.follows_writes => Unit::AfterWrites,
-                () if is_in_transaction || core.obeys() => Unit::BeforeWrites,
+                () if is_in_transaction => Unit::BeforeWrites,
                 () => Unit::Own,
             },
             is_demoted: false,
@@ -145,7 +151,7 @@ impl Run {
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             impact: Impact::None,
             lacks_memory,
-            may_wait: core.facts.cores_count > 1 && core.scripting.may_park && !core.obeys(),
+            may_wait: core.facts.cores_count > 1 && core.scripting.may_park && origin.applies(Check::ScriptReach),
             attempt_slot,
             needs_loan: false,
         })
@@ -153,13 +159,13 @@ impl Run {
 
     /// The script is about to go on: its client is in place of the caller's.
     pub fn enter(&mut self, core: &mut Core) {
-        core.running.in_script = true;
+        std::mem::swap(&mut core.running.origin, &mut self.other_origin);
         std::mem::swap(&mut core.running.guest, &mut self.other_guest);
     }
 
     /// The script stands still, or is done.
     pub fn leave(&mut self, core: &mut Core) {
-        core.running.in_script = false;
+        std::mem::swap(&mut core.running.origin, &mut self.other_origin);
         core.scripting.published.clear();
         std::mem::swap(&mut core.running.guest, &mut self.other_guest);
     }
@@ -313,6 +319,10 @@ impl Run {
 
     /// The checks of Redis's `scriptCall`, in its order. Returns the slot of the command's keys.
     fn admit(&mut self, core: &mut Core, command: CommandId, args: &Args<'_>) -> Result<Option<Slot>, Halt> {
+        const CHECKS: [Check; 5] =
+            [Check::Rights, Check::SlotOwnership, Check::ReadOnly, Check::Health, Check::MaxMemory];
+        const { assert!(Origin::ClientScript.enters_with(&CHECKS)) };
+        let origin = self.caller.origin;
         let spec = command.spec();
         let refused = |text: String| Err(Halt::Refused(text));
         if !spec.arity.accepts(args.len()) || matches!(spec.run, Where::Container) {
@@ -321,12 +331,12 @@ impl Run {
         if (spec.flags.has(Flags::NOSCRIPT) && !core.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
-        if rules::is_stale(core) && !core.obeys() && !spec.flags.has(Flags::STALE) {
+        if rules::is_stale(core) && origin.applies(Check::Health) && !spec.flags.has(Flags::STALE) {
             return refused("Can not execute the command on a stale replica".to_owned());
         }
         self.judge_rights(core, command, args).map_err(Halt::Refused)?;
         self.judge_write(core, spec).map_err(Halt::Refused)?;
-        let is_full = self.lacks_memory && !self.allows_oom && !self.has_written() && !core.obeys();
+        let is_full = self.lacks_memory && !self.allows_oom && !self.has_written() && origin.applies(Check::MaxMemory);
         if is_full && spec.flags.has(Flags::DENYOOM) {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
@@ -387,10 +397,10 @@ impl Run {
         if self.is_demoted && may_write {
             return Err(format!("-{}", CommandError::ReadOnly.text()));
         }
-        if !spec.flags.has(Flags::WRITE) || self.has_written() || core.obeys() {
+        if !spec.flags.has(Flags::WRITE) || self.has_written() {
             return Ok(());
         }
-        let refusal = rules::script_write_refusal(core, self.unit == Unit::AfterWrites);
+        let refusal = rules::script_write_refusal(core, self.caller.origin, self.unit == Unit::AfterWrites);
         refusal.map_or(Ok(()), |error| Err(format!("-{}", error.text())))
     }
 
@@ -417,7 +427,10 @@ impl Run {
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
         let placed = gate::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
-            if placed.is_slot_open && !core.obeys() && !self.lacks_keys(core, spec, &placed) {
+            if placed.is_slot_open
+                && self.caller.origin.applies(Check::SlotOwnership)
+                && !self.lacks_keys(core, spec, &placed)
+            {
                 routing::judge_call(core, &Caller { db: client.db, ..self.caller }, placed.slot, spec, args)?;
             }
             Ok(placed)
@@ -492,9 +505,9 @@ const ELSEWHERE: &str = "This Redis command is not allowed from script: it conce
 
 /// What the script says of itself against how the node stands: as if the script were a command with these flags
 /// (Redis's `scriptFlagsToCmdFlags`).
-fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
+fn judge(core: &Core, origin: Origin, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
-    let is_stale = rules::is_stale(core) && !core.obeys();
+    let is_stale = rules::is_stale(core) && origin.applies(Check::Health);
     let Some(flags) = order.flags else { return if is_stale { Err(rules::STALE) } else { Ok(()) } };
     if flags.has(FunctionFlags::NO_CLUSTER) && core.cluster.enabled {
         return text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
@@ -503,7 +516,7 @@ fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), Comma
         return Err(rules::STALE);
     }
     if !flags.has(FunctionFlags::NO_WRITES) {
-        let refusal = rules::script_write_refusal(core, core.scripting.follows_writes).filter(|_| !core.obeys());
+        let refusal = rules::script_write_refusal(core, origin, core.scripting.follows_writes);
         // Redis names the misuse of a read-only command before missing replicas, and after all other reasons.
         if order.reads_only && matches!(refusal, None | Some(CommandError::NoReplicas)) {
             return text("ERR Can not execute a script with write flag using *_ro command.");

@@ -14,6 +14,7 @@ use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::{execute, memory_limit};
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 use crate::script::{Demand, Digest, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
@@ -57,7 +58,8 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     // From the first tick on: a new machine is built before it begins its first job.
     let mut begun_us = None;
     let mut is_late = || now_us().saturating_sub(*begun_us.get_or_insert_with(now_us)) > limit_us;
-    let obeys = core.obeys();
+    // The libraries of a snapshot are compiled outside of any command.
+    let has_limit = core.running.origin.applies(Check::WorkLimits) && !core.hides_data();
     let mut supply = Supply::Start(Box::new(job));
     let outcome = loop {
         supply = match machine.engine.resume(supply) {
@@ -66,7 +68,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
                 log(level, &line);
                 Supply::GoOn
             }
-            Demand::Tick { .. } if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
+            Demand::Tick { .. } if has_limit && is_late() => Supply::Kill(timeout.to_vec()),
             Demand::Tick { .. } | Demand::ReplyBudget => Supply::GoOn,
             Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
         };
@@ -221,7 +223,8 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     // A habit must fade while all slots are on one core too, because it keeps them there.
     let profile = || cx.core.scripting.profile_by_name(order.name, order.is_function);
     let has_habit = || cx.core.facts.cores_count > 1 && profile().is_some_and(|profile| profile.habit.needs_all_keys);
-    let unproven = match (cx.core.are_slots_spread() || cx.core.has_all_keys() && has_habit()) && !cx.core.obeys() {
+    let may_lack_keys = cx.core.are_slots_spread() || cx.core.has_all_keys() && has_habit();
+    let unproven = match may_lack_keys && cx.caller.origin.applies(Check::ScriptReach) {
         true => unproven_slot(cx, args, &order)?,
         false => None,
     };
@@ -231,7 +234,8 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     let Order { job, name, is_function, .. } = order;
     let core = &mut *cx.core;
     let mut script = Script { machine: take_machine(core)?, run, detour: None };
-    let is_own_attempt = unproven.is_some() && attempt::lacks_keys(core) && !core.scripting.attempt.is_on();
+    let is_own_attempt =
+        unproven.is_some() && attempt::lacks_keys(core, cx.caller.origin) && !core.scripting.attempt.is_on();
     if is_own_attempt {
         attempt::begin(core, cx.caller.tracks);
     }

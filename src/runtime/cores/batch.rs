@@ -26,7 +26,7 @@ pub struct ReplyTarget {
 
 /// How a request has come into its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum Admission {
     /// It has taken the gate's fast path.
     FastPath,
     Gate,
@@ -42,7 +42,7 @@ pub struct Position {
     pub place: u32,
     /// Which of these parts it is, from 0. Otherwise 0.
     pub step: u32,
-    pub origin: Origin,
+    pub admission: Admission,
 }
 
 struct RequestHead {

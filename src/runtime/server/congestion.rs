@@ -37,7 +37,7 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
         Work::Call { call, .. } if call.command.spec().run.is_for_owner() && !call.caller.must_not_wait => {
             memory_limit::is_large_call(core, &call.as_call(), free_bytes)
         }
-        Work::Exec { exec, .. } if !exec.caller.is_import => {
+        Work::Exec { exec, .. } if !exec.caller.origin.is_migration() => {
             memory_limit::may_exceed(core, exec.caller.db, work.commands(), free_bytes)
         }
         Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,

@@ -21,12 +21,13 @@ use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
 use crate::engine::gate::{self, Awaited, Place, Verdict, span};
 use crate::engine::keys::likely_key;
+use crate::engine::origin::Origin;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::{fieldsets, monitor, split, time};
 use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
-use crate::runtime::cores::batch::{Origin, ReplyTarget};
+use crate::runtime::cores::batch::{Admission, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
@@ -95,7 +96,7 @@ impl CoreServer {
                         core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
                     } else {
                         core.stats.requests_forwarded += u64::from(owner != core.id);
-                        mesh.forward(owner, call, connection.pending.reserve(true), Origin::FastPath)
+                        mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath)
                     };
                     if has_more_to_do {
                         self.after_own_request(run, &call.caller, false);
@@ -132,7 +133,7 @@ impl CoreServer {
         if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
             && !self.core.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
-            && (caller.client.core == self.core.id || !caller.is_import)
+            && (caller.client.core == self.core.id || !caller.origin.is_migration())
         {
             self.waiting().begin(caller.client, until);
         }
@@ -209,7 +210,7 @@ impl CoreServer {
                     wants_reply,
                     is_slot_open,
                     needs_all_keys,
-                    is_import,
+                    origin: if is_import { Origin::Migration } else { Origin::Client },
                     must_not_wait: is_import,
                     stamp,
                     ..caller
@@ -361,7 +362,7 @@ impl CoreServer {
                 // Only a piece of a transaction finds a unit open.
                 let follows_writes = self.core.journal.has_open_unit();
                 (self.core.scripting.may_park, self.core.scripting.follows_writes) =
-                    (!call.caller.is_import, follows_writes);
+                    (!call.caller.origin.is_migration(), follows_writes);
                 execute::run(&mut self.core, call, &mut reply);
                 (self.core.scripting.may_park, self.core.scripting.follows_writes) = (false, false);
                 if self.core.scripting.attempt.take_undone() {
@@ -403,7 +404,7 @@ fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
 fn forward(core: &mut Core, mesh: &mut Mesh<Message>, to: CoreId, call: &Call<'_>, sequence: u32) {
     core.stats.requests_forwarded += u64::from(to != core.id);
     if core.monitors.is_empty() && mesh.can_forward(to) {
-        mesh.forward(to, call, sequence, Origin::Gate);
+        mesh.forward(to, call, sequence, Admission::Gate);
     } else {
         let peer = Some(Box::new(core.clients[call.caller.client.index as usize].peer.clone()));
         mesh.send(to, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));

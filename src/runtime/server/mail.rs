@@ -23,7 +23,7 @@ use crate::engine::spanning_units;
 use crate::engine::spec::Flags;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
-use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
+use crate::runtime::cores::batch::{Admission, ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::cores::mesh::{Due, Envelope, Letter, Mail};
 use crate::runtime::cores::order::Ticket;
@@ -275,10 +275,11 @@ impl CoreServer {
             let (call, position) = batch.get(index);
             let target = ReplyTarget { client: call.caller.client, sequence: position.sequence };
             let timestamp = Timestamp { ns: stamp + u64::from(position.place), step: position.step };
-            let part_of = if let Origin::Split(part_of) = position.origin { Some(part_of) } else { None };
+            let part_of = if let Admission::Split(part_of) = position.admission { Some(part_of) } else { None };
             self.enter(timestamp, part_of);
             if is_clear
-                && (position.origin == Origin::FastPath || part_of.is_some() && !self.listeners.contains(target.client))
+                && (position.admission == Admission::FastPath
+                    || part_of.is_some() && !self.listeners.contains(target.client))
             {
                 let core = &mut self.core;
                 let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, &call, out));

@@ -6,7 +6,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::split::{self, Join};
-use crate::runtime::cores::batch::{Origin, Position};
+use crate::runtime::cores::batch::{Admission, Position};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::net::connection::Connection;
 
@@ -14,8 +14,12 @@ use crate::runtime::net::connection::Connection;
 pub fn send_parts(core: &mut Core, mesh: &mut Mesh<Message>, connection: &mut Connection, call: &Call<'_>, join: Join) {
     let (pending, index) = (&mut connection.pending, call.caller.client.index);
     let (whole, place) = (pending.reserve_split(join, call.caller.wants_reply), mesh.order.next_place());
-    let mut position =
-        |step, part_of| Position { sequence: pending.reserve_part(whole), place, step, origin: Origin::Split(part_of) };
+    let mut position = |step, part_of| Position {
+        sequence: pending.reserve_part(whole),
+        place,
+        step,
+        admission: Admission::Split(part_of),
+    };
     // The memory was checked for the whole request.
     let caller = Caller { must_not_wait: true, ..call.caller };
     core.stats.requests_split += 1;

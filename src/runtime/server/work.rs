@@ -99,7 +99,7 @@ impl Work {
 
     /// Whether this is a write of another node to a slot that is moving here.
     pub fn is_import(&self) -> bool {
-        self.caller().is_import
+        self.caller().origin.is_migration()
     }
 
     /// Whether the work uses keys of these slots, or depends on watches of such keys.

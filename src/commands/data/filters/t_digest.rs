@@ -8,6 +8,7 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Keys, Run};
 use crate::keyspace::modules::t_digest::{COMPRESSION_MAX, Distribution, TDigest};
 use crate::resp::Args;
@@ -31,9 +32,14 @@ fn numbers(args: &Args<'_>, parse: fn(&[u8]) -> Result<f64, CommandError>) -> Re
 fn compression_at(cx: &DataContext<'_>, args: &Args<'_>, index: usize) -> Result<u32, CommandError> {
     match integer_at(args, index, "ERR T-Digest: error parsing compression parameter")? {
         ..=0 => Err(error("ERR T-Digest: compression parameter needs to be a positive integer")),
-        given => u32::try_from(given).ok().filter(|given| *given <= COMPRESSION_MAX || cx.obeys()).ok_or_else(|| {
-            CommandError::formatted(format!("ERR T-Digest: compression parameter must be at most {COMPRESSION_MAX}"))
-        }),
+        given => u32::try_from(given)
+            .ok()
+            .filter(|given| *given <= COMPRESSION_MAX || !cx.applies(Check::SizeLimits))
+            .ok_or_else(|| {
+                CommandError::formatted(format!(
+                    "ERR T-Digest: compression parameter must be at most {COMPRESSION_MAX}"
+                ))
+            }),
     }
 }
 

@@ -103,7 +103,7 @@ impl Options {
     }
 
     /// The words by which the journal tells of a trimming with `~`, which depends on how the stream lies in nodes: exactly as
-    /// far as it went. LIMIT stays where it is, as in Redis, and is overlooked by who obeys.
+    /// far as it went. LIMIT stays where it is, as in Redis, and a replica or a load ignores it.
     pub(super) fn exact_words(&self, log: &Log) -> Option<ExactWords> {
         let threshold = match self.trim.filter(|trim| trim.whole_nodes)?.to {
             Threshold::Length(_) => log.len().to_string().into_bytes(),

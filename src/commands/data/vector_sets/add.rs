@@ -6,6 +6,7 @@ use super::{
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
+use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::vector_set::{
     DIMENSIONS_MAX, LINKS_COUNT_MAX, PROJECTION_ENTRIES_MAX, Quantization, Shape, VectorSet,
@@ -29,7 +30,7 @@ pub fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let addition = Addition::parse(args)?;
     let db = cx.db();
     let key = cx.key(&args[1]);
-    let is_replayed = cx.obeys();
+    let has_limit = cx.applies(Check::SizeLimits);
     let (keyspace, mut room) = cx.keyspace_with_room();
     let mut entry = keyspace.write(db, key);
     let is_new = if let Some(set) = entry.collection_mut::<VectorSet>()? {
@@ -40,7 +41,7 @@ pub fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     } else {
         let input_dimensions = addition.is_reduced.then_some(addition.numbers.len());
         let entries_count = input_dimensions.unwrap_or(0) * addition.shape.dimensions;
-        if entries_count > PROJECTION_ENTRIES_MAX && !is_replayed {
+        if entries_count > PROJECTION_ENTRIES_MAX && has_limit {
             return Err(error("ERR the dimensions before and after REDUCE may have a product of at most 16777216"));
         }
         if addition.is_reduced && !room.has(entries_count * size_of::<f32>()) {

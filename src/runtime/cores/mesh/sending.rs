@@ -9,7 +9,7 @@ use crate::base::timestamp::Timestamp;
 use crate::engine::execute::Call;
 use crate::engine::stamps::ClientStamp;
 use crate::resp::ReplyBuffer;
-use crate::runtime::cores::batch::{Origin, Position, ReplyTarget, RequestBatch};
+use crate::runtime::cores::batch::{Admission, Position, ReplyTarget, RequestBatch};
 
 impl<M: Mail> Mesh<M> {
     /// The envelope that collects what goes to `core`.
@@ -40,8 +40,8 @@ impl<M: Mail> Mesh<M> {
 
     /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
     #[inline]
-    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, origin: Origin) -> bool {
-        let position = Position { sequence, place: self.order.next_place(), step: 0, origin };
+    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, admission: Admission) -> bool {
+        let position = Position { sequence, place: self.order.next_place(), step: 0, admission };
         let bytes = self.requests_for(core).push(call, position);
         self.count(core, bytes)
     }

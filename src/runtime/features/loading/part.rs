@@ -12,6 +12,7 @@ use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
+use crate::engine::origin::Origin;
 use crate::engine::scheduler::TimeSlice;
 use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
@@ -325,5 +326,5 @@ enum Fate {
 
 /// Who runs the commands of a file.
 fn nobody(db: u16) -> Caller {
-    Caller { local: true, ..Caller::of_node(ClientRef::default(), db) }
+    Caller { local: true, ..Caller::of_node(Origin::File, ClientRef::default(), db) }
 }

@@ -20,6 +20,7 @@ use crate::engine::emptied_documents;
 use crate::engine::execute::{self, Call};
 use crate::engine::journal::JournalReader;
 use crate::engine::monitor;
+use crate::engine::origin::Origin;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
@@ -48,7 +49,7 @@ pub struct ApplyBatch {
     pub(super) client: ClientRef,
     /// Its address, if there are monitors.
     pub(super) peer: Option<Box<Endpoint>>,
-    pub(super) origin: Origin,
+    pub(super) origin: StreamGeneration,
     pub(super) ticket: Ticket,
 }
 
@@ -73,7 +74,7 @@ pub(super) struct SpanningUnit {
 
 /// The stream that a command belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct StreamGeneration {
     /// The term of replication in which the stream began.
     pub term: u64,
     /// How many streams had failed before it.
@@ -128,7 +129,7 @@ pub(super) struct Applier {
     own: VecDeque<ApplyBatch>,
     early_count: usize,
     /// The last stream of which a command has failed on this core.
-    failed: Option<Origin>,
+    failed: Option<StreamGeneration>,
     /// When the log last said that the disk does not take what is applied.
     without_disk_s: i64,
     /// Buffers that one batch leaves to the next.
@@ -217,7 +218,7 @@ fn run_commands(
             if is_open && !batch.spanning.is_empty() {
                 mark_part(host.core_mut(), &batch.spanning, start, db);
             }
-            let caller = Caller::of_node(batch.client, db);
+            let caller = Caller::of_node(Origin::Primary, batch.client, db);
             let outcome = call(host, &Call { command, caller, slot, args }, batch.peer.as_deref(), scratch);
             if mark == Mark::Last || is_open && outcome.is_err() {
                 is_open = false;
@@ -262,7 +263,8 @@ pub(super) fn call(
     peer: Option<&Endpoint>,
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    host.core_mut().keyspace.expires_nothing = true;
+    const { assert!(Origin::Primary.enters_with(&[])) };
+    let outer = execute::begin_repeated(host.core_mut(), call.caller.origin);
     let is_for_all = matches!(call.command.spec().run, Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. });
     let failed = match is_for_all && !super::stream::has_loan(host) {
         true => {
@@ -285,7 +287,7 @@ pub(super) fn call(
             line
         }
     };
-    host.core_mut().keyspace.expires_nothing = host.core().hides_data();
+    execute::end_repeated(host.core_mut(), outer);
     let is_shown_here = || host.core().id == CoreId::FIRST || peer.is_some() && call.command.spec().run.is_for_owner();
     if !host.core().monitors.is_empty() && is_shown_here() {
         monitor::feed(host.core_mut(), call, peer);

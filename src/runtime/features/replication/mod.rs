@@ -89,7 +89,7 @@ pub enum ReplicationMessage {
     Applied(apply::ApplyBatch),
     /// A command of this stream has failed on the sender, which runs no more of it. `Applied` still follows.
     Failed {
-        origin: apply::Origin,
+        origin: apply::StreamGeneration,
         halt: Box<Halt>,
     },
     Hold(HoldMessage),

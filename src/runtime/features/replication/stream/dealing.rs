@@ -11,6 +11,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::compression;
 use crate::engine::execute::Call;
+use crate::engine::origin::Origin;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::table::table;
@@ -223,7 +224,12 @@ fn run_item(
     if let Some(client) = host.core_mut().own_client(client) {
         client.db = item.db;
     }
-    let call = |command| Call { command, caller: Caller::of_node(client, item.db), slot: item.slot(), args: *args };
+    let call = |command| Call {
+        command,
+        caller: Caller::of_node(Origin::Primary, client, item.db),
+        slot: item.slot(),
+        args: *args,
+    };
     match &item.action {
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
             apply::call(host, &call(*command), None, scratch)?;

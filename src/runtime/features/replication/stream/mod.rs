@@ -24,7 +24,7 @@ use dealing::{deal, hand_on};
 
 use bytes::BytesMut;
 
-use super::apply::{ApplyBatch, Origin, SpanningUnit};
+use super::apply::{ApplyBatch, SpanningUnit, StreamGeneration};
 use super::indexing::{self, Index, Job, Queue};
 use super::lists::Lists;
 use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
@@ -53,7 +53,7 @@ pub(super) struct Dealer {
     routes: Option<Routes>,
     /// The routes while core 0 has borrowed all keys. Only without cluster mode.
     routes_with_loan: Option<Routes>,
-    origin: Origin,
+    origin: StreamGeneration,
     /// The connection over which the stream has come. It may be gone.
     link: ClientRef,
     /// The commands of the next block that cores get in batches, and the first core that gets one: 0 or 1.
@@ -339,7 +339,7 @@ pub(super) fn batch_applied(host: &mut impl FirstHost, batch: ApplyBatch) {
 
 /// A command of this stream has failed on some core. Only the first failure of a stream counts.
 #[cold]
-pub(super) fn fail(host: &mut impl FirstHost, origin: Origin, halt: Halt) {
+pub(super) fn fail(host: &mut impl FirstHost, origin: StreamGeneration, halt: Halt) {
     let current = &mut dealer(host).origin;
     if origin.failures_count != current.failures_count {
         return;

@@ -7,11 +7,12 @@ use std::process::ExitCode;
 
 use nix::unistd::{AccessFlags, eaccess};
 use slotcore::acl::DEFAULT_USER;
-use slotcore::admin;
+use slotcore::admin::{self, ConsoleUse};
 use slotcore::base::version::{COMMIT, IS_DIRTY, REDIS_VERSION, VERSION};
 use slotcore::commands::FAMILIES;
 use slotcore::config::{Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables};
 use slotcore::engine::accounts::check_rule;
+use slotcore::engine::spec::Trait;
 use slotcore::engine::table;
 use slotcore::runtime;
 use slotcore::runtime::process::restart::Invocation;
@@ -76,7 +77,7 @@ fn main() -> ExitCode {
         Some(b"check-rdb") => return check_rdb(&arguments[1..]),
         Some(b"health") => return ExitCode::from(admin::health(&arguments[1..])),
         Some(b"leave") => return ExitCode::from(admin::leave(&arguments[1..])),
-        Some(b"dashboard") => return ExitCode::from(admin::dashboard(&arguments[1..])),
+        Some(b"dashboard") => return ExitCode::from(admin::dashboard(&arguments[1..], console_use_of)),
         Some(b"top") => return ExitCode::from(admin::top(&arguments[1..])),
         Some(b"announce") => return ExitCode::from(admin::announce(&arguments[1..])),
         Some(b"cluster") => {
@@ -139,6 +140,15 @@ fn main() -> ExitCode {
             runtime::process::log::complain(&line);
             runtime::process::exit(1)
         }
+    }
+}
+
+/// What the row of a command tells the dashboard's console, which cannot import the rows.
+fn console_use_of(name: &str) -> ConsoleUse {
+    match FAMILIES.iter().copied().flatten().find(|spec| spec.name == name) {
+        Some(spec) if spec.has(Trait::SetsUpConnection) => ConsoleUse::NeedsConnection,
+        Some(spec) if spec.has(Trait::OnlyReports) => ConsoleUse::OnlyReports,
+        _ => ConsoleUse::ByFlags,
     }
 }
 

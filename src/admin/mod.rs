@@ -146,9 +146,22 @@ pub fn is_tool(name: &[u8]) -> bool {
     grammar::tools().get_subcommands().any(|tool| tool.get_name().as_bytes() == name)
 }
 
+/// What the dashboard's console must know of a command, and COMMAND INFO does not show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ConsoleUse {
+    /// Its flags say everything.
+    #[default]
+    ByFlags,
+    /// It sets up its connection, and each line of the console has its own.
+    NeedsConnection,
+    /// It changes nothing, although it lacks the flag `readonly`.
+    OnlyReports,
+}
+
 /// Runs `slotcore dashboard` with the words that follow it, until a signal ends it. Returns the exit code, as [`run`] does.
-pub fn dashboard(words: &[Vec<u8>]) -> u8 {
-    run_tool(grammar::dashboard(), words, dashboard::run)
+/// `console_use_of` looks up a command's row by its name.
+pub fn dashboard(words: &[Vec<u8>], console_use_of: fn(&str) -> ConsoleUse) -> u8 {
+    run_tool(grammar::dashboard(), words, |given| dashboard::run(given, console_use_of))
 }
 
 /// Runs `slotcore top` with the words that follow it, until the user quits. Returns the exit code, as [`run`] does.
@@ -162,7 +175,11 @@ pub fn leave(words: &[Vec<u8>]) -> u8 {
 }
 
 /// Reads `words` as `grammar` has them, and runs `tool` unless they ask for help. Returns the exit code.
-fn run_tool(grammar: clap::Command, words: &[Vec<u8>], tool: fn(&clap::ArgMatches) -> Result<(), Failure>) -> u8 {
+fn run_tool(
+    grammar: clap::Command,
+    words: &[Vec<u8>],
+    tool: impl FnOnce(&clap::ArgMatches) -> Result<(), Failure>,
+) -> u8 {
     let given = given_or_helped(grammar, words).map_err(Failure::Usage);
     exit_code(given.and_then(|given| given.as_ref().map_or(Ok(()), tool)), &mut Output::new())
 }

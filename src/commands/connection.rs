@@ -14,7 +14,7 @@ use crate::engine::client::{CloseReason, check_name};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::{Args, RespVersion};
 
 /// Works before AUTH and while the node loads, runs a script or has lost its primary; never from a script.
@@ -26,6 +26,7 @@ const CONNECTION: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::AtLeast(1),
     flags: ALWAYS,
+    traits: &[],
     keys: Keys::None,
     group: Group::Connection,
     since: "1.0.0",
@@ -39,6 +40,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "ping",
         flags: Flags::FAST.and(Flags::UNORDERED),
+        traits: &[Trait::AllowedWhileSubscribed, Trait::ChecksHealth, Trait::OnlyReports],
         summary: "Answers PONG, or the message.",
         syntax: "[message]",
         ..CONNECTION
@@ -47,6 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "echo",
         arity: Arity::Exactly(2),
         flags: ANY_TIME.and(Flags::UNORDERED),
+        traits: &[Trait::OnlyReports],
         summary: "Answers the message.",
         syntax: "message",
         run: Run::OnConnection(echo),
@@ -56,6 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "select",
         arity: Arity::Exactly(2),
         flags: ANY_TIME.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
+        traits: &[Trait::SetsUpConnection, Trait::SelectsDatabase],
         summary: "Moves the connection to another database.",
         syntax: "index",
         run: Run::OnConnection(select),
@@ -64,6 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "auth",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::SecretArguments],
         summary: "Proves who the client is.",
         complexity: "O(N) where N is the number of passwords of the user",
         syntax: "[username] password",
@@ -72,6 +77,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "hello",
+        traits: &[Trait::SecretLogin],
         since: "6.0.0",
         summary: "Chooses the protocol version and describes the server.",
         syntax: "[protover [AUTH username password] [SETNAME clientname]]",
@@ -80,6 +86,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "quit",
+        traits: &[Trait::NeverQueued, Trait::ClosesConnection, Trait::AllowedWhileSubscribed],
         summary: "Closes the connection once its replies are sent.",
         run: Run::OnConnection(quit),
         ..CONNECTION
@@ -87,6 +94,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "reset",
         arity: Arity::Exactly(1),
+        traits: &[Trait::NeverQueued, Trait::ResetsConnection, Trait::AllowedWhileSubscribed],
         since: "6.2.0",
         summary: "Puts the connection back into the state of a new one.",
         run: Run::OnConnection(reset),

@@ -6,7 +6,7 @@ use super::data::hashes::limits;
 use crate::engine::context::{Context, DataContext};
 use crate::engine::fieldsets::{self, NO_SUCH_FIELDSET, VALUES_AT};
 use crate::engine::origin::Check;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::keyspace::hash::Hash;
 use crate::resp::Args;
 
@@ -78,6 +78,7 @@ const HIMPORT: CommandSpec = CommandSpec {
     name: "himport",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Hash,
     since: "8.10.0",
@@ -95,6 +96,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "himport|prepare",
         arity: Arity::AtLeast(4),
         flags: USES_FIELDSETS.and(Flags::DENYOOM),
+        traits: &[Trait::PreparesFieldset],
         summary: "Gives a name to a list of hash fields, for this connection.",
         complexity: "O(N log N) for N fields",
         syntax: "fieldset-name field [field ...]",
@@ -116,6 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "himport|discard",
         arity: Arity::Exactly(3),
         flags: USES_FIELDSETS,
+        traits: &[Trait::DiscardsFieldset],
         summary: "Removes a fieldset of this connection.",
         complexity: "O(1)",
         syntax: "fieldset-name",
@@ -126,6 +129,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "himport|discardall",
         arity: Arity::Exactly(2),
         flags: USES_FIELDSETS,
+        traits: &[Trait::DiscardsAllFieldsets],
         summary: "Removes all fieldsets of this connection.",
         complexity: "O(N) for N fieldsets",
         run: Run::OnConnection(discard_all),

@@ -2,7 +2,7 @@
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::Args;
 
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -14,6 +14,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
         .and(Flags::STALE)
         .and(Flags::AT_BARRIER)
         .and(Flags::ANNOUNCED),
+    traits: &[Trait::SetsUpConnection, Trait::Monitors],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

@@ -13,7 +13,7 @@ use crate::engine::origin::Check;
 use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
 use crate::engine::pubsub::{publish, publish_in_shard, update_client, write_confirmation};
 use crate::engine::routing;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::{Args, write_request};
 
 /// Messages change no data and have no place in a file, but replicas are sent all of them. In a cluster they go over the bus, once:
@@ -186,6 +186,7 @@ const LISTENING: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::AtLeast(2),
     flags: Flags::PUBSUB.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
+    traits: &[],
     keys: Keys::None,
     group: Group::PubSub,
     since: "2.0.0",
@@ -212,6 +213,7 @@ const SHARD_CHANNELS: Keys = Keys::Range { first: 1, last: -1, step: 1, access: 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "subscribe",
+        traits: &[Trait::Subscribes],
         summary: "Listens to channels.",
         run: Run::OnEveryCore {
             part: |cx, args| subscribe(cx, args, Kind::Channel),
@@ -232,6 +234,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "psubscribe",
+        traits: &[Trait::Subscribes, Trait::TakesPatterns],
         summary: "Listens to all channels that fit a pattern.",
         syntax: "pattern [pattern ...]",
         run: Run::OnEveryCore {
@@ -253,6 +256,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ssubscribe",
+        traits: &[Trait::Subscribes],
         keys: SHARD_CHANNELS,
         since: "7.0.0",
         summary: "Listens to shard channels.",
@@ -305,6 +309,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "pubsub|channels",
+        traits: &[Trait::OnlyReports],
         summary: "Lists the channels with subscribers.",
         complexity: "O(N) in the number of channels",
         syntax: "[pattern]",
@@ -325,6 +330,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "pubsub|numpat",
         arity: Arity::Exactly(2),
+        traits: &[Trait::OnlyReports],
         summary: "Counts the patterns with subscribers.",
         complexity: "O(1)",
         syntax: "",
@@ -333,6 +339,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "pubsub|numsub",
+        traits: &[Trait::OnlyReports],
         summary: "Counts the subscribers of channels.",
         complexity: "O(N) in the number of channels",
         syntax: "[channel [channel ...]]",
@@ -341,6 +348,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "pubsub|shardchannels",
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Lists the shard channels with subscribers.",
         complexity: "O(N) in the number of shard channels",
@@ -350,6 +358,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "pubsub|shardnumsub",
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Counts the subscribers of shard channels.",
         complexity: "O(N) in the number of shard channels",

@@ -5,7 +5,7 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::loans;
 use crate::engine::memory_limit;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::engine::transactions::{out_of_memory, plan};
 use crate::keyspace::Lookup;
 use crate::resp::Args;
@@ -88,6 +88,7 @@ const TRANSACTION: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::Exactly(1),
     flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::ALLOW_BUSY),
+    traits: &[],
     keys: Keys::None,
     group: Group::Transactions,
     since: "1.2.0",
@@ -101,6 +102,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "multi",
         flags: TRANSACTION.flags.and(Flags::UNORDERED),
+        traits: &[Trait::BeginsTransaction, Trait::NeverQueued],
         summary: "Begins a transaction: what follows is queued.",
         run: Run::OnConnection(multi),
         ..TRANSACTION
@@ -108,6 +110,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "exec",
         flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::SKIP_SLOWLOG),
+        traits: &[Trait::RunsTransaction, Trait::NeverQueued],
         summary: "Runs what was queued.",
         complexity: "Depends on the commands.",
         run: Run::OnConnection(exec),
@@ -115,6 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "discard",
+        traits: &[Trait::NeverQueued],
         since: "2.0.0",
         summary: "Forgets what was queued.",
         complexity: "O(N) in the number of queued commands",
@@ -124,6 +128,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "watch",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::NeverQueued, Trait::Watches],
         keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::LOOK },
         since: "2.2.0",
         summary: "Lets the next EXEC run only if these keys have not changed.",

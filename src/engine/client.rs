@@ -9,7 +9,7 @@ use super::fieldsets::Fieldsets;
 use super::memory_limit::Charge;
 use super::origin::Origin;
 use super::relocation::clients::Affinity;
-use super::spec::{CommandSpec, Keys};
+use super::spec::{CommandSpec, Group, Keys, Trait};
 use super::stamps::Writes;
 use super::tracking::Tracking;
 use super::transactions::Transaction;
@@ -469,10 +469,10 @@ impl Client {
     /// A request of a client that keeps copies is about to run. CLIENT CACHING is for one command, or one transaction.
     #[cold]
     pub fn note_request(&mut self, spec: &CommandSpec) {
-        let is_client_command = spec.name.starts_with("client|");
+        let is_client_command = spec.group == Group::Connection && spec.sub_name().is_some();
         if let Some(tracking) = &mut self.tracking {
-            tracking.has_read |= !matches!(spec.keys, Keys::None) || spec.name == "exec";
-            if self.transaction.is_none() && !is_client_command && spec.name != "multi" {
+            tracking.has_read |= !matches!(spec.keys, Keys::None) || spec.has(Trait::RunsTransaction);
+            if self.transaction.is_none() && !is_client_command && !spec.has(Trait::BeginsTransaction) {
                 tracking.caching = false;
             }
         }

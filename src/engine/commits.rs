@@ -9,7 +9,7 @@
 use super::core::Core;
 use super::execute::Call;
 use super::origin::Check;
-use super::spec::{Flags, Keys};
+use super::spec::{Flags, Keys, Trait};
 use super::stamps::ClientStamp;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -40,7 +40,7 @@ impl Core {
         }
         let (spec, client) = (call.command.spec(), call.caller.client);
         // Functions are data too, and a script may show one without any call.
-        let shows_functions = spec.runs_script() || matches!(spec.name, "function|list" | "function|dump");
+        let shows_functions = spec.runs_script() || spec.has(Trait::ShowsFunctions);
         let uses_other_keys = shows_functions
             || call.caller.origin.is_script()
             || spec.flags.has_any(Flags::SORTS.and(Flags::TOUCHES_ARBITRARY_KEYS));

@@ -11,7 +11,7 @@
 use super::client::Client;
 use super::error::CommandError;
 use super::execute::Call;
-use super::spec::{CommandSpec, Flags};
+use super::spec::{CommandSpec, Flags, Trait};
 use crate::base::hash::HashMap;
 use crate::base::immutable::Immutable;
 use crate::base::sorting::CompactSort;
@@ -134,12 +134,12 @@ pub fn is_bound(spec: &CommandSpec) -> bool {
 pub(super) fn queue(client: &mut Client, spec: &CommandSpec, args: &Args<'_>) -> ArgsBuf {
     let transaction = client.transaction.as_mut().expect("only a transaction queues requests");
     let fieldsets = transaction.fieldsets.get_or_insert_with(|| client.fieldsets.clone());
-    match spec.name {
+    match () {
         // An error is the reply of the command when it runs.
-        "himport|prepare" => _ = fieldsets.prepare(&args[2], &args.skip(3)),
-        "himport|discard" => _ = fieldsets.discard(&args[2]),
-        "himport|discardall" => _ = fieldsets.discard_all(),
-        _ => return fieldsets.bind(args),
+        () if spec.has(Trait::PreparesFieldset) => _ = fieldsets.prepare(&args[2], &args.skip(3)),
+        () if spec.has(Trait::DiscardsFieldset) => _ = fieldsets.discard(&args[2]),
+        () if spec.has(Trait::DiscardsAllFieldsets) => _ = fieldsets.discard_all(),
+        () => return fieldsets.bind(args),
     }
     ArgsBuf::from(args)
 }

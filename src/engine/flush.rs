@@ -1,7 +1,7 @@
 //! Removes many keys at once: the keys of slots that have left this node, and what FLUSHALL shares with that.
 
 use super::core::{Core, Effect};
-use super::spec::CommandSpec;
+use super::spec::{CommandSpec, Trait};
 use super::tracking;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::keyspace::{Disposal, Key};
@@ -12,7 +12,7 @@ pub const RECORDED_KEYS_MAX: usize = 1024;
 
 /// Whether this is FLUSHALL or FLUSHDB.
 pub fn drops_all_keys(spec: &CommandSpec) -> bool {
-    matches!(spec.name, "flushall" | "flushdb")
+    spec.has(Trait::Flushes)
 }
 
 /// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.

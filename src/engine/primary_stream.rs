@@ -14,6 +14,7 @@ use super::accounts;
 use super::arguments::is_word;
 use super::flush;
 use super::replay::{Destination, Routes};
+use super::spec::Trait;
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -361,10 +362,10 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
 /// What a command that changes no data is about here.
 fn action_without_data(args: &Args<'_>) -> Option<Action> {
     let command = table().find_recorded(args.get(0)?, args.get(1))?;
-    match command.spec().name {
-        "publish" | "spublish" => Some(Action::Node(command)),
-        "cluster|setslot" => Some(Action::SlotState),
-        "cluster|failover" if is_word(args.get(2)?, "FORCE") && is_word(args.get(3)?, "REPLICAID") => {
+    match command.spec() {
+        spec if spec.is_publish() => Some(Action::Node(command)),
+        spec if spec.has(Trait::SetsSlotState) => Some(Action::SlotState),
+        spec if spec.has(Trait::TakesOver) && is_word(args.get(2)?, "FORCE") && is_word(args.get(3)?, "REPLICAID") => {
             Some(Action::TakeOver(Box::new(HexId::parse(args.get(4)?)?)))
         }
         _ => None,

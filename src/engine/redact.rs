@@ -2,7 +2,7 @@
 //!
 //! Called by `monitor` and `execute` with a request that they are about to show; it changes nothing else.
 
-use super::spec::CommandSpec;
+use super::spec::{CommandSpec, Trait};
 use crate::config;
 use crate::resp::{Args, ArgsBuf};
 
@@ -11,14 +11,13 @@ const REDACTED: &[u8] = b"(redacted)";
 
 /// A copy of the request with its secrets covered; None when it has none.
 pub fn redacted(spec: &CommandSpec, args: &Args<'_>) -> Option<ArgsBuf> {
-    let secrets: Vec<usize> = match spec.name {
-        "auth" => (1..args.len()).collect(),
-        "hello" => after_auth(args, 2),
-        "acl|setuser" | "acl|getuser" | "acl|deluser" => (2..args.len()).collect(),
-        "migrate" => of_migrate(args),
-        "config|set" => sensitive_values(args),
-        _ => return None,
-    };
+    let secrets: Vec<usize> = spec.traits.iter().find_map(|own| match own {
+        Trait::SecretArguments => Some((1 + usize::from(spec.sub_name().is_some())..args.len()).collect()),
+        Trait::SecretLogin => Some(after_auth(args, 2)),
+        Trait::SecretTargetLogin => Some(of_migrate(args)),
+        Trait::SecretDirectives => Some(sensitive_values(args)),
+        _ => None,
+    })?;
     if secrets.is_empty() {
         return None;
     }
@@ -79,9 +78,8 @@ mod tests {
 
     fn shown(name: &str, line: &str) -> String {
         let args = ArgsBuf::from_iter(line.split(' '));
-        let spec =
-            CommandSpec { name: Box::leak(name.to_owned().into_boxed_str()), ..*table().find(b"ping").unwrap().spec() };
-        let covered = redacted(&spec, &args.as_args()).unwrap_or(args);
+        let spec = table().find_full(name.as_bytes()).unwrap().spec();
+        let covered = redacted(spec, &args.as_args()).unwrap_or(args);
         let words: Vec<String> =
             covered.as_args().iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         words.join(" ")

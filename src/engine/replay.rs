@@ -6,7 +6,7 @@
 use super::error::CommandError;
 use super::gate::span::{self, Span};
 use super::keys;
-use super::spec::{CommandSpec, Flags, Keys, Run};
+use super::spec::{CommandSpec, Flags, Keys, Run, Trait};
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
@@ -48,13 +48,13 @@ impl Routes {
     pub fn destination(&self, args: &Args<'_>) -> Result<Destination, String> {
         let command = find(args)?;
         let spec = command.spec();
-        if spec.name == "select" {
+        if spec.has(Trait::SelectsDatabase) {
             let index = args.get(1).and_then(parse_i64).and_then(|index| u64::try_from(index).ok());
             let index = index.ok_or("SELECT without the number of a database")?;
             return self.database(index).map(Destination::Select);
         }
         // It tells of slots that were on their way here, in a primary's stream or in the files of an earlier release.
-        if spec.name == "cluster|syncslots" {
+        if spec.has(Trait::MigrationProtocol) {
             return Ok(Destination::EveryCore(command));
         }
         // PFCOUNT reads, and writes down in the key what it has counted.

@@ -17,7 +17,7 @@ use super::flush;
 use super::keys;
 use super::origin::Check;
 use super::pubsub;
-use super::spec::{CommandSpec, Flags, Group, Keys};
+use super::spec::{CommandSpec, Flags, Group, Keys, Trait};
 use super::transactions::Queued;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -92,7 +92,7 @@ impl<'s> Standing<'s> {
 
     /// MIGRATE sends the keys that are here. If there are none, its handler says so.
     fn migrates(&self) -> bool {
-        matches!(self.what, What::Request(spec, _) if spec.name == "migrate")
+        matches!(self.what, What::Request(spec, _) if spec.has(Trait::MovesKeys))
     }
 
     /// Whether a replica may serve this.

@@ -4,11 +4,13 @@
 //! after the row of its container.
 
 pub mod footprint;
+mod traits;
 
 use std::any::Any;
 use std::ops::BitOr;
 
 use self::footprint::Footprint;
+pub use self::traits::Trait;
 use super::context::{Context, DataContext, FirstContext};
 use super::error::CommandError;
 use super::node::FirstCore;
@@ -44,6 +46,7 @@ pub struct CommandSpec {
     pub name: &'static str,
     pub arity: Arity,
     pub flags: Flags,
+    pub traits: &'static [Trait],
     pub keys: Keys,
     pub group: Group,
     /// The Redis version that introduced the command.

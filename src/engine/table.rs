@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use super::migration::bundle;
-use super::spec::{CommandSpec, categories};
+use super::spec::{CommandSpec, Trait, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::{Args, Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog;
@@ -212,7 +212,7 @@ impl CommandTable {
             let lists = categories.iter_mut().filter(|(name, _)| own.contains(name));
             lists.for_each(|(_, list)| list.push(id));
         }
-        let syncslots = rows.iter().find(|(_, row)| row.name == bundle::ROW.name);
+        let syncslots = rows.iter().find(|(_, row)| row.has(Trait::MigrationProtocol));
         let bundle = syncslots.map(|(index, _)| CommandId(Box::leak(Box::new((*index, &bundle::ROW)))));
         CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories, bundle }
     }
@@ -259,7 +259,7 @@ impl CommandTable {
     pub fn find_for_nodes(&self, name: &[u8], sub: Option<&[u8]>) -> Option<CommandId> {
         let command = self.own_names.as_ref()?.find(name)?;
         let sub = self.find_sub(command, sub?)?;
-        (sub.spec().name == "cluster|syncslots").then_some(command)
+        sub.spec().has(Trait::MigrationProtocol).then_some(command)
     }
 
     /// The row of a command, or sub-command, that a file or another node's stream has, its name first. These have the

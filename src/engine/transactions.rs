@@ -23,7 +23,7 @@ use super::monitor;
 use super::routing::{self, Standing};
 use super::scripting::{attempt, reach};
 use super::spec::footprint::Links;
-use super::spec::{CommandSpec, Flags, Group, Keys, Run};
+use super::spec::{CommandSpec, Flags, Group, Keys, Run, Trait};
 use super::table::CommandId;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::number::parse_i64;
@@ -46,7 +46,7 @@ impl Queued {
     /// The database that this selects, if it is a SELECT of one of so many.
     #[inline]
     pub fn selected_db(&self, databases_count: u32) -> Option<u16> {
-        if self.command.spec().name != "select" {
+        if !self.command.spec().has(Trait::SelectsDatabase) {
             return None;
         }
         let db = parse_i64(&self.args.as_args()[1]).and_then(|db| u16::try_from(db).ok());
@@ -180,15 +180,15 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
     if may_be_undone(core, queue) && (has_pieces(core, queue) || Exec::needs_client(queue)) {
         return true;
     }
-    let has_any = |names: &[&str]| queue.iter().any(|queued| names.contains(&queued.command.spec().name));
-    let loads_functions = has_any(&["function|load", "function|restore"]);
-    let loads_scripts = has_any(&["script|load", "eval", "eval_ro"]);
+    let has_any = |wanted| queue.iter().any(|queued| queued.command.spec().has(wanted));
+    let loads_functions = has_any(Trait::LoadsFunctions);
+    let loads_scripts = has_any(Trait::LoadsScript);
     queue.iter().filter(|queued| queued.command.spec().runs_script()).any(|queued| {
         let spec = queued.command.spec();
         let roams = core.does_script_roam(spec, &queued.args.as_args());
-        match spec.name {
-            "fcall" | "fcall_ro" => loads_functions || roams == Some(true),
-            _ => roams.unwrap_or(loads_scripts),
+        match spec.has(Trait::CallsFunction) {
+            true => loads_functions || roams == Some(true),
+            false => roams.unwrap_or(loads_scripts),
         }
     })
 }
@@ -353,7 +353,7 @@ impl Exec {
     pub fn client_has_left(&mut self) {
         self.queue.retain(|queued| {
             let spec = queued.command.spec();
-            spec.name == "select" || !is_about_connection(spec)
+            spec.has(Trait::SelectsDatabase) || !is_about_connection(spec)
         });
     }
 }
@@ -363,7 +363,7 @@ pub fn is_about_connection(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
         || spec.group == Group::Connection
         || spec.is_subscription()
-        || spec.name == "monitor"
+        || spec.has(Trait::Monitors)
 }
 
 /// Ends a client's watches of the keys of `owner`, which is this core or a lender. Returns true if they are unchanged.

@@ -47,7 +47,7 @@ const BODY_BYTES_MAX: usize = 512 << 10;
 ///
 /// # Errors
 /// The node does not answer and `--wait` is not given, the address is taken, or a file cannot be used.
-pub fn run(given: &ArgMatches) -> Result<(), Failure> {
+pub fn run(given: &ArgMatches, console_use_of: fn(&str) -> super::ConsoleUse) -> Result<(), Failure> {
     let failed = |what: &str, error: std::io::Error| Failure::line(format!("{what}: {error}"));
     exit_on_signal().map_err(|error| failed("cannot wait for signals", error))?;
     let listen: SocketAddr = arguments::one(given, "listen");
@@ -75,7 +75,7 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
         guard,
         accounts: Accounts::default(),
     };
-    let dashboard = Rc::new(Dashboard::new(monitor, gate, given.get_one("login-file").cloned()));
+    let dashboard = Rc::new(Dashboard::new(monitor, gate, given.get_one("login-file").cloned(), console_use_of));
     let background = Rc::clone(&dashboard).keep_updated();
     let Err(error) = http::serve_beside(vec![listener], BODY_BYTES_MAX, background, async move |request| {
         dashboard.respond(request).await

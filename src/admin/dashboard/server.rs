@@ -23,7 +23,7 @@ use crate::admin::monitor::model::{Node, Point, Snapshot, Status};
 use crate::admin::monitor::text::printable;
 use crate::admin::monitor::{Access, Monitor, UPDATE_INTERVAL, inspect, sample};
 use crate::admin::output::Output;
-use crate::admin::{Failure, membership};
+use crate::admin::{ConsoleUse, Failure, membership};
 use crate::config::password_in;
 use crate::http::{self, Request, Response, StatusCode};
 
@@ -39,6 +39,7 @@ pub struct Dashboard {
     changes: RefCell<Changes>,
     /// It is read again at each login.
     login_file: Option<PathBuf>,
+    console_use_of: fn(&str) -> ConsoleUse,
 }
 
 /// A request that the gate has admitted.
@@ -69,8 +70,19 @@ struct State<'a> {
 
 impl Dashboard {
     /// Serves the model of `monitor` to those whom `gate` admits.
-    pub fn new(monitor: Monitor, gate: Gate, login_file: Option<PathBuf>) -> Dashboard {
-        Dashboard { monitor: monitor.into(), gate: gate.into(), changes: RefCell::default(), login_file }
+    pub fn new(
+        monitor: Monitor,
+        gate: Gate,
+        login_file: Option<PathBuf>,
+        console_use_of: fn(&str) -> ConsoleUse,
+    ) -> Dashboard {
+        Dashboard {
+            monitor: monitor.into(),
+            gate: gate.into(),
+            changes: RefCell::default(),
+            login_file,
+            console_use_of,
+        }
     }
 
     /// Takes in reports and progress for ever, so that there is a history when a page is opened.
@@ -164,7 +176,11 @@ impl Dashboard {
             Action::Query => with_nodes(nodes(), body(request)?, indexes::query).await,
             Action::Console => {
                 let allows_changes = self.gate.borrow().allows_changes;
-                with_nodes(nodes(), body(request)?, move |nodes, line| console::run(nodes, line, allows_changes)).await
+                let use_of = self.console_use_of;
+                with_nodes(nodes(), body(request)?, move |nodes, line| {
+                    console::run(nodes, line, allows_changes, use_of)
+                })
+                .await
             }
             Action::Help => with_nodes(nodes(), (), |nodes, ()| console::help(nodes)).await,
         }

@@ -10,7 +10,7 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::integer;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, category};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait, category};
 use crate::engine::table::table;
 use crate::resp::{Args, ArgsBuf};
 
@@ -24,6 +24,7 @@ const ACL: CommandSpec = CommandSpec {
     name: "acl",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "6.0.0",
@@ -42,6 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "acl|cat",
         arity: Arity::AtLeast(2),
         flags: ANYBODY,
+        traits: &[Trait::OnlyReports],
         summary: "Lists the categories of commands, or the commands of one.",
         syntax: "[category]",
         run: Run::OnConnection(categories),
@@ -51,6 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "acl|deluser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
+        traits: &[Trait::SecretArguments],
         summary: "Deletes users and closes their connections.",
         complexity: "O(N) where N is the number of clients",
         syntax: "username [username ...]",
@@ -78,6 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "acl|getuser",
         arity: Arity::Exactly(3),
+        traits: &[Trait::SecretArguments],
         summary: "Returns the rules of a user.",
         complexity: "O(N) where N is the number of rules of the user",
         syntax: "username",
@@ -117,6 +121,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "acl|setuser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
+        traits: &[Trait::SecretArguments],
         summary: "Creates a user or changes its rules.",
         complexity: "O(N) where N is the number of rules of the user",
         syntax: "username [rule [rule ...]]",
@@ -132,6 +137,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "acl|whoami",
         flags: ANYBODY,
+        traits: &[Trait::OnlyReports],
         summary: "Returns the name of the connection's user.",
         run: Run::OnConnection(who_am_i),
         ..SUB

@@ -18,7 +18,7 @@ use settings::{capabilities, get_name, id, import_source, info, no_evict, no_tou
 
 use crate::commands::answer_ok;
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE);
@@ -29,6 +29,7 @@ const CLIENT: CommandSpec = CommandSpec {
     name: "client",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Connection,
     since: "2.4.0",
@@ -46,6 +47,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|id",
         flags: SETUP,
+        traits: &[Trait::OnlyReports],
         since: "5.0.0",
         summary: "Answers the connection's number, which is never given twice.",
         run: Run::OnConnection(id),
@@ -53,6 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|info",
+        traits: &[Trait::OnlyReports],
         since: "6.2.0",
         summary: "Answers the connection's line of CLIENT LIST.",
         run: Run::OnConnection(info),
@@ -62,6 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|list",
         arity: Arity::AtLeast(2),
         flags: ADMIN,
+        traits: &[Trait::OnlyReports],
         summary: "Answers a line for each connection.",
         complexity: "O(N) where N is the number of client connections",
         syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] \
@@ -94,6 +98,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|setname",
         arity: Arity::Exactly(3),
         flags: SETUP,
+        traits: &[Trait::SetsUpConnection],
         since: "2.6.9",
         summary: "Names the connection.",
         syntax: "connection-name",
@@ -112,6 +117,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|setinfo",
         arity: Arity::Exactly(4),
         flags: SETUP,
+        traits: &[Trait::SetsUpConnection],
         since: "7.2.0",
         summary: "Says which library the client uses.",
         syntax: "<LIB-NAME libname | LIB-VER libver>",
@@ -122,6 +128,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|reply",
         flags: SETUP.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
+        traits: &[Trait::SetsUpConnection],
         since: "3.2.0",
         summary: "Switches replies to this connection off and on.",
         syntax: "<ON | OFF | SKIP | BOUNDED>",
@@ -151,6 +158,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|no-evict",
         arity: Arity::Exactly(3),
         flags: SETUP.and(Flags::ADMIN),
+        traits: &[Trait::SetsUpConnection],
         since: "7.0.0",
         summary: "Spares the connection when client memory runs short.",
         syntax: "<ON | OFF>",
@@ -161,6 +169,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|no-touch",
         arity: Arity::Exactly(3),
         flags: SETUP,
+        traits: &[Trait::SetsUpConnection],
         since: "7.2.0",
         summary: "Lets the connection's commands leave the access times of keys alone.",
         syntax: "<ON | OFF>",

@@ -7,7 +7,7 @@ use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
 use crate::engine::tracking::{Tracking, prefixes_changed, redirection};
 use crate::resp::Args;
 
@@ -245,6 +245,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "client|caching",
         flags: SUB.flags.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
+        traits: &[Trait::SetsUpConnection],
         summary: "Says whether what the next command reads is kept by the client.",
         syntax: "<YES | NO>",
         run: Run::OnConnection(caching),
@@ -260,6 +261,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|tracking",
         arity: Arity::AtLeast(3),
+        traits: &[Trait::SetsUpConnection],
         summary: "Tells the client when keys that it has read change.",
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",

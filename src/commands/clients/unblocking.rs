@@ -30,6 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "client|unblock",
     arity: Arity::AtLeast(3),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
+    traits: &[],
     keys: Keys::None,
     group: Group::Connection,
     since: "5.0.0",

@@ -2,7 +2,7 @@
 
 use super::{ANY_TIME, ROW, needs_cluster};
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run, Trait};
 use crate::resp::Args;
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -10,6 +10,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "asking",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(Flags::CONNECTION).and(Flags::UNORDERED),
+        traits: &[Trait::SetsUpConnection],
         summary: "Lets the next command use a slot that is being imported.",
         run: Run::OnConnection(asking),
         ..ROW
@@ -18,6 +19,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "readonly",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(ANY_TIME).and(Flags::CONNECTION),
+        traits: &[Trait::SetsUpConnection],
         summary: "Lets a replica answer this connection's reads.",
         run: Run::OnConnection(readonly),
         ..ROW
@@ -26,6 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "readwrite",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(ANY_TIME).and(Flags::CONNECTION),
+        traits: &[Trait::SetsUpConnection],
         summary: "Ends what READONLY began.",
         run: Run::OnConnection(readwrite),
         ..ROW

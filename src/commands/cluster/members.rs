@@ -17,7 +17,7 @@ use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
 use crate::replication::upstream::Halt;
 use crate::resp::Args;
 
@@ -36,6 +36,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|failover",
         arity: Arity::AtLeast(2),
         flags: ADMIN,
+        traits: &[Trait::ChangesRole, Trait::TakesOver],
         summary: "Lets this replica take over from its primary.",
         syntax: "[<FORCE | TAKEOVER> [ACCEPT-DATA-LOSS]]",
         run: Run::OnFirstCore(fail_over),
@@ -63,6 +64,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|replicas",
         arity: Arity::Exactly(3),
         flags: Flags::ADMIN.and(ANY_TIME),
+        traits: &[Trait::OnlyReports],
         since: "5.0.0",
         summary: "Describes the replicas of a primary, a line each.",
         complexity: "O(N) where N is the number of replicas.",
@@ -74,6 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|replicate",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
+        traits: &[Trait::ChangesRole],
         summary: "Makes this node the replica of a primary, or an empty primary again.",
         syntax: "<node-id | NO ONE>",
         run: Run::OnFirstCoreAfterAll {

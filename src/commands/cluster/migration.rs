@@ -30,7 +30,7 @@ use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
 use crate::engine::node::FirstCore;
 use crate::engine::origin::{Check, Origin};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
 use crate::engine::table::table;
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
@@ -39,6 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|cancelslotmigrations",
         flags: ADMIN,
+        traits: &[Trait::UsesAllDatabases],
         since: "9.0.0",
         summary: "Gives up all moves of slots that this node is the source of.",
         complexity: "O(N) where N is the number of moves",
@@ -48,6 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|getslotmigrations",
         flags: ADMIN,
+        traits: &[Trait::OnlyReports],
         since: "9.0.0",
         summary: "Describes moves of slots, under way or lately over.",
         complexity: "O(N) where N is the number of moves",
@@ -58,6 +60,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|migrateslots",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
+        traits: &[Trait::UsesAllDatabases],
         since: "9.0.0",
         summary: "Moves slots of this node to others, with their keys.",
         complexity: "O(N) where N is the number of slots in the ranges",
@@ -71,6 +74,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         arity: Arity::AtLeast(3),
         // A word that is refused while a script takes long would be missed for ever.
         flags: ADMIN.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY).and(Flags::ALL_CORES),
+        traits: &[Trait::MigrationProtocol],
         since: "9.0.0",
         summary: "What the two ends of a move of slots say to each other.",
         complexity: "Depends on subcommand.",
@@ -459,12 +463,12 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Ok(command) => command,
         Err(refusal) => return refusal,
     };
-    let is_bundle = command.spec().name == "cluster|syncslots" && is_word(&args[2], bundle::WORD);
+    let is_bundle = command.spec().has(Trait::MigrationProtocol) && is_word(&args[2], bundle::WORD);
     let command = table().bundle().filter(|_| is_bundle).unwrap_or(command);
     let spec = command.spec();
     let run = |place, slot| Verdict::Run { command, place, slot, is_slot_open: false };
     let refusal = |error| Verdict::Refused { error, command: Some(command) };
-    if spec.name == "cluster|syncslots" && !is_bundle {
+    if spec.has(Trait::MigrationProtocol) && !is_bundle {
         // Valkey 9.1.0 goes on in database 0 without a SELECT, whichever its snapshot has selected last.
         if is_word(&args[2], "SNAPSHOT-EOF") {
             core.clients[index as usize].db = 0;
@@ -474,10 +478,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let Some(MigrationEnd::Import { slots, .. }) = core.clients[index as usize].migration.as_deref() else {
         return refusal(refused("ERR only CLUSTER SYNCSLOTS comes from a target"));
     };
-    if spec.name == "ping" {
+    if spec.has(Trait::ChecksHealth) {
         return run(Place::Connection, None);
     }
-    if spec.name == "select" {
+    if spec.has(Trait::SelectsDatabase) {
         // Here, because the next commands wait for nothing, and must not run in another database.
         let db = parse_i64(&args[1]).and_then(|db| u16::try_from(db).ok());
         let Some(db) = db.filter(|db| u32::from(*db) < core.config.databases_count()) else {

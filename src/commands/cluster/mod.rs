@@ -25,7 +25,7 @@ use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::search;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 
 /// What the rows of this family have in common.
@@ -33,6 +33,7 @@ const ROW: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::Exactly(2),
     flags: Flags::STALE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Cluster,
     since: "3.0.0",
@@ -97,6 +98,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|countkeysinslot",
         arity: Arity::Exactly(3),
+        traits: &[Trait::OnlyReports],
         keys: Keys::SlotNumber(2),
         summary: "Counts the keys of a hash slot.",
         syntax: "slot",
@@ -128,6 +130,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|flushslot",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::ADMIN).and(Flags::NO_ASYNC_LOADING).and(Flags::KEYSPACE),
+        traits: &[Trait::UsesAllDatabases],
         keys: Keys::SlotNumber(2),
         since: "9.0.0",
         summary: "Removes all keys of a hash slot.",
@@ -169,6 +172,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|info",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         summary: "Shows the state of the cluster as this node sees it.",
         run: Run::OnFirstCore(topology::info),
         ..ROW
@@ -177,6 +181,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|keyslot",
         arity: Arity::Exactly(3),
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         summary: "Computes the hash slot of a key.",
         complexity: "O(N) where N is the length of the key",
         syntax: "key",
@@ -186,6 +191,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|links",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Lists the connections to other nodes' buses.",
         complexity: "O(N) where N is the number of nodes",
@@ -195,6 +201,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|myid",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         summary: "Returns this node's id.",
         run: Run::OnFirstCore(my_id),
         ..ROW
@@ -202,6 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|myshardid",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         since: "7.2.0",
         summary: "Returns the id of this node's shard.",
         run: Run::OnFirstCore(my_shard_id),
@@ -211,6 +219,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|nodes",
         arity: Arity::AtLeast(2),
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         summary: "Describes all known nodes, a line each.",
         complexity: "O(N) where N is the number of nodes",
         syntax: "[INTERNAL]",
@@ -252,6 +261,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|setslot",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
+        traits: &[Trait::SetsSlotState],
         summary: "Says whose a hash slot is, or that it is on its way to another node or from one.",
         syntax: "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
         run: Run::OnFirstCoreAfterAll {
@@ -265,6 +275,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|shards",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Describes the shards: their slots and their nodes.",
         complexity: "O(N) where N is the number of nodes",
@@ -275,6 +286,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "cluster|slot-stats",
         arity: Arity::AtLeast(4),
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         since: "8.0.0",
         summary: "Tells what is in each slot of this shard and what requests to it have cost.",
         complexity: "O(N) where N is the number of slots in the range, O(N*log(N)) with ORDERBY",
@@ -285,6 +297,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|slots",
         flags: ANY_TIME,
+        traits: &[Trait::OnlyReports],
         summary: "Lists ranges of slots and the nodes that serve them.",
         complexity: "O(N) where N is the number of nodes",
         run: Run::OnFirstCore(topology::slots),

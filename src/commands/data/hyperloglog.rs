@@ -203,6 +203,7 @@ const PFADD: CommandSpec = CommandSpec {
     name: "pfadd",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::INSERT),
     group: Group::HyperLogLog,
     since: "2.8.9",

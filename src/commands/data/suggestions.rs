@@ -138,6 +138,7 @@ const READS: CommandSpec = CommandSpec {
     name: "ft.suglen",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::MODULE),
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Module,
     since: "8.0.0",

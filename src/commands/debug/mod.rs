@@ -25,7 +25,7 @@ use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{
-    Arity, CommandResult, CommandSpec, Flags, Group, Keys, MergeHandler, Part, PartHandler, Run,
+    Arity, CommandResult, CommandSpec, Flags, Group, Keys, MergeHandler, Part, PartHandler, Run, Trait,
 };
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -41,6 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
         .and(Flags::STALE)
         .and(Flags::PROTECTED)
         .and(Flags::ALL_CORES),
+    traits: &[Trait::Debugs],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

@@ -196,6 +196,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "dump",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY,
+        traits: &[],
         keys: Keys::At(1, Access::READ),
         group: Group::Generic,
         since: "2.6.0",
@@ -208,6 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "restore",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SLICED).and(Flags::BUNDLED),
+        traits: &[],
         keys: Keys::At(1, Access::WRITE.with(&footprints::RESTORE)),
         group: Group::Generic,
         since: "2.6.0",
@@ -225,6 +227,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             .and(Flags::DANGEROUS)
             .and(Flags::KEYSPACE)
             .and(Flags::SLICED),
+        traits: &[],
         keys: Keys::At(1, Access::WRITE.with(&footprints::RESTORE)),
         group: Group::Server,
         since: "3.0.0",

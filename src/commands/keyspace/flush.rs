@@ -11,7 +11,7 @@ use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
 use crate::engine::search;
-use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
 use crate::resp::{Args, write_request};
@@ -140,6 +140,7 @@ const FLUSHDB: CommandSpec = CommandSpec {
     name: "flushdb",
     arity: Arity::AtLeast(1),
     flags: FLAGS,
+    traits: &[Trait::Flushes],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",
@@ -153,6 +154,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     FLUSHDB,
     CommandSpec {
         name: "flushall",
+        traits: &[Trait::Flushes, Trait::UsesAllDatabases],
         summary: "Removes all keys of all databases.",
         complexity: "O(N) in the number of keys",
         run: Run::OnEveryCore { part: flushall_part, merge: answer_ok },

@@ -4,7 +4,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::key_moves::{Login, Order};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::keyspace::Lookup;
 use crate::resp::Args;
 
@@ -123,6 +123,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "migrate",
     arity: Arity::AtLeast(6),
     flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::LATE),
+    traits: &[Trait::MovesKeys, Trait::SecretTargetLogin],
     keys: Keys::AtOrBehind {
         at: 3,
         word: "KEYS",

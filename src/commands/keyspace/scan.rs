@@ -242,6 +242,7 @@ const RANDOMKEY: CommandSpec = CommandSpec {
     name: "randomkey",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::TOUCHES_ARBITRARY_KEYS).and(Flags::BY_CORE),
+    traits: &[],
     keys: Keys::None,
     group: Group::Generic,
     since: "1.0.0",

@@ -5,7 +5,7 @@ use crate::engine::arguments::int;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::loans;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 
 /// SWAPDB index1 index2. Core 0 runs it with all keys.
@@ -33,6 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "swapdb",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE),
+    traits: &[Trait::NeedsAllKeys, Trait::SwapsDatabases],
     keys: Keys::None,
     group: Group::Server,
     since: "4.0.0",

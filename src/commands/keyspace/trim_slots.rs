@@ -9,7 +9,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::tell_removals;
 use crate::engine::origin::Check;
-use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::keyspace::Disposal;
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::Args;
@@ -66,6 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "trimslots",
     arity: Arity::AtLeast(5),
     flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE),
+    traits: &[Trait::UsesAllDatabases],
     keys: Keys::None,
     group: Group::Server,
     since: "8.4.0",

@@ -12,6 +12,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "bgrewriteaof",
     arity: Arity::Exactly(1),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

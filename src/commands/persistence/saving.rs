@@ -5,7 +5,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::resp::Args;
 
@@ -15,6 +15,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "save",
         arity: Arity::Exactly(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI).and(Flags::LATE),
+        traits: &[],
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -27,6 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "bgsave",
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
+        traits: &[],
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -39,6 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "lastsave",
         arity: Arity::Exactly(1),
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY).and(Flags::DANGEROUS),
+        traits: &[Trait::OnlyReports],
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",

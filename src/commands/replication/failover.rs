@@ -14,6 +14,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "failover",
     arity: Arity::AtLeast(1),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ALL_CORES),
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "6.2.0",

@@ -10,7 +10,7 @@ use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::replication::replicas::{SnapshotFilter, SyncRequest};
@@ -25,6 +25,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "psync",
         arity: Arity::AtLeast(3),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI),
+        traits: &[Trait::SetsUpConnection, Trait::AllowedOnReplicaLink, Trait::NeverBusy],
         keys: Keys::None,
         group: Group::Server,
         since: "2.8.0",
@@ -37,6 +38,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "sync",
         arity: Arity::Exactly(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI),
+        traits: &[Trait::SetsUpConnection, Trait::AllowedOnReplicaLink],
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -49,6 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "replconf",
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY),
+        traits: &[Trait::SetsUpConnection, Trait::AllowedOnReplicaLink],
         keys: Keys::None,
         group: Group::Server,
         since: "3.0.0",

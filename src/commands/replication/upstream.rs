@@ -10,7 +10,7 @@ use crate::engine::context::FirstContext;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::node::FirstCore;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::replication::upstream::FollowOrder;
 use crate::resp::Args;
 
@@ -164,6 +164,7 @@ const REPLICAOF: CommandSpec = CommandSpec {
         .and(Flags::NO_ASYNC_LOADING)
         .and(Flags::AT_BARRIER)
         .and(Flags::ALL_CORES),
+    traits: &[Trait::ChangesRole, Trait::NeedsAllKeys],
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",
@@ -178,6 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     REPLICAOF,
     CommandSpec {
         name: "slaveof",
+        traits: &[Trait::ChangesRole, Trait::NeedsAllKeys],
         since: "1.0.0",
         summary: "Makes the node a replica of another one, or a primary.",
         ..REPLICAOF
@@ -186,6 +188,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "role",
         arity: Arity::Exactly(1),
         flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY),
+        traits: &[Trait::OnlyReports],
         keys: Keys::None,
         group: Group::Server,
         since: "2.8.12",

@@ -7,7 +7,7 @@ use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, wa
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 
 /// The rows of this family.
@@ -16,6 +16,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "wait",
         arity: Arity::Exactly(3),
         flags: Flags::BLOCKING.and(Flags::CONNECTION),
+        traits: &[Trait::SetsUpConnection],
         keys: Keys::None,
         group: Group::Generic,
         since: "3.0.0",
@@ -28,6 +29,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "waitaof",
         arity: Arity::Exactly(4),
         flags: Flags::BLOCKING.and(Flags::CONNECTION),
+        traits: &[Trait::SetsUpConnection],
         keys: Keys::None,
         group: Group::Generic,
         since: "7.2.0",

@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::scripting::cache::{NO_SCRIPT, add, prepare_run};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
 
@@ -48,6 +48,7 @@ pub(super) const EVAL: CommandSpec = CommandSpec {
         .and(Flags::NO_MANDATORY_KEYS)
         .and(Flags::STALE)
         .and(Flags::MOVABLEKEYS),
+    traits: &[Trait::CarriesScript, Trait::LoadsScript],
     keys: Keys::Counted { count_at: 2, access: Access::CHANGE_AND_RETURN },
     group: Group::Scripting,
     since: "2.6.0",
@@ -65,6 +66,7 @@ pub(super) const EVAL_RO: CommandSpec = CommandSpec {
         .and(Flags::STALE)
         .and(Flags::READONLY)
         .and(Flags::MOVABLEKEYS),
+    traits: &[Trait::CarriesScript, Trait::LoadsScript],
     keys: Keys::Counted { count_at: 2, access: Access::READ },
     since: "7.0.0",
     summary: "Runs a script in Lua that does not write.",
@@ -77,6 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     EVAL_RO,
     CommandSpec {
         name: "evalsha",
+        traits: &[],
         summary: "Runs a script that the node knows, named by its SHA-1.",
         syntax: "sha1 numkeys [key ...] [arg ...]",
         run: Run::OnOwner(|cx, args| evaluate_known(cx, args, false)),
@@ -84,6 +87,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "evalsha_ro",
+        traits: &[],
         summary: "Runs a script that the node knows and that does not write, named by its SHA-1.",
         syntax: "sha1 numkeys [key ...] [arg ...]",
         run: Run::OnOwner(|cx, args| evaluate_known(cx, args, true)),

@@ -9,7 +9,7 @@ use crate::engine::error::CommandError;
 use crate::engine::scripting::Running;
 use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
 use crate::script::{Inputs, Job};
@@ -215,6 +215,7 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 const FCALL: CommandSpec = CommandSpec {
     name: "fcall",
+    traits: &[Trait::CallsFunction],
     since: "7.0.0",
     summary: "Calls a function of a library.",
     complexity: "Depends on the function.",
@@ -230,6 +231,7 @@ const FUNCTION: CommandSpec = CommandSpec {
     name: "function",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Scripting,
     since: "7.0.0",
@@ -244,6 +246,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "fcall_ro",
         flags: EVAL_RO.flags,
+        traits: &[Trait::CallsFunction],
         keys: EVAL_RO.keys,
         summary: "Calls a function of a library that does not write.",
         run: Run::OnOwner(|cx, args| call(cx, args, true)),
@@ -254,6 +257,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "function|load",
         arity: Arity::AtLeast(3),
         flags: ADDS_FUNCTIONS,
+        traits: &[Trait::LoadsFunctions, Trait::ChangesDefinitions],
         summary: "Adds a library.",
         complexity: "O(1), the compilation left aside",
         syntax: "[REPLACE] function-code",
@@ -264,6 +268,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "function|delete",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT.and(Flags::WRITE),
+        traits: &[Trait::ChangesDefinitions],
         summary: "Removes a library and its functions.",
         complexity: "O(1)",
         syntax: "library-name",
@@ -273,6 +278,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|flush",
         flags: Flags::NOSCRIPT.and(Flags::WRITE),
+        traits: &[Trait::ChangesDefinitions],
         summary: "Removes all libraries.",
         complexity: "O(N) in the number of functions",
         syntax: "[ASYNC | SYNC]",
@@ -282,6 +288,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|list",
         flags: Flags::NOSCRIPT,
+        traits: &[Trait::OnlyReports, Trait::ShowsFunctions],
         summary: "Lists the libraries and their functions.",
         complexity: "O(N) in the number of functions",
         syntax: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
@@ -292,6 +299,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "function|stats",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
+        traits: &[Trait::OnlyReports],
         summary: "Says which function runs.",
         complexity: "O(1)",
         run: Run::OnEveryCore { part: slow::running_part, merge: stats },
@@ -310,6 +318,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "function|dump",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT,
+        traits: &[Trait::ShowsFunctions],
         summary: "Returns all libraries as a payload.",
         complexity: "O(N) in the number of functions",
         run: Run::OnFirstCore(dump),
@@ -319,6 +328,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "function|restore",
         arity: Arity::AtLeast(3),
         flags: ADDS_FUNCTIONS,
+        traits: &[Trait::LoadsFunctions, Trait::ChangesDefinitions],
         summary: "Adds the libraries of a payload.",
         complexity: "O(N) in the number of functions",
         syntax: "serialized-value [FLUSH | APPEND | REPLACE]",

@@ -9,7 +9,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
 use crate::engine::scripting::cache;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::Args;
 use crate::script::Digest;
 
@@ -104,6 +104,7 @@ const SCRIPT: CommandSpec = CommandSpec {
     name: "script",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Scripting,
     since: "2.6.0",
@@ -119,6 +120,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "script|load",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT.and(Flags::STALE),
+        traits: &[Trait::LoadsScript],
         summary: "Learns a script without running it.",
         complexity: "O(N) in the length of the script",
         syntax: "script",
@@ -129,6 +131,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "script|exists",
         arity: Arity::AtLeast(3),
         flags: Flags::NOSCRIPT.and(Flags::STALE),
+        traits: &[Trait::OnlyReports],
         summary: "Says which of these scripts the node knows.",
         complexity: "O(N) in the number of scripts asked about",
         syntax: "sha1 [sha1 ...]",

@@ -16,7 +16,7 @@ use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
 use crate::engine::search::{self, Attempt, Errand};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::engine::table::table;
 use crate::resp::{Args, RespVersion};
 use crate::search::catalog::Version;
@@ -137,6 +137,7 @@ const READ: CommandSpec = CommandSpec {
     name: "ft.search",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING),
+    traits: &[],
     keys: Keys::None,
     group: Group::Search,
     since: "8.0.0",
@@ -429,6 +430,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "ft._define",
         arity: Arity::AtLeast(2),
         flags: WRITE.flags.and(BETWEEN_NODES),
+        traits: &[Trait::ChangesDefinitions],
         summary: "Internal: takes the definitions of indexes from another node.",
         complexity: "O(N) in the number of indexes",
         syntax: "update [sender digest]",

@@ -39,6 +39,7 @@ const MRANGE: CommandSpec = CommandSpec {
     name: "ts.mrange",
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY.and(Flags::MODULE),
+    traits: &[],
     keys: Keys::None,
     group: Group::Module,
     since: "8.0.0",

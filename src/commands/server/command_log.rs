@@ -6,7 +6,7 @@ use crate::engine::arguments::integer;
 use crate::engine::command_log::{LogEntry, LogKind};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::engine::table::table;
 use crate::resp::Args;
 
@@ -19,6 +19,7 @@ const SLOWLOG: CommandSpec = CommandSpec {
     name: "slowlog",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "2.2.12",
@@ -36,6 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "slowlog|get",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::OnlyReports],
         summary: "Lists slow calls, newest first.",
         complexity: "O(N) where N is the number of entries returned",
         syntax: "[count]",
@@ -44,6 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "slowlog|len",
+        traits: &[Trait::OnlyReports],
         summary: "Counts the slow calls in the log.",
         run: Run::OnEveryCore { part: len_part, merge: len_merge },
         ..OF_SLOWLOG
@@ -72,6 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "commandlog|get",
         arity: Arity::Exactly(4),
+        traits: &[Trait::OnlyReports],
         summary: "Lists the entries of a log, newest first.",
         complexity: "O(N) where N is the number of entries returned",
         syntax: "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
@@ -81,6 +85,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "commandlog|len",
         arity: Arity::Exactly(3),
+        traits: &[Trait::OnlyReports],
         summary: "Counts the entries of a log.",
         syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
         run: Run::OnEveryCore { part: len_part, merge: len_merge },

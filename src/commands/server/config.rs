@@ -20,7 +20,7 @@ use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::node::FirstCore;
 use crate::engine::node::Node;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::Args;
 use crate::tls::{self, Credentials};
 
@@ -33,6 +33,7 @@ const CONFIG: CommandSpec = CommandSpec {
     name: "config",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "2.0.0",
@@ -49,6 +50,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "config|get",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
+        traits: &[Trait::OnlyReports],
         summary: "Lists the settings whose names match, with their values.",
         complexity: "O(N) when N is the number of configuration parameters provided",
         syntax: "parameter [parameter ...]",
@@ -59,6 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "config|set",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
+        traits: &[Trait::SecretDirectives],
         summary: "Changes settings of the running node, all of them or none.",
         complexity: "O(N) when N is the number of configuration parameters provided",
         syntax: "parameter value [parameter value ...]",

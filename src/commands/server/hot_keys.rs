@@ -18,6 +18,7 @@ const ROW: CommandSpec = CommandSpec {
     arity: Arity::Exactly(2),
     // At the barrier, so that all cores have the same session whatever other clients do.
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::ANNOUNCED).and(Flags::AT_BARRIER),
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "8.6.0",

@@ -6,7 +6,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::{Args, Reply};
 
 /// A node with less is too small to judge.
@@ -21,6 +21,7 @@ const fn row(name: &'static str, arity: Arity, flags: Flags, summary: &'static s
         name,
         arity,
         flags,
+        traits: &[],
         keys: Keys::None,
         group: Group::Server,
         since: "4.0.0",
@@ -37,13 +38,16 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "Depends on subcommand.",
         ..row("memory", Arity::AtLeast(2), Flags::NONE, "Shows what takes memory, and gives some back.", Run::Container)
     },
-    row(
-        "memory|doctor",
-        Arity::Exactly(2),
-        Flags::NONE,
-        "Explains what is unusual about the memory in use.",
-        Run::OnEveryCore { part: figures_part, merge: doctor },
-    ),
+    CommandSpec {
+        traits: &[Trait::OnlyReports],
+        ..row(
+            "memory|doctor",
+            Arity::Exactly(2),
+            Flags::NONE,
+            "Explains what is unusual about the memory in use.",
+            Run::OnEveryCore { part: figures_part, merge: doctor },
+        )
+    },
     row(
         "memory|help",
         Arity::Exactly(2),
@@ -71,13 +75,16 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnEveryCore { part: purge_part, merge: answer_ok },
         )
     },
-    row(
-        "memory|stats",
-        Arity::Exactly(2),
-        Flags::NONE,
-        "Lists what memory is used for.",
-        Run::OnEveryCore { part: figures_part, merge: stats },
-    ),
+    CommandSpec {
+        traits: &[Trait::OnlyReports],
+        ..row(
+            "memory|stats",
+            Arity::Exactly(2),
+            Flags::NONE,
+            "Lists what memory is used for.",
+            Run::OnEveryCore { part: figures_part, merge: stats },
+        )
+    },
     CommandSpec {
         keys: Keys::At(2, Access::LOOK),
         syntax: "key [SAMPLES count]",

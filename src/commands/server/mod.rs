@@ -15,7 +15,7 @@ use crate::base::clock::Clock;
 use crate::base::version::REDIS_VERSION;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::Args;
 
 /// The rows of this family.
@@ -24,6 +24,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "time",
         arity: Arity::Exactly(1),
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST),
+        traits: &[Trait::OnlyReports],
         keys: Keys::None,
         group: Group::Server,
         since: "2.6.0",
@@ -36,6 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "lolwut",
         arity: Arity::AtLeast(1),
         flags: Flags::READONLY.and(Flags::FAST),
+        traits: &[],
         keys: Keys::None,
         group: Group::Server,
         since: "5.0.0",

@@ -3,13 +3,14 @@
 use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::resp::{Args, Reply};
 
 const ROW: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::AtLeast(3),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
+    traits: &[],
     keys: Keys::None,
     group: Group::Server,
     since: "4.0.0",
@@ -34,6 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "module|list",
         arity: Arity::Exactly(2),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT),
+        traits: &[Trait::OnlyReports],
         summary: "Lists the modules whose types are built in.",
         run: Run::OnConnection(list),
         ..ROW

@@ -7,7 +7,7 @@ use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::node::FirstCore;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Args;
 
@@ -27,6 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "shutdown",
     arity: Arity::AtLeast(1),
     flags: FLAGS,
+    traits: &[Trait::EndsNode],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::engine::arguments::is_word;
 use crate::engine::error::CommandError;
 use crate::engine::keys::{access_at, key_indexes};
-use crate::engine::spec::{CommandSpec, Flags, Group, Keys};
+use crate::engine::spec::{CommandSpec, Flags, Group, Keys, Trait};
 use crate::engine::table::CommandId;
 use crate::resp::Args;
 
@@ -131,12 +131,12 @@ impl Grant {
     }
 
     fn forbidden_channel(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<usize> {
-        let mut places = match spec.name {
-            "publish" | "spublish" => 1..2,
-            "subscribe" | "ssubscribe" | "psubscribe" => 1..args.len(),
-            _ => return None,
+        let mut places = match () {
+            () if spec.is_publish() => 1..2,
+            () if spec.has(Trait::Subscribes) => 1..args.len(),
+            () => return None,
         };
-        places.find(|at| !self.allows_channel(&args[*at], spec.name == "psubscribe"))
+        places.find(|at| !self.allows_channel(&args[*at], spec.has(Trait::TakesPatterns)))
     }
 
     /// A pattern must be one of the rules letter for letter, because it may match more than the rule that matches it.
@@ -164,19 +164,14 @@ fn forbidden_key(patterns: &KeyPatterns, spec: &CommandSpec, args: &Args<'_>) ->
 #[cold]
 fn forbidden_database(allowed: &BTreeSet<u32>, request: &Request<'_>) -> Option<usize> {
     let (spec, args) = (request.command.spec(), &request.args);
-    let named: Vec<usize> = match spec.name {
-        "cluster|migration" if args.get(2).is_some_and(|word| is_word(word, "STATUS")) => Vec::new(),
-        "flushall"
-        | "trimslots"
-        | "cluster|flushslot"
-        | "cluster|migrateslots"
-        | "cluster|migration"
-        | "cluster|cancelslotmigrations" => {
+    let named: Vec<usize> = match () {
+        () if spec.has(Trait::HasStatusForm) && args.get(2).is_some_and(|word| is_word(word, "STATUS")) => Vec::new(),
+        () if spec.has(Trait::UsesAllDatabases) => {
             return (0..request.databases_count).any(|db| !allowed.contains(&db)).then_some(0);
         }
-        "select" => vec![1],
-        "swapdb" => vec![1, 2],
-        _ => spec.footprint().databases_in(args),
+        () if spec.has(Trait::SelectsDatabase) => vec![1],
+        () if spec.has(Trait::SwapsDatabases) => vec![1, 2],
+        () => spec.footprint().databases_in(args),
     };
     let is_forbidden = |at: &usize| {
         let db = parse_i64(&args[*at]).and_then(|db| u32::try_from(db).ok());
@@ -189,7 +184,7 @@ fn forbidden_database(allowed: &BTreeSet<u32>, request: &Request<'_>) -> Option<
 fn uses_selected_database(spec: &CommandSpec) -> bool {
     let has_keys = !matches!(spec.keys, Keys::None | Keys::SlotNumber(_)) && spec.group != Group::PubSub;
     let is_about_data = spec.flags.has_any(Flags::WRITE.and(Flags::READONLY).and(Flags::KEYSPACE));
-    spec.name != "swapdb" && (has_keys || is_about_data || spec.categories().contains(&"@keyspace"))
+    !spec.has(Trait::SwapsDatabases) && (has_keys || is_about_data || spec.categories().contains(&"@keyspace"))
 }
 
 impl Denial {

@@ -13,7 +13,7 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::Call;
 use crate::engine::routing::{self, Standing};
-use crate::engine::spec::{CommandSpec, Flags, Keys};
+use crate::engine::spec::{CommandSpec, Flags, Keys, Trait};
 use crate::engine::transactions::{self, Exec};
 use crate::resp::Args;
 
@@ -77,7 +77,7 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     let has_keys = core.cluster.enabled || core.id.index() < core.owners.cores_count();
     let spec = call.command.spec();
     // It would see the first writes of a script without the later ones.
-    if core.is_any_script_half_done() && (spec.flags.has(Flags::READONLY) || spec.name == "info") {
+    if core.is_any_script_half_done() && (spec.flags.has(Flags::READONLY) || spec.has(Trait::ReportsSections)) {
         return Err(core.busy_error());
     }
     let uses_keys = spec.flags.has_any(Flags::WRITE.and(Flags::READONLY));

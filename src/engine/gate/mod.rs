@@ -26,7 +26,7 @@ use super::keys::for_each_key;
 use super::memory_limit;
 use super::origin::{Check, Origin};
 use super::routing::{self, Standing};
-use super::spec::{CommandSpec, Flags, Group, Keys, Run};
+use super::spec::{CommandSpec, Flags, Keys, Run, Trait};
 use super::table::{CommandId, table};
 use super::transactions::{self, Queued};
 use crate::base::core_id::CoreId;
@@ -98,7 +98,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     if let Verdict::Refused { error, command: Some(command) } = &verdict
-        && is_exec(command.spec())
+        && command.spec().has(Trait::RunsTransaction)
     {
         return Verdict::Refused { error: transactions::refuse_exec(core, index, error), command: Some(*command) };
     }
@@ -119,7 +119,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
             let restores_series = super::loans::restores_series(core, command.spec(), args);
             let client = &mut core.clients[index as usize];
-            match queues(command.spec()) {
+            match !command.spec().has(Trait::NeverQueued) {
                 true => {
                     let uses_fieldsets = command.spec().flags.has(Flags::FIELDSETS);
                     let bound = uses_fieldsets.then(|| fieldsets::queue(client, command.spec(), args));
@@ -141,18 +141,21 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     }
                     Verdict::Queued
                 }
-                false if is_exec(command.spec()) && !client.transaction.as_ref().is_some_and(|t| t.failed) => {
+                false
+                    if command.spec().has(Trait::RunsTransaction)
+                        && !client.transaction.as_ref().is_some_and(|t| t.failed) =>
+                {
                     let (command, place) = (*command, Place::Transaction);
                     or_barrier(core, index, Verdict::Run { command, place, slot: *slot, is_slot_open: false })
                 }
-                false if is_watch(command.spec()) => Verdict::Refused {
+                false if command.spec().has(Trait::Watches) => Verdict::Refused {
                     error: CommandError::text_static("ERR WATCH inside MULTI is not allowed"),
                     command: Some(*command),
                 },
                 false => Verdict::Run { command: *command, place: *place, slot: *slot, is_slot_open: *is_slot_open },
             }
         }
-        Verdict::Run { command, .. } if is_watch(command.spec()) => {
+        Verdict::Run { command, .. } if command.spec().has(Trait::Watches) => {
             args.iter().skip(1).for_each(|key| client.watched_keys.add(client.db, key));
             args.iter().skip(1).for_each(|key| client.watch_cores.insert(core.owners.owner(key_slot(key))));
             client.has_footprint = true;
@@ -184,29 +187,18 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
         && !core.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
-            || is_exec(command.spec()) && transactions::needs_barrier(core, queue));
+            || command.spec().has(Trait::RunsTransaction) && transactions::needs_barrier(core, queue));
     if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
 
-/// Whether a transaction queues this command. The others run or are refused at once.
-fn queues(spec: &CommandSpec) -> bool {
-    !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
-}
-
-/// The commands that this request is to run, if it is EXEC.
 /// The commands of the client's transaction, if this request is its EXEC.
 #[inline]
 pub fn queue_of_exec<'c>(client: &'c Client, spec: &CommandSpec) -> &'c [Queued] {
-    client.transaction.as_ref().filter(|_| is_exec(spec)).map_or(&[], |transaction| &transaction.queue)
-}
-
-fn is_exec(spec: &CommandSpec) -> bool {
-    spec.group == Group::Transactions && spec.name == "exec"
-}
-
-#[inline]
-fn is_watch(spec: &CommandSpec) -> bool {
-    spec.group == Group::Transactions && spec.name == "watch"
+    client
+        .transaction
+        .as_ref()
+        .filter(|_| spec.has(Trait::RunsTransaction))
+        .map_or(&[], |transaction| &transaction.queue)
 }
 
 /// The checks that [`judge`] and the fast path make. Outside of a transaction, `execute` checks `maxmemory`.
@@ -257,7 +249,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    if memory_limit::is_queue_full(core, client, args) && queues(spec) {
+    if memory_limit::is_queue_full(core, client, args) && !spec.has(Trait::NeverQueued) {
         core.clients[index as usize].transaction = Some(transactions::Transaction::over_budget());
         return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
     }
@@ -286,7 +278,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
 /// Whether a replica may send this over its link. The link carries the stream, so no request on it gets a reply.
 #[cold]
 fn may_replica_send(args: &Args<'_>) -> bool {
-    find(args).is_ok_and(|command| matches!(command.spec().name, "replconf" | "psync" | "sync"))
+    find(args).is_ok_and(|command| command.spec().has(Trait::AllowedOnReplicaLink))
 }
 
 /// Closes the link of a replica that would wait for a reply. Its request does not run.
@@ -427,7 +419,7 @@ fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError
         return Some(CommandError::text_static("ERR Replica can't interact with the keyspace"));
     }
     let listens = client.is_listening() && client.resp == RespVersion::V2;
-    if !listens || spec.is_subscription() || matches!(spec.name, "ping" | "quit" | "reset") {
+    if !listens || spec.is_subscription() || spec.has(Trait::AllowedWhileSubscribed) {
         return None;
     }
     Some(CommandError::quoting(

@@ -11,7 +11,7 @@ use crate::engine::core::Core;
 use crate::engine::spec::Run;
 use crate::engine::{split, transactions};
 
-use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::spec::{CommandSpec, Flags, Group, Trait};
 use crate::resp::Args;
 
 /// A command with one of these flags may outlast a loan.
@@ -48,9 +48,9 @@ impl Order {
 
     #[inline]
     fn without_monitors(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Order {
-        match spec.name {
-            "exec" if !client.watch_cores.is_empty() => Order::Fence,
-            "exec" => {
+        match spec.has(Trait::RunsTransaction) {
+            true if !client.watch_cores.is_empty() => Order::Fence,
+            true => {
                 let queue = queue_of_exec(client, spec);
                 let mut orders =
                     queue.iter().map(|one| Order::of_command(core, one.command.spec(), &one.args.as_args()));
@@ -63,7 +63,7 @@ impl Order {
                     false => Order::Fence,
                 }
             }
-            _ => Order::of_command(core, spec, args),
+            false => Order::of_command(core, spec, args),
         }
     }
 
@@ -79,12 +79,12 @@ impl Order {
     }
 
     fn with_spread_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
-        let has_code = matches!(spec.name, "eval" | "eval_ro");
+        let has_code = spec.has(Trait::CarriesScript);
         match () {
             // The core that runs new or nearly evicted code gives it to the others. A later EVALSHA must find it there.
             () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => Order::Fence,
             // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
-            () if super::is_watch(spec) => Order::Fence,
+            () if spec.has(Trait::Watches) => Order::Fence,
             () if split::join_of(spec, args).is_some() && split::is_allowed(core) => Order::ByKeys,
             () if span::slot_of_series(core, spec, args).is_some() => Order::ByKeys,
             () if span::needs_all_keys(core, spec, args) => {
@@ -119,7 +119,7 @@ pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
 /// Whether the core of `client` answers this request by itself, and without any keys.
 pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
     find(args).ok().map(|command| command.spec()).is_none_or(|spec| match &client.transaction {
-        Some(transaction) => !super::is_exec(spec) || transaction.failed,
+        Some(transaction) => !spec.has(Trait::RunsTransaction) || transaction.failed,
         None => super::place_without_keys(spec.run) == super::Place::Connection,
     })
 }
@@ -127,8 +127,9 @@ pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
 /// Whether this request may change its client, and so the pushes that the client gets.
 pub fn is_about_connection(args: &Args<'_>) -> bool {
     // PUBSUB only reads the subscriptions of all clients. Its core has those of its present place in the order.
-    let changes_client =
-        |spec: &CommandSpec| transactions::is_about_connection(spec) && !spec.name.starts_with("pubsub");
+    let changes_client = |spec: &CommandSpec| {
+        transactions::is_about_connection(spec) && (spec.group != Group::PubSub || spec.is_subscription())
+    };
     find(args).is_ok_and(|command| changes_client(command.spec()))
 }
 

@@ -9,7 +9,7 @@ use crate::engine::client::RoutingOptions;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::origin::{Check, Origin};
-use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::spec::{CommandSpec, Flags, Trait};
 use crate::engine::table::table;
 use crate::engine::transactions::Queued;
 use crate::persistence::state::WriteRefusal;
@@ -153,9 +153,7 @@ pub(super) fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandErro
     match () {
         // Nobody would get the message, and a witness never gets one.
         () if asked.writes(core) || asked.spec.is_publish() => Some(FENCED_WRITE),
-        () if core.config.group_witness && matches!(asked.spec.name, "subscribe" | "psubscribe" | "ssubscribe") => {
-            Some(FENCED_READ)
-        }
+        () if core.config.group_witness && asked.spec.has(Trait::Subscribes) => Some(FENCED_READ),
         () if !may_read && (runs_script || asked.any(core, |flags| flags.has(Flags::READONLY))) => Some(FENCED_READ),
         () => None,
     }
@@ -186,7 +184,7 @@ fn snapshot_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 #[inline]
 fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     let refusal = core.disk.refusal.as_ref()?;
-    (asked.writes(core) || asked.spec.name == "ping").then(|| disk_error(refusal))
+    (asked.writes(core) || asked.spec.has(Trait::ChecksHealth)).then(|| disk_error(refusal))
 }
 
 /// Refuses most commands while data are loaded. If the old data are served meanwhile, refuses only administration.
@@ -196,8 +194,7 @@ fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     let is_refused = |flags: Flags| {
         !flags.has(Flags::LOADING) && (core.hides_data() || flags.has_any(Flags::ADMIN.and(Flags::NO_ASYNC_LOADING)))
     };
-    let changes_role = || matches!(asked.spec.name, "replicaof" | "slaveof" | "cluster|failover" | "cluster|replicate");
-    let is_exempt = || core.disk.is_swap_held && changes_role();
+    let is_exempt = || core.disk.is_swap_held && asked.spec.has(Trait::ChangesRole);
     (core.disk.loading && asked.any(core, is_refused) && !is_exempt()).then_some(CommandError::Loading)
 }
 
@@ -208,8 +205,8 @@ pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
     (core.is_busy()
         && core.scripting.is_any_slow()
         && !asked.spec.flags.has(Flags::ALLOW_BUSY)
-        && asked.spec.name != "psync")
-        .then(|| core.busy_error())
+        && !asked.spec.has(Trait::NeverBusy))
+    .then(|| core.busy_error())
 }
 
 /// Why a script must not begin to write. Redis checks the role first here. A script that `follows_writes` of its

@@ -6,7 +6,7 @@ use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
 use crate::engine::spec::footprint::Links;
-use crate::engine::spec::{CommandSpec, Flags, Keys, Run};
+use crate::engine::spec::{CommandSpec, Flags, Keys, Run, Trait};
 use crate::engine::{keys, loans};
 use crate::resp::Args;
 
@@ -23,7 +23,7 @@ pub enum Span {
 pub fn of_arguments(spec: &CommandSpec, args: &Args<'_>) -> Span {
     match spec.keys {
         // A replica needs the keys to apply what it has received, before it takes over.
-        Keys::None if matches!(spec.name, "swapdb" | "replicaof" | "slaveof") => Span::AllKeys,
+        Keys::None if spec.has(Trait::NeedsAllKeys) => Span::AllKeys,
         _ if !spec.run.is_for_owner() => Span::NoKeys,
         Keys::At(at, _) => args.get(at).map_or(Span::NoKeys, |key| Span::Slot(key_slot(key))),
         _ => of_several_keys(spec, args),

@@ -13,7 +13,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::keys::likely_key;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::engine::table::table;
 use crate::engine::{accounts, monitor};
 use crate::keyspace::Key;
@@ -55,6 +55,7 @@ pub const ROW: CommandSpec = CommandSpec {
     name: "cluster|syncslots",
     arity: Arity::Exactly(5),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::SKIP_MONITOR),
+    traits: &[Trait::MigrationProtocol],
     keys: Keys::SlotNumber(SLOT_AT),
     group: Group::Cluster,
     since: "",

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::keys;
-use super::spec::{CommandSpec, Flags, Group};
+use super::spec::{CommandSpec, Flags, Group, Trait};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -231,11 +231,11 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>
         (writes || reads) && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
             || slot.is_some_and(is_unverified)
     };
-    match spec.name {
-        "exec" => client.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
+    match spec.has(Trait::RunsTransaction) {
+        true => client.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
             let (spec, args) = (queued.command.spec(), queued.args.as_args());
             is_one(spec, &args, queued.slot.or_else(|| keys::named(spec, &args).next().map(key_slot)))
         }),
-        _ => client.transaction.is_none() && is_one(spec, args, slot),
+        false => client.transaction.is_none() && is_one(spec, args, slot),
     }
 }

@@ -5,7 +5,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call, Share};
-use crate::engine::spec::{CommandSpec, Flags, Run};
+use crate::engine::spec::{CommandSpec, Flags, Run, Trait};
 use crate::engine::table::CommandId;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Command, Digest};
@@ -74,5 +74,5 @@ pub(super) fn is_question(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> b
 /// Whether this is an INFO to which cores without slots add nothing.
 fn is_info_of_node(spec: &CommandSpec, args: &Args<'_>) -> bool {
     let is_of_node = |section| ["SERVER", "KEYSPACE", "CLUSTER", "MODULES"].iter().any(|name| is_word(section, name));
-    spec.name == "info" && args.len() > 1 && args.iter().skip(1).all(is_of_node)
+    spec.has(Trait::ReportsSections) && args.len() > 1 && args.iter().skip(1).all(is_of_node)
 }

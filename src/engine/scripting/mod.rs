@@ -32,7 +32,7 @@ use parked::{Busy, Parked};
 
 use super::client::Client;
 use super::pubsub::Tally;
-use super::spec::{CommandSpec, Flags};
+use super::spec::{CommandSpec, Flags, Trait};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::resp::{Args, ArgsBuf};
@@ -143,18 +143,18 @@ impl Scripting {
 
     /// What a script or function says of itself. `None`: nothing, or it is not known.
     fn said(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<FunctionFlags> {
-        match spec.name {
-            "eval" | "eval_ro" => Shebang::of_script(args.get(1)?).ok()?.flags,
-            _ => self.profile_of(spec, args)?.flags,
+        match spec.has(Trait::CarriesScript) {
+            true => Shebang::of_script(args.get(1)?).ok()?.flags,
+            false => self.profile_of(spec, args)?.flags,
         }
     }
 
     /// The profile of the script or function of a request. `None` if this core does not know it.
     fn profile_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Profile> {
         let named = args.get(1)?;
-        match spec.name {
-            "eval" | "eval_ro" => self.cache.profile_of_code(named),
-            name => self.profile_by_name(named, !matches!(name, "evalsha" | "evalsha_ro")),
+        match spec.has(Trait::CarriesScript) {
+            true => self.cache.profile_of_code(named),
+            false => self.profile_by_name(named, spec.has(Trait::CallsFunction)),
         }
     }
 

@@ -23,7 +23,7 @@ use crate::engine::gate::{self, Awaited, Place, Verdict, span};
 use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
 use crate::engine::spec::Run;
-use crate::engine::spec::{Flags, Group};
+use crate::engine::spec::{Flags, Group, Trait};
 use crate::engine::{fieldsets, monitor, split, time};
 use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
@@ -286,7 +286,7 @@ impl CoreServer {
             own.has_footprint = true;
             own.wait = match () {
                 () if spec.flags.has(Flags::BLOCKING) => WaitState::MayBlock,
-                () if spec.name == "shutdown" => WaitState::Blocked,
+                () if spec.has(Trait::EndsNode) => WaitState::Blocked,
                 () => WaitState::None,
             };
         }

@@ -15,7 +15,7 @@ use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, OwnedCall, Share};
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run};
+use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run, Trait};
 use crate::engine::{flush, monitor};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
@@ -45,7 +45,7 @@ impl CoreServer {
     /// Begins a command of all cores on its client's core.
     pub(super) fn begin_gather(&mut self, call: &Call<'_>, sequence: u32) {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
-        let is_order = spec.name == "debug" && debug::is_order(&call.args);
+        let is_order = spec.has(Trait::Debugs) && debug::is_order(&call.args);
         let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
         if let Some(preview) = subscriptions::send_preview(&self.core, &mut self.mesh, call) {
             self.core.subscriptions.expect(preview);
@@ -80,7 +80,7 @@ impl CoreServer {
             }
             return;
         }
-        if spec.name.ends_with("unsubscribe") {
+        if spec.is_subscription() && !spec.has(Trait::Subscribes) {
             // Other cores may still send messages, which must come before the confirmation.
             self.replies().report(target, Progress::Delayed);
         }

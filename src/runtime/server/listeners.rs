@@ -16,10 +16,11 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
-use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
+use crate::engine::spec::Trait;
+use crate::engine::table::table;
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication::throttle;
@@ -130,13 +131,14 @@ impl CoreServer {
         let own = &core.clients[client.index as usize];
         if order::is_fence(core, own, args) && (!order::is_answered_here(own, args) || order::is_about_connection(args))
         {
-            if own.is_receiver && is_word(&args[0], "QUIT") {
+            let has = |wanted| table().find_request(args).is_some_and(|command| command.spec().has(wanted));
+            if own.is_receiver && has(Trait::ClosesConnection) {
                 // An invalidation that found its receiver gone would be reported behind later pushes.
                 return Some(catch_up_with_pushes(&mut self.mesh, client, Some(&|| Message::ReceiverQuits(client.id))));
             }
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
             let reset: &dyn Fn() -> Message = &|| Message::Departure(client, Departure::Reset);
-            let is_reset = args.len() == 1 && is_word(&args[0], "RESET");
+            let is_reset = args.len() == 1 && has(Trait::ResetsConnection);
             return Some(catch_up_with_pushes(&mut self.mesh, client, is_reset.then_some(reset)));
         }
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.

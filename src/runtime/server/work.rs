@@ -17,7 +17,7 @@ use crate::engine::execute::{self, Call, OwnedCall};
 use crate::engine::gate::{late, span};
 use crate::engine::large_writes;
 use crate::engine::spec::CommandSpec;
-use crate::engine::spec::{Flags, Group};
+use crate::engine::spec::{Flags, Group, Trait};
 use crate::engine::transactions::Exec;
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
@@ -224,7 +224,7 @@ impl Work {
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
         // DEBUG would see only the first writes of the script.
-        let sees_half = spec.name == "debug" && core.is_any_script_half_done();
+        let sees_half = spec.has(Trait::Debugs) && core.is_any_script_half_done();
         let gets_busy = is_held && self.judge(core).is_err();
         (changes_script || sees_half || gets_busy) && !spec.flags.has(Flags::ALLOW_BUSY)
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::memory_usage;
 use super::limits::{self, Facts, Permission, Spec};
 use super::{Error, Nodes, accepted};
+use crate::admin::ConsoleUse;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::text::{escaped, plain, printable};
 use crate::admin::reply::Reply;
@@ -45,7 +46,12 @@ pub struct Outcome {
 ///
 /// # Errors
 /// The node does not answer, or does not say what the command does.
-pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcome, Error> {
+pub fn run(
+    nodes: &mut Nodes,
+    line: Line,
+    allows_changes: bool,
+    use_of: fn(&str) -> ConsoleUse,
+) -> Result<Outcome, Error> {
     let words =
         split_words(line.text.as_bytes()).filter(|words| !words.is_empty()).ok_or("The quotes are not balanced.")?;
     let request: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -63,6 +69,7 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
     };
     let keys = if spec.has_keys { keys_of(client, &spec, &request)? } else { Reply::Nil };
     spec.complexity = complexity_of(client, &spec.name)?;
+    spec.console_use = use_of(&spec.name);
     let mut facts = Facts::default();
     if spec.may_walk_keys() {
         facts.all_keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);

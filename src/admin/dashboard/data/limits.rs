@@ -2,8 +2,10 @@
 //!
 //! The node's ACL decides what a user may do at all. These rules add that the dashboard only reads without
 //! `--allow-changes`, and that one line does not block a node by accident. For most reads, the limit of a reply does
-//! that. So the commands of a new type need nothing here: only those are named whose flags hide what they do.
+//! that. So the commands of a new type need nothing here: where flags hide what a command does, its row
+//! says so ([`ConsoleUse`]). Only commands of other servers are named for that.
 
+use crate::admin::ConsoleUse;
 use crate::admin::reply::Reply;
 use crate::base::number::parse_i64;
 
@@ -16,17 +18,6 @@ const ELEMENTS_MAX: u64 = 10_000;
 /// How long a reply may get by repeating elements, if the node does not limit it.
 const REPEATED_BYTES_MAX: u64 = 16 << 20;
 
-/// These set up their connection, and each line of the console has its own. No flag tells them from other commands.
-const NEED_A_CONNECTION: &str = "select readonly readwrite asking monitor sync psync replconf wait waitaof client|reply \
-    client|tracking client|caching client|setname client|setinfo client|no-evict client|no-touch";
-/// These change nothing, although they lack the flag `readonly`.
-const ONLY_REPORT: &str = "ping echo time info role lastsave command command|count command|docs command|info command|list \
-    command|getkeys config|get slowlog|get slowlog|len commandlog|get commandlog|len latency|latest latency|history \
-    latency|histogram latency|doctor memory|stats memory|doctor client|list client|info client|id cluster|info \
-    cluster|nodes cluster|slots cluster|shards cluster|links cluster|myid cluster|myshardid cluster|keyslot \
-    cluster|countkeysinslot cluster|replicas cluster|slot-stats cluster|getslotmigrations pubsub|channels pubsub|numsub \
-    pubsub|numpat pubsub|shardchannels pubsub|shardnumsub acl|whoami acl|cat function|list function|stats script|exists \
-    module|list";
 /// The search commands of Redis that change nothing. It also gives the flag `readonly` to some that do.
 const SEARCH_READS: &str = "ft.search ft.aggregate ft.hybrid ft.cursor ft.profile ft.info ft._list ft.aliaslist \
     ft.explain ft.explaincli ft.tagvals ft.spellcheck ft.syndump ft.dictdump ft.sugget ft.suglen";
@@ -54,6 +45,7 @@ pub struct Spec {
     pub words_count: Option<u64>,
     /// Such as "O(N) in the number of fields". Empty if the node does not say.
     pub complexity: String,
+    pub console_use: ConsoleUse,
 }
 
 impl Spec {
@@ -69,7 +61,7 @@ impl Spec {
         let flags: Vec<String> = flags.items().iter().chain(categories.items()).map(Reply::text).collect();
         let has_keys = first_key.count().is_some_and(|at| at > 0) || flags.iter().any(|flag| flag == "movablekeys");
         let only_key_at = first_key.count().filter(|at| *at > 0 && last_key.count() == Some(*at));
-        Some(Spec { name, flags, has_keys, only_key_at, words_count: arity.count(), complexity: String::new() })
+        Some(Spec { name, flags, has_keys, only_key_at, words_count: arity.count(), ..Spec::default() })
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -113,7 +105,12 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], facts: Facts, allows_changes: bool)
     let name = spec.name.to_ascii_uppercase().replace('|', " ");
     let waits = spec.has("blocking") && (!spec.has("@stream") || has_word(words, "BLOCK"));
     let subscribes = spec.has("pubsub") && spec.has("noscript");
-    if waits || subscribes || spec.has("@transaction") || spec.has("no_auth") || spec.is_in(NEED_A_CONNECTION) {
+    if waits
+        || subscribes
+        || spec.has("@transaction")
+        || spec.has("no_auth")
+        || spec.console_use == ConsoleUse::NeedsConnection
+    {
         return Permission::Refuse(format!("{name} needs a connection that lasts. Use redis-cli for it."));
     }
     // These name their own user, or carry definitions that no client could make.
@@ -122,7 +119,7 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], facts: Facts, allows_changes: bool)
     }
     let may_hide_writes = !facts.bounds_replies && spec.is_search() && !spec.is_in(SEARCH_READS);
     let only_reads = spec.has("readonly") && !spec.has("write") && !may_hide_writes
-        || spec.is_in(ONLY_REPORT)
+        || spec.console_use == ConsoleUse::OnlyReports
         || spec.name.ends_with("|help");
     let may_take_any_time = spec.has_keys && (spec.has("@scripting") || spec.may_walk_keys())
         || spec.has("@string") && spec.complexity.contains("N*M") && facts.keys_bytes > FACTOR_BYTES_MAX;

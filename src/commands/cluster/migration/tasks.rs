@@ -15,13 +15,14 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
 use crate::engine::node::Node;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Run, Trait};
 use crate::resp::{Args, Reply};
 
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "cluster|migration",
     arity: Arity::AtLeast(4),
     flags: ADMIN,
+    traits: &[Trait::UsesAllDatabases, Trait::HasStatusForm],
     since: "8.4.0",
     summary: "Moves slots to this node with their keys, and shows or cancels such moves.",
     complexity: "O(N) where N is the number of slots in the ranges",

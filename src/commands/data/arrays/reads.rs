@@ -108,6 +108,7 @@ pub(super) const READS: CommandSpec = CommandSpec {
     name: "arlen",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Array,
     since: "8.8.0",

@@ -333,6 +333,7 @@ const BITFIELD: CommandSpec = CommandSpec {
     name: "bitfield",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM),
+    traits: &[],
     keys: Keys::At(1, Access::variable(access)),
     group: Group::Bitmap,
     since: "3.2.0",

@@ -28,6 +28,7 @@ const READS: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Module,
     since: "1.0.0",

@@ -74,6 +74,7 @@ const HINCRBY: CommandSpec = CommandSpec {
     name: "hincrby",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::CHANGE_AND_RETURN),
     group: Group::Hash,
     since: "2.0.0",

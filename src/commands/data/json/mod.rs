@@ -152,6 +152,7 @@ const READS: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::MODULE),
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Module,
     since: "1.0.0",

@@ -154,6 +154,7 @@ const LMOVE: CommandSpec = CommandSpec {
     name: "lmove",
     arity: Arity::Exactly(5),
     flags: Flags::WRITE.and(Flags::DENYOOM),
+    traits: &[],
     keys: Keys::Pair(1, Access::TAKE, Access::INSERT),
     group: Group::List,
     since: "6.2.0",

@@ -104,6 +104,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "lpos",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::List,
     since: "6.0.6",

@@ -402,6 +402,7 @@ const SORT: CommandSpec = CommandSpec {
     name: "sort",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SORTS),
+    traits: &[],
     keys: Keys::AtAndFound {
         at: 1,
         access: Access::READ.with(&footprints::SORT),

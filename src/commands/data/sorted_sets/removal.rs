@@ -74,6 +74,7 @@ const ZREMRANGEBYSCORE: CommandSpec = CommandSpec {
     name: "zremrangebyscore",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
+    traits: &[],
     keys: Keys::At(1, REMOVE),
     group: Group::SortedSet,
     since: "1.2.0",

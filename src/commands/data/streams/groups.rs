@@ -208,6 +208,7 @@ const XGROUP: CommandSpec = CommandSpec {
     name: "xgroup",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Family::Stream,
     since: "5.0.0",

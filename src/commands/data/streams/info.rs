@@ -197,6 +197,7 @@ const XINFO: CommandSpec = CommandSpec {
     name: "xinfo",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
+    traits: &[],
     keys: Keys::None,
     group: Family::Stream,
     since: "5.0.0",

@@ -69,6 +69,7 @@ const XRANGE: CommandSpec = CommandSpec {
     name: "xrange",
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY,
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Stream,
     since: "5.0.0",

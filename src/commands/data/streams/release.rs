@@ -101,6 +101,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "xnack",
     arity: Arity::AtLeast(7),
     flags: Flags::WRITE.and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::CHANGE),
     group: Group::Stream,
     since: "8.8.0",

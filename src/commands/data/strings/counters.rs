@@ -75,6 +75,7 @@ const INCR: CommandSpec = CommandSpec {
     name: "incr",
     arity: Arity::Exactly(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::CHANGE_AND_RETURN),
     group: Group::String,
     since: "1.0.0",

@@ -211,6 +211,7 @@ pub const INCREX: CommandSpec = CommandSpec {
     name: "increx",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::CHANGE_AND_RETURN),
     group: Group::String,
     since: "8.8.0",

@@ -187,6 +187,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "lcs",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,
+    traits: &[],
     keys: Keys::Range { first: 1, last: 2, step: 1, access: Access::READ },
     group: Group::String,
     since: "7.0.0",

@@ -72,6 +72,7 @@ const GET: CommandSpec = CommandSpec {
     name: "ts.get",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::MODULE),
+    traits: &[],
     keys: first_key(Access::READ.with(&footprints::READS_SAMPLES)),
     group: Group::Module,
     since: "8.0.0",

@@ -116,6 +116,7 @@ const READS: CommandSpec = CommandSpec {
     name: "",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::FAST),
+    traits: &[],
     keys: Keys::At(1, Access::READ),
     group: Group::Module,
     since: "8.0.0",

@@ -13,7 +13,7 @@ pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, add_rest
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::resp::Args;
 
 /// About the length of a section's text.
@@ -24,6 +24,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "info",
     arity: Arity::AtLeast(1),
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::DANGEROUS),
+    traits: &[Trait::OnlyReports, Trait::ReportsSections],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",

@@ -13,7 +13,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::keys::{access_at, key_indexes, keys_count};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, category};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait, category};
 use crate::engine::table::{CommandId, ConstantReply, table};
 use crate::resp::{Args, ArgsBuf, Reply};
 
@@ -21,6 +21,7 @@ const COMMAND: CommandSpec = CommandSpec {
     name: "command",
     arity: Arity::AtLeast(1),
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::CONNECTION),
+    traits: &[Trait::OnlyReports],
     keys: Keys::None,
     group: Group::Server,
     since: "2.8.13",
@@ -35,6 +36,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|count",
         arity: Arity::Exactly(2),
+        traits: &[Trait::OnlyReports],
         summary: "Counts the commands.",
         complexity: "O(1)",
         run: Run::OnConnection(count),
@@ -43,6 +45,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|info",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::OnlyReports],
         summary: "Describes commands: arguments, flags, keys, categories.",
         complexity: "O(N) where N is the number of commands asked for",
         syntax: "[command-name [command-name ...]]",
@@ -52,6 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|list",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Lists the names of commands.",
         syntax: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
@@ -61,6 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|docs",
         arity: Arity::AtLeast(2),
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         summary: "Documents commands.",
         complexity: "O(N) where N is the number of commands asked for",
@@ -71,6 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|getkeys",
         arity: Arity::AtLeast(3),
+        traits: &[Trait::OnlyReports],
         summary: "Finds the keys of a command with its arguments.",
         complexity: "O(N) where N is the number of arguments",
         syntax: "command [arg ...]",
@@ -80,6 +86,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|getkeysandflags",
         arity: Arity::AtLeast(3),
+        traits: &[],
         since: "7.0.0",
         summary: "Finds the keys of a command and what it does with each.",
         complexity: "O(N) where N is the number of arguments",
@@ -90,6 +97,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "command|help",
         arity: Arity::Exactly(2),
+        traits: &[],
         since: "5.0.0",
         summary: "Lists the sub-commands.",
         complexity: "O(1)",

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::latency::LatencyEvents;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::engine::stats::CoreStats;
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, Reply};
@@ -25,6 +25,7 @@ const fn row(name: &'static str, arity: Arity, summary: &'static str, syntax: &'
         name,
         arity,
         flags: ADMIN,
+        traits: &[],
         keys: Keys::None,
         group: Group::Server,
         since: "2.8.13",
@@ -42,13 +43,17 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "Depends on subcommand.",
         ..row("latency", Arity::AtLeast(2), "Shows what took long.", "", Run::Container)
     },
-    row("latency|doctor", Arity::Exactly(2), "Explains what took long and what may help.", "", on_events(doctor)),
+    CommandSpec {
+        traits: &[Trait::OnlyReports],
+        ..row("latency|doctor", Arity::Exactly(2), "Explains what took long and what may help.", "", on_events(doctor))
+    },
     row("latency|graph", Arity::Exactly(3), "Draws how long an event took.", "event", on_events(graph)),
     CommandSpec {
         flags: Flags::LOADING.and(Flags::STALE),
         ..row("latency|help", Arity::Exactly(2), "Explains the subcommands of LATENCY.", "", Run::OnConnection(help))
     },
     CommandSpec {
+        traits: &[Trait::OnlyReports],
         since: "7.0.0",
         complexity: "O(N) where N is the number of commands with latency information being retrieved.",
         ..row(
@@ -59,8 +64,20 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnEveryCore { part: histogram_part, merge: histogram_merge },
         )
     },
-    row("latency|history", Arity::Exactly(3), "Lists how long an event took and when.", "event", on_events(history)),
-    row("latency|latest", Arity::Exactly(2), "Shows the last sample of each event.", "", on_events(latest)),
+    CommandSpec {
+        traits: &[Trait::OnlyReports],
+        ..row(
+            "latency|history",
+            Arity::Exactly(3),
+            "Lists how long an event took and when.",
+            "event",
+            on_events(history),
+        )
+    },
+    CommandSpec {
+        traits: &[Trait::OnlyReports],
+        ..row("latency|latest", Arity::Exactly(2), "Shows the last sample of each event.", "", on_events(latest))
+    },
     row(
         "latency|reset",
         Arity::AtLeast(2),

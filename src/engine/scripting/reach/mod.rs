@@ -16,7 +16,7 @@ use super::habits::Habit;
 use crate::base::slot::{Slot, hash_tag, key_slot};
 use crate::engine::core::Core;
 use crate::engine::keys;
-use crate::engine::spec::CommandSpec;
+use crate::engine::spec::{CommandSpec, Trait};
 use crate::resp::Args;
 use crate::script::tokens::{Token, tokens};
 use crate::script::{FunctionFacts, FunctionFlags};
@@ -122,7 +122,7 @@ fn declared_keys<'a>(args: &'a Args<'_>) -> impl Iterator<Item = &'a [u8]> {
 
 /// Whether a command calls a function. That can change the variables of its library, and so cannot be undone.
 pub(super) fn is_function(spec: &CommandSpec) -> bool {
-    matches!(spec.name, "fcall" | "fcall_ro")
+    spec.has(Trait::CallsFunction)
 }
 
 /// Goes through the source until a pass finds nothing new. `None` if that takes too long, or the source is not Lua.

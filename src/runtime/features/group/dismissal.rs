@@ -10,7 +10,7 @@
 //! has sent more already. Its socket *lingers*, because a reset would destroy the replies that it has not read yet.
 
 use crate::engine::client::{Client, ClientPort, CloseReason};
-use crate::engine::spec::Group;
+use crate::engine::spec::{Group, Trait};
 use crate::runtime::features::Host;
 
 /// The members have so long to hear of the handover, before clients come to them again.
@@ -100,7 +100,8 @@ impl Lingering {
 
 /// Whether a reply is on its way, behind which the client needs nothing more of this connection.
 fn awaits_last_reply(host: &impl Host, client: &Client) -> bool {
-    let is_set_up = client.last_command.is_some_and(|spec| spec.group != Group::Connection || spec.name == "ping");
+    let is_set_up =
+        client.last_command.is_some_and(|spec| spec.group != Group::Connection || spec.has(Trait::ChecksHealth));
     is_set_up
         && client.transaction.is_none()
         && client.watch_cores.is_empty()

@@ -10,6 +10,7 @@ use super::plan::PlannedFile;
 use super::section::{self, Section};
 use super::window::Window;
 use crate::engine::replay::{Destination, Routes};
+use crate::engine::spec::Trait;
 use crate::persistence::loading::interleaving::{Reach, Subject, Track};
 
 /// What the pass has found.
@@ -67,11 +68,7 @@ fn subject_of(destination: Destination) -> Option<Subject> {
     Some(match destination {
         Destination::Select(_) | Destination::Nowhere => return None,
         Destination::Core { command, slot: Some(slot), .. } if !command.spec().runs_script() => Subject::Slot(slot),
-        Destination::Core { command, .. }
-            if command.spec().name.starts_with("function|") || command.spec().name == "ft._define" =>
-        {
-            Subject::Libraries
-        }
+        Destination::Core { command, .. } if command.spec().has(Trait::ChangesDefinitions) => Subject::Libraries,
         Destination::Core { .. } | Destination::EveryCore(_) => Subject::Everything,
     })
 }

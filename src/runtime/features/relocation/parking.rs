@@ -5,6 +5,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::sorting::CompactSort;
 use crate::engine::client::Client;
+use crate::engine::spec::Trait;
 use crate::runtime::features::{Driver, Host};
 use crate::runtime::net::connection::Connection;
 
@@ -41,7 +42,7 @@ pub fn can_move(client: &Client, connection: &Connection) -> bool {
     let is_bound = client.is_node() || client.monitor || client.port.is_of_core() || client.closing.is_some();
     let waits = client.shows_as_blocked() || connection.is_stalled || connection.pending.is_last_passed();
     // Core 0 answers the source of a key move later, at this address.
-    let awaits_answer = client.last_command.is_some_and(|spec| spec.name == "cluster|syncslots");
+    let awaits_answer = client.last_command.is_some_and(|spec| spec.has(Trait::MigrationProtocol));
     !is_bound
         && !waits
         && !awaits_answer

@@ -7,13 +7,13 @@
 use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::arguments::is_word;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::compression;
 use crate::engine::execute::Call;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
+use crate::engine::spec::Trait;
 use crate::engine::table::table;
 use crate::engine::{accounts, flush, monitor, spanning_units};
 use crate::persistence::aof::format::UnitMark;
@@ -120,8 +120,12 @@ fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
     let items: Vec<&Item> = stream.runnable_items().filter(|item| item.in_transaction).collect();
     let has_databases = host.core().config.has_cluster_databases();
     // The parts before such a flush go with their files, so what follows it is a unit of its own.
-    let replaces_files =
-        |item: &Item| item.action.is_flush() && !(has_databases && is_word(&stream.args(item)[0], "FLUSHDB"));
+    let replaces_files = |item: &Item| match item.action {
+        Action::Data(Destination::EveryCore(command)) if item.action.is_flush() => {
+            !has_databases || command.spec().has(Trait::UsesAllDatabases)
+        }
+        _ => false,
+    };
     for unit in items.split_inclusive(|item| item.ends_transaction || replaces_files(item)) {
         let mut starts = Vec::new();
         // Each core ends its transaction at any flush.

@@ -431,6 +431,12 @@ impl Client {
         traffic.query_buffer_bytes + traffic.query_buffer_free_bytes + traffic.output_memory_bytes + queue_bytes
     }
 
+    /// The origin of the requests that arrive on this connection. The stream of a primary does not arrive as requests.
+    #[inline]
+    pub fn origin(&self) -> Origin {
+        if self.migration.is_some() { Origin::Migration } else { Origin::Client }
+    }
+
     /// What travels with a request of this client.
     pub fn caller(&self, core: CoreId) -> Caller {
         Caller {

@@ -1,10 +1,13 @@
-//! Passes requests through the gate and to the cores that run them, and does the step that follows every request.
+//! Takes a request from the parser to its handler, and does the step that follows every request.
+//!
+//! Each request is parsed (`input`), admitted (`engine::gate`), routed (`routing`) and run. `run_fast_path` does the last
+//! three steps for a series of ordinary data commands, and `request` does them for any single request.
 
 use super::connections::Connections;
 use super::input::InputRun;
 use super::message::{Message, Progress};
 use super::replies::{is_complete_at_once, replies_at_once, scope_of_call};
-use super::routing::{self, Request, enter_lane};
+use super::routing::{self, FastRouter, Request};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
@@ -14,7 +17,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::stamp::Stamp;
 use crate::engine::blocking;
-use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
+use crate::engine::client::{Caller, Client, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call, OwnedCall};
 use crate::engine::gate::fast_path::{self, FastPath};
@@ -22,15 +25,24 @@ use crate::engine::gate::order::Order;
 use crate::engine::gate::{self, Awaited, Place, Verdict, span};
 use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
-use crate::engine::spec::Run;
-use crate::engine::spec::{Flags, Group, Trait};
-use crate::engine::{fieldsets, monitor, split, time};
+use crate::engine::spec::{CommandSpec, Flags, Group, Run, Trait};
+use crate::engine::split::{self, Join};
+use crate::engine::{fieldsets, monitor};
 use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Admission, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
+use crate::runtime::net::connection::Connection;
+
+/// The requests that the parser has read ahead, and the likely key of each.
+#[derive(Clone, Copy)]
+struct Parsed<'a> {
+    ahead: &'a Lookahead,
+    data: &'a [u8],
+    keys: &'a [Option<Key<'a>>],
+}
 
 impl CoreServer {
     /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
@@ -39,262 +51,211 @@ impl CoreServer {
         let index = run.client.index;
         let mut keys = [None; LOOKAHEAD_MAX];
         let keys = &mut keys[..ahead.len()];
-        if keys.len() >= PREFETCH_MIN {
-            for (place, key) in keys.iter_mut().enumerate() {
-                *key = likely_key(&ahead.request(place, data)).map(Key::new);
-            }
-            self.core.prefetch_keys(self.core.clients[index as usize].db as usize, keys.iter().flatten().copied());
-        }
-        let mut place = 0;
-        while place < keys.len() && (place == 0 || self.connections.may_run(&self.core, index)) {
-            let first = place;
-            let is_spread = self.core.are_slots_spread();
-            // The fast path cannot make a writer wait.
-            if let Some(fast) = &mut FastPath::of(&self.core, index, !writers::may_be_slowed(self)) {
-                let is_throttled = throttle::is_on(self);
-                let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
-                let has_ties = is_spread && !mesh.tied_slots.is_empty();
-                while let Some(key) = keys.get(place)
-                    && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key, |slot| {
-                        mesh.order.linked_slots().stays_unlinked(slot)
-                    })
-                {
-                    let (is_here, may_go) = if is_spread {
-                        let is_here = owner == core.id && !connection.pending.has_running();
-                        let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
-                        let may_go = !is_tied
-                            && (is_here
-                                || mesh.can_forward(owner)
-                                    && !time::takes_brief_lock(call.command.spec(), &call.args)
-                                    && enter_lane(
-                                        core,
-                                        &mut mesh.order,
-                                        (run.client, connection),
-                                        Some(owner),
-                                        is_throttled,
-                                    ));
-                        (is_here, may_go)
-                    } else {
-                        (owner == core.id, owner == core.id || mesh.can_forward(owner))
-                    };
-                    if !may_go {
-                        break;
-                    }
-                    test_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
-                    test_assert!(!call.may_wait());
-                    note_begun(&mut self.begun_requests, run.client);
-                    let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
-                    client.last_command = Some(spec);
-                    client.writes.note_command(spec.flags);
-                    if place == first {
-                        client.affinity.note(owner);
-                    }
-                    place += 1;
-                    let has_more_to_do = if is_here {
-                        connection.reply(|out| execute::run(core, call, out));
-                        core.advance_clock();
-                        core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
-                    } else {
-                        core.stats.requests_forwarded += u64::from(owner != core.id);
-                        mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath)
-                    };
-                    if has_more_to_do {
-                        self.after_own_request(run, &call.caller, false);
-                        break;
-                    }
-                }
-            }
-            if place > first {
-                self.core.clients[index as usize].traffic.requests_count += (place - first) as u64;
-            } else if self.request(run, &ahead.request(place, data)) {
-                place += 1;
+        parse_keys(&self.core, index, ahead, data, keys);
+        let parsed = Parsed { ahead, data, keys };
+        let mut next = 0;
+        while next < keys.len() && (next == 0 || self.connections.may_run(&self.core, index)) {
+            let end = self.run_fast_path(run, parsed, next);
+            if end > next {
+                self.core.clients[index as usize].traffic.requests_count += (end - next) as u64;
+                next = end;
+            } else if self.request(run, &ahead.request(next, data)) {
+                next += 1;
             } else {
                 break;
             }
         }
-        place
+        next
     }
 
-    /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
-    /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
-    /// another core, used up what a slow replica or the disk lets this core write, or outrun the search indexes, the
-    /// client's next request here waits.
-    #[inline]
-    pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
-        self.carry_out_effects();
-        self.core.advance_clock();
-        if may_write && self.core.journal.feeds_first_core() {
-            // The journal goes to core 0 only at the end of the turn.
-            self.mesh.count(CoreId::FIRST, 0);
+    /// Begins the requests from `first` on, as long as the fast path admits and routes them. Returns the index of the
+    /// first request that has not begun.
+    #[inline(always)]
+    fn run_fast_path(&mut self, run: InputRun, parsed: Parsed<'_>, first: usize) -> usize {
+        let index = run.client.index;
+        // The fast path cannot make a writer wait.
+        let Some(gate) = &mut FastPath::of(&self.core, index, !writers::may_be_slowed(self)) else { return first };
+        let router = FastRouter::new(&self.core, &self.mesh, run.client, throttle::is_on(self));
+        let core = &mut self.core;
+        let mesh = &mut self.mesh;
+        let connection = self.connections.at(index);
+        let mut next = first;
+        while let Some(key) = parsed.keys.get(next) {
+            let args = parsed.ahead.request(next, parsed.data);
+            let stays_unlinked = |slot| mesh.order.linked_slots().stays_unlinked(slot);
+            let Some((call, owner)) = gate.admit(core, args, *key, stays_unlinked) else { break };
+            let Some(runner) = router.route(core, mesh, connection, call, owner) else { break };
+            test_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
+            test_assert!(!call.may_wait());
+            note_begun(&mut self.begun_requests, run.client);
+            let client = &mut core.clients[index as usize];
+            note_command(client, call.command.spec());
+            if next == first {
+                client.affinity.note(owner);
+            }
+            next += 1;
+            if run_or_forward(core, mesh, connection, run, call, runner) {
+                self.after_own_request(run, &call.caller, false);
+                break;
+            }
         }
-        let for_writers = may_write.then(|| writers::wait_after_write(self, caller)).flatten();
-        let full = self.mesh.take_filled().map(Until::QueueHasRoom);
-        // A wait for the indexes is the shortest.
-        if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
-            && !self.core.is_at_barrier
-            // The steps of a migration count on its writes having run. Its source is slowed down instead.
-            && (caller.client.core == self.core.id || !caller.origin.is_migration())
-        {
-            self.waiting().begin(caller.client, until);
-        }
+        next
     }
 
-    /// Like `after_request`, on the client's core. Also ends a run that has made much output.
-    fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
-        self.after_request(caller, may_write);
-        if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
-            self.waiting().begin(run.client, Until::NextTurn);
-        }
-    }
-
-    /// Passes a request through the whole gate, and does what that says. Returns false if the request has not begun
-    /// and the client waits. It must be passed again then.
+    /// Admits, routes and runs any request. Returns false if the request has not begun and the client waits. It must be
+    /// passed again then.
     #[inline(never)]
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
-        let (client, index) = (run.client, run.client.index);
-        let earlier = routing::earlier_requests(&mut self.core, self.connections.at(index), index, args);
-        let earlier = earlier.or_else(|| listeners::wait_for_script(&self.core, &mut self.connections, index, args));
-        if let Some(until) = earlier.or_else(|| self.prepare_listener(client, args)) {
+        let client = run.client;
+        if let Some(until) = self.wait_before_gate(client, args) {
             self.waiting().begin(client, until);
             return false;
         }
-        let is_import = self.core.clients[index as usize].migration.is_some();
-        let mut verdict = match is_import {
-            false => gate::check(&mut self.core, index, args),
-            true => {
-                let has_running = self.connections.at(index).pending.has_running();
-                migration::judge(self, index, args, has_running)
+        let origin = self.core.clients[client.index as usize].origin();
+        let verdict = self.pass_gate(client.index, origin, args);
+        let way = self.route_request(client, args, &verdict);
+        let Ok(way) = way.inspect_err(|until| self.waiting().begin(client, *until)) else { return false };
+        note_begun(&mut self.begun_requests, client);
+        let own = &mut self.core.clients[client.index as usize];
+        let wants_reply = own.reply_mode.advance();
+        let caller = Caller { origin, wants_reply, ..own.caller(self.core.id) };
+        let may_write = match verdict {
+            Verdict::Run { command, place, slot, is_slot_open } => {
+                self.run_request(
+                    Call { command, caller: Caller { is_slot_open, ..caller }, slot, args: *args },
+                    place,
+                    way,
+                );
+                command.spec().flags.has_any(Flags::REPLICATES)
+            }
+            verdict => {
+                self.answer_at_gate(&caller, verdict);
+                false
             }
         };
+        self.connections.at(client.index).has_caught_up = false;
+        self.core.clients[client.index as usize].traffic.requests_count += 1;
+        self.after_own_request(run, &caller, may_write);
+        true
+    }
+
+    /// What a request waits for before the gate sees it: earlier requests of its client, a script, or pushes.
+    #[inline(always)]
+    fn wait_before_gate(&mut self, client: ClientRef, args: &Args<'_>) -> Option<Until> {
+        let index = client.index;
+        routing::earlier_requests(&mut self.core, self.connections.at(index), index, args)
+            .or_else(|| listeners::wait_for_script(&self.core, &mut self.connections, index, args))
+            .or_else(|| self.prepare_listener(client, args))
+    }
+
+    /// Checks a request at the gate of its origin.
+    #[inline(always)]
+    fn pass_gate(&mut self, index: u32, origin: Origin, args: &Args<'_>) -> Verdict {
+        if origin.is_migration() {
+            let has_running = self.connections.at(index).pending.has_running();
+            return migration::judge(self, index, args, has_running);
+        }
+        let mut verdict = gate::check(&mut self.core, index, args);
+        // Only the runtime knows whether a compaction rule leaves the slot of a time series.
         if let Verdict::Run { command, place: place @ Place::AllKeys, slot, .. } = &mut verdict
             && !self.core.clients[index as usize].is_node()
             && let Some(own) = span::slot_of_series(&self.core, command.spec(), args)
             && self.mesh.order.linked_slots().stays_unlinked(own)
         {
-            (*place, *slot) = (Place::Core(self.core.owners.owner(own)), Some(own));
+            *place = Place::Core(self.core.owners.owner(own));
+            *slot = Some(own);
         }
-        let way = match verdict {
+        verdict
+    }
+
+    /// The way of a request with this verdict, or what its client must wait for.
+    #[inline(always)]
+    fn route_request(&mut self, client: ClientRef, args: &Args<'_>, verdict: &Verdict) -> Result<Way, Until> {
+        match *verdict {
             Verdict::Run { command, place, is_slot_open, .. } => {
-                let (spec, is_throttled) = (command.spec(), throttle::is_on(self));
-                let request = Request { client, spec, args, place, is_slot_open, is_throttled };
-                match self.precaution(client, spec, args, place) {
-                    Some(until) => Err(until),
-                    None => routing::route(&mut self.core, &mut self.mesh, self.connections.at(index), request)
-                        .ok_or(Until::RequestsHaveRun),
+                let spec = command.spec();
+                let request = Request { client, spec, args, place, is_slot_open, is_throttled: throttle::is_on(self) };
+                if let Some(until) = self.precaution(client, spec, args, place) {
+                    return Err(until);
                 }
+                let connection = self.connections.at(client.index);
+                routing::route(&mut self.core, &mut self.mesh, connection, request).ok_or(Until::RequestsHaveRun)
             }
             Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
             Verdict::Wait(Awaited::EndOfPause) => Err(Until::PauseEnds),
             Verdict::Wait(Awaited::RoomForWrites) => Err(Until::WritesHaveRoom),
             Verdict::Wait(Awaited::EarlierRequests) => Err(Until::RequestsHaveRun),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
-        };
-        let Ok(way) = way.inspect_err(|until| self.waiting().begin(client, *until)) else { return false };
-        note_begun(&mut self.begun_requests, client);
-        let may_write =
-            matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
-        let own = &mut self.core.clients[index as usize];
-        let (is_wanted, caller) = (own.reply_mode.advance(), own.caller(self.core.id));
+        }
+    }
+
+    /// Replies to a request that the gate has refused or queued.
+    #[inline(always)]
+    fn answer_at_gate(&mut self, caller: &Caller, verdict: Verdict) {
         match verdict {
-            Verdict::Run { command, place, slot, is_slot_open } => {
-                // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
-                let wants_reply = is_wanted || command.spec().is_subscription();
-                let has_running = self.connections.at(index).pending.has_running();
-                // The stamp of a request comes with its reply.
-                let stamp = if has_running { Stamp::UNKNOWN } else { own.writes.stamp() };
-                if place == Place::AllKeys && split::join_of(command.spec(), args).is_none() {
-                    self.core.stats.requests_for_all_keys += 1;
-                }
-                let needs_all_keys = matches!(way, Way::WithLoan(_));
-                let caller = Caller {
-                    wants_reply,
-                    is_slot_open,
-                    needs_all_keys,
-                    origin: if is_import { Origin::Migration } else { Origin::Client },
-                    must_not_wait: is_import,
-                    stamp,
-                    ..caller
-                };
-                let bound = fieldsets::is_bound(command.spec()).then(|| own.fieldsets.bind(args));
-                if is_import && matches!(way, Way::Whole(Runner::Batch(_))) {
-                    throttle::count_imported(self, args.wire_bytes());
-                }
-                let args = bound.as_ref().map_or(*args, ArgsBuf::as_args);
-                self.begin(&Call { command, caller, slot, args }, place, way);
-            }
-            Verdict::Refused { error, command } if is_wanted => {
-                self.replies().reply_here(client, |core, out| execute::refuse(core, command, &error, out));
+            Verdict::Refused { error, command } if caller.wants_reply => {
+                self.replies().reply_here(caller.client, |core, out| execute::refuse(core, command, &error, out));
             }
             Verdict::Refused { error, command } => {
                 execute::refuse(&mut self.core, command, &error, &mut ReplyBuffer::new());
             }
-            Verdict::Queued if is_wanted => {
-                self.replies().reply_here(client, |_, out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
+            Verdict::Queued if caller.wants_reply => {
+                self.replies().reply_here(caller.client, |_, out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
             }
-            Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
+            Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) | Verdict::Run { .. } => {}
         }
-        self.connections.at(index).has_caught_up = false;
-        self.core.clients[index as usize].traffic.requests_count += 1;
-        self.after_own_request(run, &caller, may_write);
-        true
     }
 
-    /// Begins a request that the gate has accepted for `place`. If later ones must not begin yet, the client waits.
+    /// Completes the call of a request that the gate has accepted for `place`, and begins it.
+    #[inline(always)]
+    fn run_request(&mut self, call: Call<'_>, place: Place, way: Way) {
+        let Call { command, mut caller, slot, args } = call;
+        let spec = command.spec();
+        let own = &self.core.clients[caller.client.index as usize];
+        let has_running = self.connections.at(caller.client.index).pending.has_running();
+        // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
+        caller.wants_reply |= spec.is_subscription();
+        // The stamp of a request comes with its reply.
+        caller.stamp = if has_running { Stamp::UNKNOWN } else { own.writes.stamp() };
+        caller.needs_all_keys = matches!(way, Way::WithLoan(_));
+        caller.must_not_wait = caller.origin.is_migration();
+        let bound = fieldsets::is_bound(spec).then(|| own.fieldsets.bind(&args));
+        if place == Place::AllKeys && split::join_of(spec, &args).is_none() {
+            self.core.stats.requests_for_all_keys += 1;
+        }
+        if caller.origin.is_migration() && matches!(way, Way::Whole(Runner::Batch(_))) {
+            throttle::count_imported(self, args.wire_bytes());
+        }
+        let args = bound.as_ref().map_or(args, ArgsBuf::as_args);
+        self.begin(&Call { command, caller, slot, args }, place, way);
+    }
+
+    /// Runs a call at once, or sends it on its way. If later requests must not begin yet, the client waits.
     #[inline]
     fn begin(&mut self, call: &Call<'_>, place: Place, way: Way) {
-        let (client, spec) = (call.caller.client, call.command.spec());
-        let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
+        let client = call.caller.client;
+        let order = Order::of(&self.core, &self.core.clients[client.index as usize], call.command.spec(), &call.args);
         let is_in_series = matches!(way, Way::WithLoan(_)) && self.core.are_slots_spread() && order != Order::Unordered;
         let own = &mut self.core.clients[client.index as usize];
-        (own.last_command, own.asking) = (Some(spec), false);
-        own.writes.note_command(spec.flags);
+        note_request(own, call, place, way);
         if order != Order::Unordered {
             own.was_listening = own.is_listening();
             own.is_in_series = is_in_series;
-        }
-        if let (Way::Whole(_), Place::Core(core), Some(_)) = (way, place, call.slot) {
-            own.affinity.note(core);
-        }
-        if own.tracking.is_some() {
-            own.note_request(spec);
         }
         let is_at_once = match way {
             Way::Connection => is_complete_at_once(call),
             Way::Whole(Runner::Here) => place != Place::Transaction && replies_at_once(self, call),
             Way::Whole(Runner::Batch(_)) | Way::WithLoan(_) | Way::Shares => false,
-            Way::Split(join) => {
-                splitting::send_parts(&mut self.core, &mut self.mesh, self.connections.at(client.index), call, join);
-                if order.is_fence() {
-                    self.waiting().begin(client, Until::RequestsHaveRun);
-                }
-                return;
-            }
+            Way::Split(join) => return self.begin_split(call, join, order),
         };
         let may_wait = call.may_wait();
         if is_at_once && !may_wait && !self.may_hold(call) {
             return self.run_in_place(call);
         }
-        let connection = self.connections.at(client.index);
-        if may_wait {
-            if connection.may_have_gone && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
-                // Nobody may get the element that it takes.
-                return self.departures().close(client.index, CloseReason::AfterReply);
-            }
-            // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because
-            // Redis serves no other client meanwhile.
-            let own = &mut self.core.clients[client.index as usize];
-            own.has_footprint = true;
-            own.wait = match () {
-                () if spec.flags.has(Flags::BLOCKING) => WaitState::MayBlock,
-                () if spec.has(Trait::EndsNode) => WaitState::Blocked,
-                () => WaitState::None,
-            };
+        if may_wait && !self.prepare_blocking(call) {
+            return;
         }
-        let sequence = connection.pending.reserve(call.caller.wants_reply);
-        if self.core.is_at_barrier {
-            // All pushes from now on come from this request or from later ones.
-            connection.pending.note_effect(connection.pending.len() - 1);
-        }
+        let sequence = self.reserve_reply(&call.caller);
         match (place, way) {
             (Place::Transaction, Way::Whole(runner) | Way::WithLoan(runner)) => self.begin_exec(call, sequence, runner),
             _ => self.send_on(way, call, sequence),
@@ -307,6 +268,50 @@ impl CoreServer {
         } else if may_wait {
             self.core.clients[client.index as usize].wait = WaitState::None;
         }
+    }
+
+    /// Sends the parts of a call to the owners of their keys.
+    #[inline(always)]
+    fn begin_split(&mut self, call: &Call<'_>, join: Join, order: Order) {
+        let client = call.caller.client;
+        splitting::send_parts(&mut self.core, &mut self.mesh, self.connections.at(client.index), call, join);
+        if order.is_fence() {
+            self.waiting().begin(client, Until::RequestsHaveRun);
+        }
+    }
+
+    /// Notes that the reply to a call may come late. Returns false if the client is closed instead.
+    #[inline(always)]
+    fn prepare_blocking(&mut self, call: &Call<'_>) -> bool {
+        let index = call.caller.client.index;
+        let spec = call.command.spec();
+        if self.connections.at(index).may_have_gone && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
+            // Nobody may get the element that it takes.
+            self.departures().close(index, CloseReason::AfterReply);
+            return false;
+        }
+        // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because Redis
+        // serves no other client meanwhile.
+        let own = &mut self.core.clients[index as usize];
+        own.has_footprint = true;
+        own.wait = match () {
+            () if spec.flags.has(Flags::BLOCKING) => WaitState::MayBlock,
+            () if spec.has(Trait::EndsNode) => WaitState::Blocked,
+            () => WaitState::None,
+        };
+        true
+    }
+
+    /// Reserves the place of a reply in its connection's output, and returns its sequence number.
+    #[inline(always)]
+    fn reserve_reply(&mut self, caller: &Caller) -> u32 {
+        let pending = &mut self.connections.at(caller.client.index).pending;
+        let sequence = pending.reserve(caller.wants_reply);
+        if self.core.is_at_barrier {
+            // All pushes from now on come from this request or from later ones.
+            pending.note_effect(pending.len() - 1);
+        }
+        sequence
     }
 
     /// Runs a whole command here, or sends it to the cores that run it. Its reply has the place `sequence`.
@@ -350,44 +355,161 @@ impl CoreServer {
     /// Runs an admitted request whose reply has the place `sequence`. `peer` is the address of its client for monitors,
     /// if that is on another core.
     pub(super) fn run_call(&mut self, call: &Call<'_>, sequence: u32, peer: Option<&Endpoint>) {
-        let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        let spec = call.command.spec();
+        let target = ReplyTarget { client: call.caller.client, sequence };
         // Without an address, the request began before MONITOR had reached its client's core.
         let is_monitored = !self.core.monitors.is_empty() && (peer.is_some() || target.client.core == self.core.id);
         if spec.run.is_for_first_core() {
             self.run_on_first(call, target, None);
         } else {
-            let (scope, mut reply) = (scope_of_call(&self.core, call), self.replies().new_reply());
-            let has_ended = if spec.runs_script() {
-                is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
-                // Only a piece of a transaction finds a unit open.
-                let follows_writes = self.core.journal.has_open_unit();
-                (self.core.scripting.may_park, self.core.scripting.follows_writes) =
-                    (!call.caller.origin.is_migration(), follows_writes);
-                execute::run(&mut self.core, call, &mut reply);
-                (self.core.scripting.may_park, self.core.scripting.follows_writes) = (false, false);
-                if self.core.scripting.attempt.take_undone() {
-                    let (call, peer) = (Box::new(OwnedCall::new(call)), peer.cloned().map(Box::new));
-                    return reruns::begin(self, Work::Call { call, sequence, peer });
+            let scope = scope_of_call(&self.core, call);
+            let mut reply = self.replies().new_reply();
+            if is_monitored && spec.runs_script() {
+                monitor::feed_script(&mut self.core, call, peer);
+            }
+            match run_handler(&mut self.core, call, sequence, &mut reply) {
+                Outcome::Ended => self.replies().finish(scope, target, reply),
+                Outcome::Blocked => self.replies().report(target, Progress::Blocked),
+                Outcome::Suspended => self.on_script_suspended(target),
+                Outcome::Undone => {
+                    let call = Box::new(OwnedCall::new(call));
+                    return reruns::begin(self, Work::Call { call, sequence, peer: peer.cloned().map(Box::new) });
                 }
-                !self.core.has_parked_script()
-            } else if matches!(spec.run, Run::OnEveryCore { .. }) {
-                execute::run_alone(&mut self.core, call, &mut reply);
-                true
-            } else if call.may_wait() {
-                blocking::run(&mut self.core, call, sequence, &mut reply)
-            } else {
-                execute::run_whole_or_part(&mut self.core, call, &mut reply);
-                true
-            };
-            match has_ended {
-                true => self.replies().finish(scope, target, reply),
-                false if spec.runs_script() => self.on_script_suspended(target),
-                false => self.replies().report(target, Progress::Blocked),
             }
         }
         if is_monitored {
             monitor::feed(&mut self.core, call, peer);
         }
+    }
+
+    /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
+    /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
+    /// another core, used up what a slow replica or the disk lets this core write, or outrun the search indexes, the
+    /// client's next request here waits.
+    #[inline]
+    pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
+        self.carry_out_effects();
+        self.core.advance_clock();
+        if may_write && self.core.journal.feeds_first_core() {
+            // The journal goes to core 0 only at the end of the turn.
+            self.mesh.count(CoreId::FIRST, 0);
+        }
+        let for_writers = may_write.then(|| writers::wait_after_write(self, caller)).flatten();
+        let full = self.mesh.take_filled().map(Until::QueueHasRoom);
+        // A wait for the indexes is the shortest.
+        if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
+            && !self.core.is_at_barrier
+            // The steps of a migration count on its writes having run. Its source is slowed down instead.
+            && (caller.client.core == self.core.id || !caller.origin.is_migration())
+        {
+            self.waiting().begin(caller.client, until);
+        }
+    }
+
+    /// Like `after_request`, on the client's core. Also ends a run that has made much output.
+    fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
+        self.after_request(caller, may_write);
+        if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
+            self.waiting().begin(run.client, Until::NextTurn);
+        }
+    }
+}
+
+/// Finds the likely key of each request, and loads these keys into the CPU's cache. Does nothing for few requests.
+#[inline(always)]
+fn parse_keys<'a>(core: &Core, index: u32, ahead: &'a Lookahead, data: &'a [u8], keys: &mut [Option<Key<'a>>]) {
+    if keys.len() < PREFETCH_MIN {
+        return;
+    }
+    for (at, key) in keys.iter_mut().enumerate() {
+        *key = likely_key(&ahead.request(at, data)).map(Key::new);
+    }
+    core.prefetch_keys(core.clients[index as usize].db as usize, keys.iter().flatten().copied());
+}
+
+/// Runs a request of the fast path, or adds it to a batch. Returns whether the step after a request has work to do.
+#[inline(always)]
+fn run_or_forward(
+    core: &mut Core,
+    mesh: &mut Mesh<Message>,
+    connection: &mut Connection,
+    run: InputRun,
+    call: &Call<'_>,
+    runner: Runner,
+) -> bool {
+    match runner {
+        Runner::Here => {
+            connection.reply(|out| execute::run(core, call, out));
+            core.advance_clock();
+            core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
+        }
+        Runner::Batch(owner) => {
+            core.stats.requests_forwarded += u64::from(owner != core.id);
+            mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath)
+        }
+    }
+}
+
+/// What has become of a call whose handler has returned.
+enum Outcome {
+    Ended,
+    /// It waits, as BLPOP does.
+    Blocked,
+    /// Its script goes on later.
+    Suspended,
+    /// Its script has been undone, and must run again with all keys.
+    Undone,
+}
+
+/// Calls the handler in the way that the command's row asks for.
+#[inline(always)]
+fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut ReplyBuffer) -> Outcome {
+    let spec = call.command.spec();
+    if spec.runs_script() {
+        return run_script(core, call, reply);
+    }
+    if matches!(spec.run, Run::OnEveryCore { .. }) {
+        execute::run_alone(core, call, reply);
+    } else if !call.may_wait() {
+        execute::run_whole_or_part(core, call, reply);
+    } else if !blocking::run(core, call, sequence, reply) {
+        return Outcome::Blocked;
+    }
+    Outcome::Ended
+}
+
+#[inline(always)]
+fn run_script(core: &mut Core, call: &Call<'_>, reply: &mut ReplyBuffer) -> Outcome {
+    core.scripting.may_park = !call.caller.origin.is_migration();
+    // Only a command of a transaction finds a unit open.
+    core.scripting.follows_writes = core.journal.has_open_unit();
+    execute::run(core, call, reply);
+    core.scripting.may_park = false;
+    core.scripting.follows_writes = false;
+    match () {
+        () if core.scripting.attempt.take_undone() => Outcome::Undone,
+        () if core.has_parked_script() => Outcome::Suspended,
+        () => Outcome::Ended,
+    }
+}
+
+/// Notes in a client that it has sent this command.
+#[inline(always)]
+fn note_command(client: &mut Client, spec: &'static CommandSpec) {
+    client.last_command = Some(spec);
+    client.writes.note_command(spec.flags);
+}
+
+/// Like [`note_command`], and for what the fast path excludes: ASKING and client-side caching.
+#[inline(always)]
+fn note_request(client: &mut Client, call: &Call<'_>, place: Place, way: Way) {
+    note_command(client, call.command.spec());
+    client.asking = false;
+    if let (Way::Whole(_), Place::Core(core), Some(_)) = (way, place, call.slot) {
+        client.affinity.note(core);
+    }
+    if client.tracking.is_some() {
+        client.note_request(call.command.spec());
     }
 }
 

@@ -1,13 +1,16 @@
-//! Finds out from the state of a core when a request may begin, and the facts that decide its `way`.
+//! Finds out from the state of a core when a request may begin, and how it gets to the cores that run it.
+//!
+//! [`route`] collects the facts for `way::decide`. [`FastRouter::route`] is its short form for the fast path.
 
 use super::message::Message;
 use super::waits::Until;
-use super::way::{self, Earlier, Facts, Need, Pinning, Way};
+use super::way::{self, Earlier, Facts, Need, Pinning, Runner, Way};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
+use crate::engine::execute::Call;
 use crate::engine::gate::Place;
 use crate::engine::gate::order::{self, Order};
 use crate::engine::scripting::reach;
@@ -91,6 +94,55 @@ pub fn route(
         mesh.order.pin(request.client.id);
     }
     Some(decision.way)
+}
+
+/// Routes a series of requests of the fast path. It holds the facts that such requests cannot change.
+#[derive(Clone, Copy)]
+pub struct FastRouter {
+    client: ClientRef,
+    is_spread: bool,
+    has_ties: bool,
+    is_throttled: bool,
+}
+
+impl FastRouter {
+    #[inline(always)]
+    pub fn new(core: &Core, mesh: &Mesh<Message>, client: ClientRef, is_throttled: bool) -> FastRouter {
+        let is_spread = core.are_slots_spread();
+        FastRouter { client, is_spread, has_ties: is_spread && !mesh.tied_slots.is_empty(), is_throttled }
+    }
+
+    /// Like [`route`], for a call that needs only the keys of `owner`. It decides the common cases without the other
+    /// facts, and leaves the rest to [`route`] by returning `None`.
+    #[inline(always)]
+    pub fn route(
+        self,
+        core: &mut Core,
+        mesh: &mut Mesh<Message>,
+        connection: &mut Connection,
+        call: &Call<'_>,
+        owner: CoreId,
+    ) -> Option<Runner> {
+        if !self.is_spread {
+            // As `way::without_lane`: one core has all slots, so no request can overtake another.
+            return if owner == core.id {
+                Some(Runner::Here)
+            } else {
+                mesh.can_forward(owner).then_some(Runner::Batch(owner))
+            };
+        }
+        // A tied slot and a brief lock are the cases of `Pinning::Excluded` that the fast path admits.
+        if self.has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot)) {
+            return None;
+        }
+        if owner == core.id && !connection.pending.has_running() {
+            return Some(Runner::Here);
+        }
+        let may_go = mesh.can_forward(owner)
+            && !time::takes_brief_lock(call.command.spec(), &call.args)
+            && enter_lane(core, &mut mesh.order, (self.client, connection), Some(owner), self.is_throttled);
+        may_go.then_some(Runner::Batch(owner))
+    }
 }
 
 /// What a command needs that runs as a whole. A transaction needs its connection until it is taken from there.

@@ -80,7 +80,7 @@ impl Call<'_> {
 }
 
 /// One core's share of a command that runs on every core.
-pub struct Share {
+pub struct PartialResult {
     pub part: Result<Part, CommandError>,
     /// How long the core has worked on it.
     pub duration_ns: u64,
@@ -242,7 +242,7 @@ fn end_import(core: &mut Core, call: &Call<'_>) {
 }
 
 /// Runs one core's share of a command that runs on every core. `merge` counts the call.
-pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
+pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
     let (Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. }) = call.command.spec().run else {
         unreachable!("only rows that say so have parts")
     };
@@ -267,12 +267,12 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(core.stats.last_instant_ns);
     core.stats.last_instant_ns = ended_ns;
-    Share { part, duration_ns, counted_bytes: 0 }
+    PartialResult { part, duration_ns, counted_bytes: 0 }
 }
 
 /// Writes the reply from the shares of all cores, which come in the order of the cores' numbers. The duration of the
 /// call is that of the slowest share and of the merge.
-pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut ReplyBuffer) {
+pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<PartialResult>, output: &mut ReplyBuffer) {
     let slowest_ns = shares.iter().map(|share| share.duration_ns).max().unwrap_or(0);
     let parts: Result<Vec<Part>, CommandError> = shares.into_iter().map(|share| share.part).collect();
     timed(core, call, slowest_ns, output, true, |cx| match call.command.spec().run {

@@ -161,7 +161,7 @@ impl Core {
 
 /// Adds the slots of the keys that a command names to `slots`. `None` if it may use any key, or needs core 0.
 pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut Vec<Slot>) -> Option<()> {
-    if spec.is_publish() || super::gate::place_without_keys(spec.run) == super::gate::Place::Connection {
+    if spec.is_publish() || super::gate::place_without_keys(spec.run) == super::gate::RunsOn::Connection {
         return Some(());
     }
     let names_keys = !matches!(spec.keys, Keys::None | Keys::SlotNumber(_)) && !span::has_key_patterns(spec, args);

@@ -16,7 +16,7 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::fieldsets::Fieldsets;
-use super::gate::{self, Place, Placed};
+use super::gate::{self, Placed, RunsOn};
 use super::loans;
 use super::memory_limit::hard_limit_bytes;
 use super::monitor;
@@ -206,7 +206,7 @@ fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
 /// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
 /// can run the others, so one is chosen on which the client watches keys.
 pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> CoreId {
-    let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != Place::Connection;
+    let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != RunsOn::Connection;
     let of_keys = slots(queue).next().map(|slot| core.owners.owner(slot));
     let needed = of_keys.or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
     needed.or(watch_cores.iter().next()).unwrap_or(core.id)

@@ -24,7 +24,7 @@ use crate::engine::client::MigrationEnd;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::gate::{self, Awaited, RunsOn, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
@@ -473,13 +473,13 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         if is_word(&args[2], "SNAPSHOT-EOF") {
             core.clients[index as usize].db = 0;
         }
-        return run(Place::Every, None);
+        return run(RunsOn::Every, None);
     }
     let Some(MigrationEnd::Import { slots, .. }) = core.clients[index as usize].migration.as_deref() else {
         return refusal(refused("ERR only CLUSTER SYNCSLOTS comes from a target"));
     };
     if spec.has(Trait::ChecksHealth) {
-        return run(Place::Connection, None);
+        return run(RunsOn::Connection, None);
     }
     if spec.has(Trait::SelectsDatabase) {
         // Here, because the next commands wait for nothing, and must not run in another database.
@@ -514,7 +514,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.stalls.has(Guard::Compression) && core.stalls.lacks_room() {
         return Verdict::Wait(Awaited::RoomForWrites);
     }
-    run(Place::Core(core.owners.owner(slot)), Some(slot))
+    run(RunsOn::Core(core.owners.owner(slot)), Some(slot))
 }
 
 const NOT_IMPORTED: CommandError = CommandError::text_static("ERR not a key of the slots that are imported");

@@ -5,7 +5,7 @@
 //! [`check`](super::check), which has all reasons and error texts. Test builds assert that `check` agrees.
 
 use super::span::{self, Span};
-use super::{Place, Verdict, common_slot, rules};
+use super::{RunsOn, Verdict, common_slot, rules};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::accounts::AccountRef;
@@ -127,12 +127,12 @@ pub fn gate_agrees(core: &mut Core, call: &Call<'_>, owner: CoreId) -> bool {
     let verdict = super::check(core, call.caller.client.index, &call.args);
     let Verdict::Run { command, place, slot, is_slot_open: false } = verdict else { return false };
     let place = match (place, call.slot) {
-        (Place::AllKeys, _) if !core.are_slots_spread() => Place::Core(CoreId::FIRST),
-        (Place::AllKeys, Some(slot)) if span::slot_of_series(core, command.spec(), &call.args) == call.slot => {
-            Place::Core(core.owners.owner(slot))
+        (RunsOn::AllKeys, _) if !core.are_slots_spread() => RunsOn::Core(CoreId::FIRST),
+        (RunsOn::AllKeys, Some(slot)) if span::slot_of_series(core, command.spec(), &call.args) == call.slot => {
+            RunsOn::Core(core.owners.owner(slot))
         }
         _ => place,
     };
     // With one core and without cluster mode, the gate computes no slot.
-    command == call.command && place == Place::Core(owner) && (slot == call.slot || !core.cluster.enabled)
+    command == call.command && place == RunsOn::Core(owner) && (slot == call.slot || !core.cluster.enabled)
 }

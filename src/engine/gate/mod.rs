@@ -40,7 +40,7 @@ use span::Span;
 pub enum Verdict {
     Run {
         command: CommandId,
-        place: Place,
+        place: RunsOn,
         slot: Option<Slot>,
         /// The slot is moving between nodes, and only its owner knows which keys are here. That core decides whether
         /// the request may run (see `routing`).
@@ -73,7 +73,7 @@ pub enum Awaited {
 
 /// Where an accepted request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum RunsOn {
     /// On the connection's core, with access to the client.
     Connection,
     Core(CoreId),
@@ -129,7 +129,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     if !transaction.failed {
                         let flags = core.scripting.flags_of(command.spec(), args);
                         let flushes = flush::drops_all_keys(command.spec()) && !client.port.is_of_core();
-                        let needs_all_keys = *place == Place::AllKeys || flushes || restores_series;
+                        let needs_all_keys = *place == RunsOn::AllKeys || flushes || restores_series;
                         let args = bound.unwrap_or_else(|| ArgsBuf::from(args));
                         let queued = Queued { command: *command, flags, slot: *slot, needs_all_keys, args };
                         transaction.add(queued, core.config.databases_count());
@@ -145,7 +145,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     if command.spec().has(Trait::RunsTransaction)
                         && !client.transaction.as_ref().is_some_and(|t| t.failed) =>
                 {
-                    let (command, place) = (*command, Place::Transaction);
+                    let (command, place) = (*command, RunsOn::Transaction);
                     or_barrier(core, index, Verdict::Run { command, place, slot: *slot, is_slot_open: false })
                 }
                 false if command.spec().has(Trait::Watches) => Verdict::Refused {
@@ -162,7 +162,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             verdict
         }
         Verdict::Run { command, place, .. }
-            if *place == Place::Every || command.spec().flags.has(Flags::AT_BARRIER) =>
+            if *place == RunsOn::Every || command.spec().flags.has(Flags::AT_BARRIER) =>
         {
             or_barrier(core, index, verdict)
         }
@@ -431,19 +431,19 @@ fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError
 
 /// Where a command runs if its keys do not decide it.
 #[inline]
-pub fn place_without_keys(run: Run) -> Place {
+pub fn place_without_keys(run: Run) -> RunsOn {
     match run {
-        Run::OnConnection(_) | Run::Anywhere(_) | Run::Container | Run::ContainerOr(_) => Place::Connection,
+        Run::OnConnection(_) | Run::Anywhere(_) | Run::Container | Run::ContainerOr(_) => RunsOn::Connection,
         Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. } | Run::OnKeys(_) | Run::OnOwner(_) => {
-            Place::Core(CoreId::FIRST)
+            RunsOn::Core(CoreId::FIRST)
         }
-        Run::OnEveryCore { .. } => Place::Every,
+        Run::OnEveryCore { .. } => RunsOn::Every,
     }
 }
 
 /// Where a command runs.
 pub(super) struct Placed {
-    pub place: Place,
+    pub place: RunsOn,
     /// The slot of the keys, if the gate had to compute it.
     pub slot: Option<Slot>,
     pub is_slot_open: bool,
@@ -462,30 +462,30 @@ pub(super) fn place(
     if let Keys::SlotNumber(at) = spec.keys {
         // If the argument is not a slot, the command still goes to its handler, which returns the error.
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
-        return settled(slot.map_or(place, |slot| Place::Core(core.owners.owner(slot))), slot);
+        return settled(slot.map_or(place, |slot| RunsOn::Core(core.owners.owner(slot))), slot);
     }
     // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
-    let publisher = || if core.are_slots_spread() { Place::Core(core.id) } else { place };
+    let publisher = || if core.are_slots_spread() { RunsOn::Core(core.id) } else { place };
     let roams = core.is_roaming_script(spec, args);
     if !core.cluster.enabled {
         let span = match place {
             _ if core.facts.cores_count == 1 => Span::NoKeys,
             _ if spec.is_publish() => return settled(publisher(), None),
-            Place::Every if flush::drops_all_keys(spec) => Span::AllKeys,
+            RunsOn::Every if flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),
         };
         return match span {
             Span::NoKeys => settled(place, None),
-            Span::Slot(slot) => settled(Place::Core(core.owners.owner(slot)), Some(slot)),
-            Span::AllKeys => settled(Place::AllKeys, None),
+            Span::Slot(slot) => settled(RunsOn::Core(core.owners.owner(slot)), Some(slot)),
+            Span::AllKeys => settled(RunsOn::AllKeys, None),
         };
     }
     let slot = if spec.flags.has(Flags::ANY_NODE) { None } else { common_slot(core, spec, args)? };
     let is_slot_open = slot.map_or(Ok(false), |slot| routing::serve(core, slot, standing))?;
     let place = match slot {
-        _ if roams => Place::AllKeys,
-        Some(slot) if spec.run.is_for_owner() => Place::Core(core.owners.owner(slot)),
+        _ if roams => RunsOn::AllKeys,
+        Some(slot) if spec.run.is_for_owner() => RunsOn::Core(core.owners.owner(slot)),
         None if spec.is_publish() => publisher(),
         // The reply could never leave, because this node is no member of its own in-sync set.
         None if core.cluster.has_lost_data && core.commits.is_on && spec.flags.has(Flags::READONLY) => {

@@ -19,7 +19,7 @@ const MAY_WAIT: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
 
 /// How a request is ordered with the other requests of its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum PipelineOrder {
     /// It neither sees nor changes what other requests do.
     Unordered,
     /// It runs on the cores of its keys, whole or split.
@@ -33,75 +33,77 @@ pub enum Order {
     FenceAfterReplies,
 }
 
-impl Order {
+impl PipelineOrder {
     /// The order of a request of `client`.
     #[inline]
-    pub fn of(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Order {
+    pub fn of(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> PipelineOrder {
         if client.is_node() {
             // What another node sends has its order from there.
-            return Order::Unordered;
+            return PipelineOrder::Unordered;
         }
-        let order = Order::without_monitors(core, client, spec, args);
+        let order = PipelineOrder::without_monitors(core, client, spec, args);
         // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
-        if core.monitors.is_empty() || order == Order::FenceAfterReplies { order } else { Order::Fence }
+        if core.monitors.is_empty() || order == PipelineOrder::FenceAfterReplies { order } else { PipelineOrder::Fence }
     }
 
     #[inline]
-    fn without_monitors(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Order {
+    fn without_monitors(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> PipelineOrder {
         match spec.has(Trait::RunsTransaction) {
-            true if !client.watch_cores.is_empty() => Order::Fence,
+            true if !client.watch_cores.is_empty() => PipelineOrder::Fence,
             true => {
                 let queue = queue_of_exec(client, spec);
                 let mut orders =
-                    queue.iter().map(|one| Order::of_command(core, one.command.spec(), &one.args.as_args()));
-                match orders.all(|order| matches!(order, Order::ByKeys | Order::AllKeys)) {
+                    queue.iter().map(|one| PipelineOrder::of_command(core, one.command.spec(), &one.args.as_args()));
+                match orders.all(|order| matches!(order, PipelineOrder::ByKeys | PipelineOrder::AllKeys)) {
                     true if core.are_slots_spread() && transactions::needs_all_keys(core, queue) => {
                         let is_split = split::is_allowed(core) && split::can_split_transaction(core, client, queue);
-                        if is_split { Order::ByKeys } else { Order::AllKeys }
+                        if is_split { PipelineOrder::ByKeys } else { PipelineOrder::AllKeys }
                     }
-                    true => Order::ByKeys,
-                    false => Order::Fence,
+                    true => PipelineOrder::ByKeys,
+                    false => PipelineOrder::Fence,
                 }
             }
-            false => Order::of_command(core, spec, args),
+            false => PipelineOrder::of_command(core, spec, args),
         }
     }
 
     #[inline]
-    fn of_command(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
+    fn of_command(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> PipelineOrder {
         match () {
-            () if spec.flags.has(Flags::UNORDERED) => Order::Unordered,
-            () if spec.flags.has(Flags::ADMIN) => Order::FenceAfterReplies,
-            () if !spec.run.is_for_owner() => Order::Fence,
-            () if core.are_slots_spread() => Order::with_spread_slots(core, spec, args),
-            () => Order::ByKeys,
+            () if spec.flags.has(Flags::UNORDERED) => PipelineOrder::Unordered,
+            () if spec.flags.has(Flags::ADMIN) => PipelineOrder::FenceAfterReplies,
+            () if !spec.run.is_for_owner() => PipelineOrder::Fence,
+            () if core.are_slots_spread() => PipelineOrder::with_spread_slots(core, spec, args),
+            () => PipelineOrder::ByKeys,
         }
     }
 
-    fn with_spread_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
+    fn with_spread_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> PipelineOrder {
         let has_code = spec.has(Trait::CarriesScript);
         match () {
             // The core that runs new or nearly evicted code gives it to the others. A later EVALSHA must find it there.
-            () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => Order::Fence,
+            () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => {
+                PipelineOrder::Fence
+            }
             // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
-            () if spec.has(Trait::Watches) => Order::Fence,
-            () if split::join_of(spec, args).is_some() && split::is_allowed(core) => Order::ByKeys,
-            () if span::slot_of_series(core, spec, args).is_some() => Order::ByKeys,
+            () if spec.has(Trait::Watches) => PipelineOrder::Fence,
+            () if split::join_of(spec, args).is_some() && split::is_allowed(core) => PipelineOrder::ByKeys,
+            () if span::slot_of_series(core, spec, args).is_some() => PipelineOrder::ByKeys,
             () if span::needs_all_keys(core, spec, args) => {
                 if spec.flags.has_any(MAY_WAIT) {
-                    Order::Fence
+                    PipelineOrder::Fence
                 } else {
-                    Order::AllKeys
+                    PipelineOrder::AllKeys
                 }
             }
-            () => Order::ByKeys,
+            () => PipelineOrder::ByKeys,
         }
     }
 
     /// Whether no later request may begin before this one has run.
     #[inline]
     pub fn is_fence(self) -> bool {
-        matches!(self, Order::Fence | Order::FenceAfterReplies)
+        matches!(self, PipelineOrder::Fence | PipelineOrder::FenceAfterReplies)
     }
 }
 
@@ -113,14 +115,14 @@ pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
 
 /// Whether this request of `client` is a fence even without monitors.
 pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
-    find(args).is_ok_and(|command| Order::without_monitors(core, client, command.spec(), args).is_fence())
+    find(args).is_ok_and(|command| PipelineOrder::without_monitors(core, client, command.spec(), args).is_fence())
 }
 
 /// Whether the core of `client` answers this request by itself, and without any keys.
 pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
     find(args).ok().map(|command| command.spec()).is_none_or(|spec| match &client.transaction {
         Some(transaction) => !spec.has(Trait::RunsTransaction) || transaction.failed,
-        None => super::place_without_keys(spec.run) == super::Place::Connection,
+        None => super::place_without_keys(spec.run) == super::RunsOn::Connection,
     })
 }
 
@@ -140,15 +142,15 @@ pub fn may_block(args: &Args<'_>) -> bool {
 
 /// If a request must not begin while earlier ones of its client are under way, returns its order.
 #[inline]
-pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<Order> {
+pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<PipelineOrder> {
     // A request that the gate cannot read gets an error, and does nothing.
     let spec = find(args).ok()?.spec();
-    let order = Order::of(core, client, spec, args);
+    let order = PipelineOrder::of(core, client, spec, args);
     let may_begin = match order {
-        Order::Unordered => true,
-        Order::ByKeys => !client.is_in_series || joins_series(client, spec),
-        Order::AllKeys => client.is_in_series,
-        Order::Fence | Order::FenceAfterReplies => false,
+        PipelineOrder::Unordered => true,
+        PipelineOrder::ByKeys => !client.is_in_series || joins_series(client, spec),
+        PipelineOrder::AllKeys => client.is_in_series,
+        PipelineOrder::Fence | PipelineOrder::FenceAfterReplies => false,
     };
     (!may_begin).then_some(order)
 }

@@ -16,7 +16,7 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::span::{self, Span};
-use crate::engine::gate::{self, Place, Placed, rules};
+use crate::engine::gate::{self, Placed, RunsOn, rules};
 use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::monitor;
@@ -458,19 +458,19 @@ impl Run {
 
     /// Whether a command needs more than the slot of the declared keys.
     fn is_elsewhere(&self, spec: &CommandSpec, &Placed { place, slot, .. }: &Placed) -> bool {
-        (slot.is_none() || slot != self.named_slot || place == Place::Every)
-            && place != Place::Connection
+        (slot.is_none() || slot != self.named_slot || place == RunsOn::Every)
+            && place != RunsOn::Connection
             && spec.group != Group::PubSub
     }
 
     fn lacks_keys(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> bool {
-        self.is_elsewhere(spec, placed) && !core.has_all_keys() && placed.place != Place::Core(core.id)
+        self.is_elsewhere(spec, placed) && !core.has_all_keys() && placed.place != RunsOn::Core(core.id)
     }
 
     /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
     fn check_other_place(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> Result<(), Halt> {
         // These change the slots of the node, which every core must do by itself.
-        let drops_slots = placed.place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
+        let drops_slots = placed.place == RunsOn::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
         if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Err(ELSEWHERE.into());
         }

@@ -4,7 +4,7 @@
 use crate::engine::arguments::is_word;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
-use crate::engine::execute::{self, Call, Share};
+use crate::engine::execute::{self, Call, PartialResult};
 use crate::engine::spec::{CommandSpec, Flags, Run, Trait};
 use crate::engine::table::CommandId;
 use crate::resp::{Args, ArgsBuf};
@@ -41,7 +41,7 @@ impl Question {
 pub(super) struct Detour {
     pub called: Box<Command>,
     pub question: Question,
-    pub shares: Vec<Option<Share>>,
+    pub shares: Vec<Option<PartialResult>>,
 }
 
 impl Detour {

@@ -21,7 +21,7 @@ use crate::cluster::view::{ClusterView, Serving};
 use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call, Share};
+use crate::engine::execute::{self, Call, PartialResult};
 use crate::engine::loans;
 use crate::engine::spanning_units;
 use crate::engine::table::table;
@@ -193,7 +193,7 @@ impl Scripting {
     }
 
     /// Takes a core's answer to the question with this number, if a script still waits for it.
-    pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
+    pub fn add_answer(&mut self, from: CoreId, number: u64, share: PartialResult) {
         if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut())
             && detour.question.number == number
         {

@@ -15,7 +15,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, Share};
+use crate::engine::execute::{Call, PartialResult};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
@@ -260,7 +260,7 @@ pub trait Requests {
     fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
 
     /// Runs this core's share of a command of all cores.
-    fn run_share(&mut self, call: &Call<'_>) -> Share;
+    fn run_share(&mut self, call: &Call<'_>) -> PartialResult;
 
     /// Ends a request that a driver has run. The reply leaves when the append-only file allows it.
     fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);

@@ -21,8 +21,8 @@ use crate::engine::client::{Caller, Client, CloseReason, Endpoint, ReplyMode, Wa
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call, OwnedCall};
 use crate::engine::gate::fast_path::{self, FastPath};
-use crate::engine::gate::order::Order;
-use crate::engine::gate::{self, Awaited, Place, Verdict, span};
+use crate::engine::gate::order::PipelineOrder;
+use crate::engine::gate::{self, Awaited, RunsOn, Verdict, span};
 use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
 use crate::engine::spec::{CommandSpec, Flags, Group, Run, Trait};
@@ -157,12 +157,12 @@ impl CoreServer {
         }
         let mut verdict = gate::check(&mut self.core, index, args);
         // Only the runtime knows whether a compaction rule leaves the slot of a time series.
-        if let Verdict::Run { command, place: place @ Place::AllKeys, slot, .. } = &mut verdict
+        if let Verdict::Run { command, place: place @ RunsOn::AllKeys, slot, .. } = &mut verdict
             && !self.core.clients[index as usize].is_node()
             && let Some(own) = span::slot_of_series(&self.core, command.spec(), args)
             && self.mesh.order.linked_slots().stays_unlinked(own)
         {
-            *place = Place::Core(self.core.owners.owner(own));
+            *place = RunsOn::Core(self.core.owners.owner(own));
             *slot = Some(own);
         }
         verdict
@@ -208,7 +208,7 @@ impl CoreServer {
 
     /// Completes the call of a request that the gate has accepted for `place`, and begins it.
     #[inline(always)]
-    fn run_request(&mut self, call: Call<'_>, place: Place, way: Way) {
+    fn run_request(&mut self, call: Call<'_>, place: RunsOn, way: Way) {
         let Call { command, mut caller, slot, args } = call;
         let spec = command.spec();
         let own = &self.core.clients[caller.client.index as usize];
@@ -220,7 +220,7 @@ impl CoreServer {
         caller.needs_all_keys = matches!(way, Way::WithLoan(_));
         caller.must_not_wait = caller.origin.is_migration();
         let bound = fieldsets::is_bound(spec).then(|| own.fieldsets.bind(&args));
-        if place == Place::AllKeys && split::join_of(spec, &args).is_none() {
+        if place == RunsOn::AllKeys && split::join_of(spec, &args).is_none() {
             self.core.stats.requests_for_all_keys += 1;
         }
         if caller.origin.is_migration() && matches!(way, Way::Whole(Runner::Batch(_))) {
@@ -232,19 +232,21 @@ impl CoreServer {
 
     /// Runs a call at once, or sends it on its way. If later requests must not begin yet, the client waits.
     #[inline]
-    fn begin(&mut self, call: &Call<'_>, place: Place, way: Way) {
+    fn begin(&mut self, call: &Call<'_>, place: RunsOn, way: Way) {
         let client = call.caller.client;
-        let order = Order::of(&self.core, &self.core.clients[client.index as usize], call.command.spec(), &call.args);
-        let is_in_series = matches!(way, Way::WithLoan(_)) && self.core.are_slots_spread() && order != Order::Unordered;
+        let order =
+            PipelineOrder::of(&self.core, &self.core.clients[client.index as usize], call.command.spec(), &call.args);
+        let is_in_series =
+            matches!(way, Way::WithLoan(_)) && self.core.are_slots_spread() && order != PipelineOrder::Unordered;
         let own = &mut self.core.clients[client.index as usize];
         note_request(own, call, place, way);
-        if order != Order::Unordered {
+        if order != PipelineOrder::Unordered {
             own.was_listening = own.is_listening();
             own.is_in_series = is_in_series;
         }
         let is_at_once = match way {
             Way::Connection => is_complete_at_once(call),
-            Way::Whole(Runner::Here) => place != Place::Transaction && replies_at_once(self, call),
+            Way::Whole(Runner::Here) => place != RunsOn::Transaction && replies_at_once(self, call),
             Way::Whole(Runner::Batch(_)) | Way::WithLoan(_) | Way::Shares => false,
             Way::Split(join) => return self.begin_split(call, join, order),
         };
@@ -257,7 +259,9 @@ impl CoreServer {
         }
         let sequence = self.reserve_reply(&call.caller);
         match (place, way) {
-            (Place::Transaction, Way::Whole(runner) | Way::WithLoan(runner)) => self.begin_exec(call, sequence, runner),
+            (RunsOn::Transaction, Way::Whole(runner) | Way::WithLoan(runner)) => {
+                self.begin_exec(call, sequence, runner)
+            }
             _ => self.send_on(way, call, sequence),
         }
         // A write for this core may wait for a loan, to serve blocked clients.
@@ -272,7 +276,7 @@ impl CoreServer {
 
     /// Sends the parts of a call to the owners of their keys.
     #[inline(always)]
-    fn begin_split(&mut self, call: &Call<'_>, join: Join, order: Order) {
+    fn begin_split(&mut self, call: &Call<'_>, join: Join, order: PipelineOrder) {
         let client = call.caller.client;
         splitting::send_parts(&mut self.core, &mut self.mesh, self.connections.at(client.index), call, join);
         if order.is_fence() {
@@ -502,10 +506,10 @@ fn note_command(client: &mut Client, spec: &'static CommandSpec) {
 
 /// Like [`note_command`], and for what the fast path excludes: ASKING and client-side caching.
 #[inline(always)]
-fn note_request(client: &mut Client, call: &Call<'_>, place: Place, way: Way) {
+fn note_request(client: &mut Client, call: &Call<'_>, place: RunsOn, way: Way) {
     note_command(client, call.command.spec());
     client.asking = false;
-    if let (Way::Whole(_), Place::Core(core), Some(_)) = (way, place, call.slot) {
+    if let (Way::Whole(_), RunsOn::Core(core), Some(_)) = (way, place, call.slot) {
         client.affinity.note(core);
     }
     if client.tracking.is_some() {

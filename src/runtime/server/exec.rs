@@ -16,7 +16,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
-use crate::engine::gate::{self, Place};
+use crate::engine::gate::{self, RunsOn};
 use crate::engine::spec::Run;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
 use crate::engine::{flush, loans, memory_limit, spanning_units, split};
@@ -230,7 +230,7 @@ impl CoreServer {
             let own = &self.core.clients[client.index as usize];
             let now = Caller { stamp: own.writes.stamp(), ..own.caller(self.core.id) };
             let (place, sequence) = (place_of(&self.core, &pieces.exec, &queued), pieces.sequence);
-            let needs_all_keys = place == Place::AllKeys;
+            let needs_all_keys = place == RunsOn::AllKeys;
             let caller = Caller { must_not_wait: true, needs_all_keys, asking, lacks_memory, wants_reply, ..now };
             let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
 
@@ -260,7 +260,7 @@ impl CoreServer {
             // Monitors see EXEC after the last piece, and the unit ends there.
             let may_end = self.core.monitors.is_empty() && pieces.unit.is_none();
             let is_done = pieces.queue.as_slice().first().map_or(may_end, follows_at_once);
-            if place != Place::Connection && !is_done {
+            if place != RunsOn::Connection && !is_done {
                 self.at_barrier.amid = Some(Amid::Pieces(pieces));
                 return;
             }
@@ -313,21 +313,21 @@ fn recording_core(core: &Core, exec: &Exec) -> Option<CoreId> {
     // A script without keys only seems to write, unless it has all keys.
     writes().filter(|queued| queued.slot.is_some()).chain(writes()).find_map(|queued| {
         match place_of(core, exec, queued) {
-            Place::Core(core) => Some(core),
-            Place::AllKeys => Some(CoreId::FIRST),
+            RunsOn::Core(core) => Some(core),
+            RunsOn::AllKeys => Some(CoreId::FIRST),
             _ => None,
         }
     })
 }
 
-fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> Place {
+fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> RunsOn {
     let run = piece.command.spec().run;
     // A flush by each core would replace its file before that has got its part of the earlier writes.
     let is_flush = matches!(run, Run::OnEveryCore { .. }) && flush::drops_all_keys(piece.command.spec());
     match piece.slot.filter(|_| run.is_for_owner()) {
-        _ if is_flush && spans_files(core, exec) => Place::AllKeys,
-        _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => Place::AllKeys,
-        Some(slot) => Place::Core(core.owners.owner(slot)),
+        _ if is_flush && spans_files(core, exec) => RunsOn::AllKeys,
+        _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => RunsOn::AllKeys,
+        Some(slot) => RunsOn::Core(core.owners.owner(slot)),
         None => gate::place_without_keys(run),
     }
 }

@@ -15,7 +15,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, Share};
+use crate::engine::execute::{Call, PartialResult};
 use crate::engine::memory_limit::Charge;
 use crate::engine::{blocking, flush};
 use crate::persistence::aof::changed_slots::KeyScope;
@@ -290,7 +290,7 @@ impl Requests for CoreServer {
         super::reruns::begin(self, Work::call(call, sequence));
     }
 
-    fn run_share(&mut self, call: &Call<'_>) -> Share {
+    fn run_share(&mut self, call: &Call<'_>) -> PartialResult {
         CoreServer::run_share(self, call)
     }
 

@@ -13,7 +13,7 @@ use crate::engine::client::{Endpoint, WaitState};
 use crate::engine::core::{Core, Effect};
 use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call, OwnedCall, Share};
+use crate::engine::execute::{self, Call, OwnedCall, PartialResult};
 use crate::engine::relocation::Relocation;
 use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run, Trait};
 use crate::engine::{flush, monitor};
@@ -31,7 +31,7 @@ pub struct Gather {
     /// The client's address if there are monitors. The client may go before this core does its share.
     peer: Option<Endpoint>,
     /// By core.
-    shares: Vec<Option<Share>>,
+    shares: Vec<Option<PartialResult>>,
     missing_count: usize,
 }
 
@@ -131,7 +131,13 @@ impl CoreServer {
 
     /// Asks the first `count` cores for their shares. `own` is that of this core if it has been done, with the scope
     /// that was taken before.
-    fn ask_for_shares(&mut self, call: &Call<'_>, target: ReplyTarget, count: usize, own: Option<(ReplyScope, Share)>) {
+    fn ask_for_shares(
+        &mut self,
+        call: &Call<'_>,
+        target: ReplyTarget,
+        count: usize,
+        own: Option<(ReplyScope, PartialResult)>,
+    ) {
         let (to, has_own) = (self.core.id, own.is_some());
         let cores = CoreSet::first(count);
         // The reply to a subscription has only the own share, which is found by its position.
@@ -139,7 +145,7 @@ impl CoreServer {
             true => self.core.slot_cores().iter().chain([to]).collect(),
             false => cores,
         };
-        let empty = || Share { part: Ok(Part::done()), duration_ns: 0, counted_bytes: 0 };
+        let empty = || PartialResult { part: Ok(Part::done()), duration_ns: 0, counted_bytes: 0 };
         let shares = cores.iter().map(|core| (!awaited.contains(core)).then(empty)).collect();
         let missing_count = awaited.iter().count();
         let call = Box::new(OwnedCall::new(call));
@@ -164,7 +170,7 @@ impl CoreServer {
         gather: Option<u32>,
     ) {
         let (scope, is_refused) = (scope_of_call(&self.core, call), refusal.is_some());
-        let refused = |error| Share { part: Err(error), duration_ns: 0, counted_bytes: 0 };
+        let refused = |error| PartialResult { part: Err(error), duration_ns: 0, counted_bytes: 0 };
         let share = refusal.map_or_else(|| self.run_share(call), refused);
         if to == self.core.id && !(is_refused || self.core.monitors.is_empty()) {
             let peer = gather.and_then(|gather| self.gathers[gather as usize].peer.as_ref());
@@ -182,12 +188,12 @@ impl CoreServer {
     }
 
     /// Does this core's share of a command.
-    pub(super) fn run_share(&mut self, call: &Call<'_>) -> Share {
+    pub(super) fn run_share(&mut self, call: &Call<'_>) -> PartialResult {
         self.run_share_for(call, CoreSet::default())
     }
 
     /// The same on the core that gathers. It stands in for the `skipped` cores.
-    fn run_share_for(&mut self, call: &Call<'_>, skipped: CoreSet) -> Share {
+    fn run_share_for(&mut self, call: &Call<'_>, skipped: CoreSet) -> PartialResult {
         let spec = call.command.spec();
         self.core.memory.transfers.set_messages(self.mesh.gained_bytes());
         if commands::shows_client_buffers(&self.core, spec, &call.args) {
@@ -217,7 +223,7 @@ impl CoreServer {
         scope: ReplyScope,
         (client, to): (ClientRef, CoreId),
         gather: u32,
-        share: Share,
+        share: PartialResult,
     ) {
         self.core.depend_on_file(client, scope.keys, self.core.journal.recorded_bytes() != scope.start_position);
         match self.replies().is_merged(client, to) {
@@ -227,7 +233,7 @@ impl CoreServer {
     }
 
     /// Sends this core's share to the core that gathers them, which may be this one.
-    fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
+    fn send_share(&mut self, to: CoreId, gather: u32, share: PartialResult) {
         match to == self.core.id {
             true => self.on_share(to, gather, share),
             false => self.mesh.send(to, Message::Share { gather, share }),
@@ -235,7 +241,7 @@ impl CoreServer {
     }
 
     /// Takes the share of a core. After the last one, merges them and replies.
-    pub(super) fn on_share(&mut self, from: CoreId, gather: u32, share: Share) {
+    pub(super) fn on_share(&mut self, from: CoreId, gather: u32, share: PartialResult) {
         let waiting = &mut self.gathers[gather as usize];
         waiting.shares[from.index()] = Some(share);
         waiting.missing_count -= 1;

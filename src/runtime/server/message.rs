@@ -12,7 +12,7 @@ use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
-use crate::engine::execute::{OwnedCall, Share};
+use crate::engine::execute::{OwnedCall, PartialResult};
 use crate::engine::pubsub::{Delivery, Subscriptions};
 use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::tracking::Redirect;
@@ -60,7 +60,7 @@ pub enum Message {
     /// The sender's share of a command that the receiver gathers under this number.
     Share {
         gather: u32,
-        share: Share,
+        share: PartialResult,
     },
     /// The receiver puts this message into its merge, with the timestamp that it has in its batch.
     ToMerge(Box<Message>),
@@ -260,9 +260,8 @@ impl Mail for Message {
             Message::Work(work) | Message::Rerun(work) => work_bytes(work),
             Message::Missed(call, _) => call.args.allocations().chain([size_of::<OwnedCall>()]).map(counted).sum(),
             Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
-            Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
-                *counted_bytes
-            }
+            Message::Share { share: PartialResult { counted_bytes, .. }, .. }
+            | Message::Publish { counted_bytes, .. } => *counted_bytes,
             Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
             _ => 0,
         }

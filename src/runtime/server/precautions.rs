@@ -22,7 +22,7 @@ use crate::commands::replication::upstream::may_promote;
 use crate::engine::blocking::Span;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Core;
-use crate::engine::gate::{self, Place};
+use crate::engine::gate::{self, RunsOn};
 use crate::engine::key_moves;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
@@ -144,7 +144,7 @@ impl CoreServer {
         client: ClientRef,
         spec: &CommandSpec,
         args: &Args<'_>,
-        place: Place,
+        place: RunsOn,
     ) -> Option<Until> {
         if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
             return Some(Until::KeysAreListed);
@@ -156,10 +156,10 @@ impl CoreServer {
         }
         let CoreServer { core, mesh, precautions, backlog, .. } = self;
         match place {
-            Place::Every if precautions.awaits_slow_core(core, mesh, client, spec) => Some(Until::NextTick),
-            Place::Every => self.await_log(client, spec, args),
+            RunsOn::Every if precautions.awaits_slow_core(core, mesh, client, spec) => Some(Until::NextTick),
+            RunsOn::Every => self.await_log(client, spec, args),
             _ if key_moves::may_lock(spec, args) => precautions.announce_lock(core, mesh, client, backlog.is_stalled()),
-            Place::AllKeys if spec.flags.has(Flags::BLOCKING) => {
+            RunsOn::AllKeys if spec.flags.has(Flags::BLOCKING) => {
                 precautions.announce_ties(core, mesh, client, Span::of(spec, args)?)
             }
             _ if spec.run.is_for_first_core() => self.await_log(client, spec, args),

@@ -11,8 +11,8 @@ use crate::base::slot::Slot;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
-use crate::engine::gate::Place;
-use crate::engine::gate::order::{self, Order};
+use crate::engine::gate::RunsOn;
+use crate::engine::gate::order::{self, PipelineOrder};
 use crate::engine::scripting::reach;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
@@ -31,7 +31,7 @@ pub struct Request<'a> {
     pub client: ClientRef,
     pub spec: &'a CommandSpec,
     pub args: &'a Args<'a>,
-    pub place: Place,
+    pub place: RunsOn,
     pub is_slot_open: bool,
     /// A slow replica limits writes, which must be able to wait then.
     pub is_throttled: bool,
@@ -47,7 +47,7 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
     if pending.is_empty() {
         let client = &core.clients[index as usize];
         let awaits_file = !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
-        let must_wait = awaits_file && order::conflict(core, client, args) == Some(Order::FenceAfterReplies);
+        let must_wait = awaits_file && order::conflict(core, client, args) == Some(PipelineOrder::FenceAfterReplies);
         return must_wait.then_some(Until::OutputIsReleased);
     }
     // Whether a command may be queued, or run, depends on the memory that earlier ones free.
@@ -60,7 +60,7 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
         return Some(Until::RequestsHaveRun);
     }
     match order::conflict(core, &core.clients[index as usize], args)? {
-        Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
+        PipelineOrder::FenceAfterReplies => Some(Until::RepliesHaveArrived),
         _ => pending.has_running().then_some(Until::RequestsHaveRun),
     }
 }
@@ -147,12 +147,12 @@ impl FastRouter {
 
 /// What a command needs that runs as a whole. A transaction needs its connection until it is taken from there.
 #[inline]
-pub fn need_at(place: Place) -> Need {
+pub fn need_at(place: RunsOn) -> Need {
     match place {
-        Place::Connection | Place::Transaction => Need::Connection,
-        Place::Core(core) => Need::Core(core),
-        Place::AllKeys => Need::Keys(None),
-        Place::Every => Need::Shares,
+        RunsOn::Connection | RunsOn::Transaction => Need::Connection,
+        RunsOn::Core(core) => Need::Core(core),
+        RunsOn::AllKeys => Need::Keys(None),
+        RunsOn::Every => Need::Shares,
     }
 }
 
@@ -220,12 +220,12 @@ impl Request<'_> {
         let may_split = || split::is_allowed(core) && mesh.can_forward_to_all();
         let own = self.own(core);
         match self.place {
-            Place::AllKeys => Need::Keys(split::join_of(self.spec, self.args).filter(|_| may_split())),
-            Place::Transaction if transactions::needs_loan(core, queue_of(own), own.watch_cores) => {
+            RunsOn::AllKeys => Need::Keys(split::join_of(self.spec, self.args).filter(|_| may_split())),
+            RunsOn::Transaction if transactions::needs_loan(core, queue_of(own), own.watch_cores) => {
                 let is_split = may_split() && split::can_split_transaction(core, own, queue_of(own));
                 Need::Keys(is_split.then_some(Join::Transaction))
             }
-            Place::Transaction => {
+            RunsOn::Transaction => {
                 Need::Core(transactions::running_core(core, queue_of(own), own.watch_cores.common(core.slot_cores())))
             }
             place => need_at(place),
@@ -234,7 +234,7 @@ impl Request<'_> {
 
     fn pinning(&self, core: &mut Core, mesh: &Mesh<Message>, need: Need, earlier: Earlier) -> Pinning {
         let is_tied = !mesh.tied_slots.is_empty()
-            && (self.spec.may_write() || self.place == Place::Transaction)
+            && (self.spec.may_write() || self.place == RunsOn::Transaction)
             && self.slots(core).is_some_and(|slots| slots.iter().any(|slot| mesh.tied_slots.contains(*slot)));
         // No limit concerns a lone read, and the other requests are never pinned.
         let depends_on_limits = match need {
@@ -264,12 +264,12 @@ impl Request<'_> {
         const PART_BYTES: usize = 512;
         let work = &core.memory.work;
         work.screens_requests()
-            || self.place == Place::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
+            || self.place == RunsOn::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
     }
 
     fn may_be_undone(&self, core: &Core) -> bool {
         match self.place {
-            Place::Transaction => transactions::may_be_undone(core, queue_of(self.own(core))),
+            RunsOn::Transaction => transactions::may_be_undone(core, queue_of(self.own(core))),
             _ => reach::may_be_undone(core, self.spec, self.args),
         }
     }
@@ -284,7 +284,7 @@ impl Request<'_> {
     /// The slots of its keys. `None` if it may use any key.
     fn slots(&self, core: &Core) -> Option<Vec<Slot>> {
         match self.place {
-            Place::Transaction => transactions::slots_of(core, queue_of(self.own(core))),
+            RunsOn::Transaction => transactions::slots_of(core, queue_of(self.own(core))),
             _ => loans::slots_of(core, self.spec, self.args),
         }
     }
@@ -292,7 +292,7 @@ impl Request<'_> {
     /// The cores that may borrow for it. `None` if only core 0 may.
     fn owners(&self, core: &Core) -> Option<CoreSet> {
         let slots = self.slots(core).filter(|_| !self.spec.flags.has(Flags::LATE))?;
-        if slots.is_empty() && self.place == Place::Transaction {
+        if slots.is_empty() && self.place == RunsOn::Transaction {
             return Some(self.own(core).watch_cores.common(core.slot_cores()));
         }
         Some(slots.iter().map(|slot| core.owners.owner(*slot)).collect())

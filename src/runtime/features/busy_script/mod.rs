@@ -3,7 +3,7 @@
 
 use super::{Driver, Feature, Host};
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::execute::Share;
+use crate::engine::execute::PartialResult;
 use crate::engine::scripting::detour::ScriptMessage;
 
 /// It has no state.
@@ -16,7 +16,7 @@ pub enum BusyScriptMessage {
     /// To the receiver's question with this number.
     Answer {
         number: u64,
-        share: Share,
+        share: PartialResult,
     },
 }
 

@@ -14,7 +14,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, Share};
+use crate::engine::execute::{Call, PartialResult};
 use crate::engine::node::{FirstCore, Node};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -177,7 +177,7 @@ impl<H: Host> Requests for First<'_, H> {
         fn serve_blocked_clients(&mut self);
         fn run_call(&mut self, call: &Call<'_>, sequence: u32);
         fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
-        fn run_share(&mut self, call: &Call<'_>) -> Share;
+        fn run_share(&mut self, call: &Call<'_>) -> PartialResult;
         fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn has_pending(&self, work: Pending<'_>) -> bool;
         fn resume_key_waiters(&mut self);

@@ -128,10 +128,10 @@ fn echo(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// SELECT index.
 fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let index = int(&args[1])?;
-    if index != 0 && cx.core.config.is_cluster_of_one_database() {
+    if index != 0 && cx.core.view.config.is_cluster_of_one_database() {
         return Err(CommandError::text_static("ERR SELECT is not allowed in cluster mode"));
     }
-    let index = u32::try_from(index).ok().filter(|index| *index < cx.core.config.databases_count());
+    let index = u32::try_from(index).ok().filter(|index| *index < cx.core.view.config.databases_count());
     // Databases are numbered with 16 bits; `databases` beyond that cannot be selected.
     let db = index.and_then(|index| u16::try_from(index).ok()).ok_or(CommandError::InvalidDbIndex)?;
     cx.client().db = db;
@@ -142,7 +142,7 @@ fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// AUTH [username] password.
 fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     match args.len() {
-        2 if cx.core.accounts.default_user().passwords.is_none() && !cx.core.config.is_own_secret(&args[1]) => {
+        2 if cx.core.accounts.default_user().passwords.is_none() && !cx.core.view.config.is_own_secret(&args[1]) => {
             Err(CommandError::text_static(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
@@ -158,7 +158,7 @@ fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Logs the client in. If that fails, it stays the user that it was. `command` is the name for ACL LOG.
 fn authenticate(cx: &mut Context<'_>, command: &[u8], name: &[u8], password: &[u8]) -> CommandResult {
-    let Some(user) = cx.core.accounts.authenticate(name, password, &cx.core.config) else {
+    let Some(user) = cx.core.accounts.authenticate(name, password, &cx.core.view.config) else {
         let place = if cx.caller.must_not_wait { Place::Transaction } else { Place::Alone };
         accounts::report_login(cx.core, cx.caller.client, Reason::Password, name, command, place);
         return Err(CommandError::WrongPass);
@@ -230,10 +230,10 @@ fn greeting<'a>(args: &Args<'a>) -> Result<Greeting<'a>, CommandError> {
 /// HELLO's answer.
 fn describe_server(cx: &mut Context<'_>) {
     let id = cx.caller.client.id as i64;
-    let mode = if cx.core.config.cluster_enabled { "cluster" } else { "standalone" };
-    let role = if cx.core.replication.role.is_replica() { "replica" } else { "master" };
+    let mode = if cx.core.view.config.cluster_enabled { "cluster" } else { "standalone" };
+    let role = if cx.core.view.replication.role.is_replica() { "replica" } else { "master" };
     let proto = if cx.reply.version() == RespVersion::V3 { 3 } else { 2 };
-    let zone = &cx.core.config.availability_zone;
+    let zone = &cx.core.view.config.availability_zone;
     let reply = &mut cx.reply;
     reply.map(7 + usize::from(!zone.is_empty()));
     bulk_field(reply, "server", "redis");

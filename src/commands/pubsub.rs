@@ -19,13 +19,13 @@ use crate::resp::{Args, write_request};
 /// Messages change no data and have no place in a file, but replicas are sent all of them. In a cluster they go over the bus, once:
 /// what a primary's stream or a file has of them was told by whoever wrote it.
 fn tell_others(cx: &mut Context<'_>, args: &Args<'_>, is_sharded: bool) {
-    if cx.core.cluster.enabled {
+    if cx.core.view.cluster.enabled {
         // A node that loads its data keeps a message to itself.
-        if cx.caller.origin.applies(Check::Consequences) && !cx.core.hides_data() {
+        if cx.caller.origin.applies(Check::Consequences) && !cx.core.view.hides_data() {
             let (channel, message) = (Bytes::copy_from_slice(&args[1]), Bytes::copy_from_slice(&args[2]));
             cx.core.effects.push(Effect::Broadcast { channel, message, is_sharded });
         }
-    } else if cx.core.replication.feeds {
+    } else if cx.core.view.replication.feeds {
         let mut bytes = Vec::new();
         write_request(&mut bytes, args.iter());
         cx.core.effects.push(Effect::ForReplicas(bytes));
@@ -68,7 +68,8 @@ pub fn subscribed_kind(spec: &CommandSpec) -> Option<Kind> {
 fn subscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part, CommandError> {
     let client = cx.caller.client;
     // The slot may have left since the client's core did its share. That core then ends the subscription.
-    let has_left = |name| kind == Kind::Shard && !cx.core.cluster.is_closed && !routing::hears_channel(cx.core, name);
+    let has_left =
+        |name| kind == Kind::Shard && !cx.core.view.cluster.is_closed && !routing::hears_channel(cx.core, name);
     let positions: Vec<usize> = (1..args.len()).filter(|at| !has_left(&args[*at])).collect();
     let count = left(&cx.core.subscriptions, kind, client.id);
     let additions: Additions = (count, cx.core.subscriptions.add_all(kind, args, &positions, client));

@@ -59,7 +59,7 @@ fn watch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             core.keyspace.inspect(db, key, Lookup::Quiet);
             core.settle();
         }
-        loans::as_owner(core, core.owners.owner(key.slot), |core| {
+        loans::as_owner(core, core.view.owners.owner(key.slot), |core| {
             core.watches.add(&mut core.keyspace, db, key, client_id)
         });
     }

@@ -36,7 +36,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             Happening::Expired => {
                 if core.journal.is_on() {
                     // Databases are numbered with 16 bits.
-                    core.journal.record_removal(db as u16, &key, core.config.lazyfree_lazy_expire);
+                    core.journal.record_removal(db as u16, &key, core.view.config.lazyfree_lazy_expire);
                     recorded(core);
                 }
                 publish(core, NotifyFlags::EXPIRED, "expired", db, &key);
@@ -109,13 +109,13 @@ fn record_fields(journal: &mut Journal, db: usize, key: &[u8], fields: &[Box<[u8
 
 /// Asks the keyspace for the notes that the settings and the journal need.
 pub fn settings_changed(core: &mut Core) {
-    let flags = core.config.notify_keyspace_events;
+    let flags = core.view.config.notify_keyspace_events;
     let wanted = NotesWanted {
         expired: core.journal.is_on() || flags.has(NotifyFlags::EXPIRED),
         missed: flags.has(NotifyFlags::KEY_MISS),
         created: flags.has(NotifyFlags::NEW),
         overwritten: flags.has_any(NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED),
-        packs_changed: core.config.debug_compress_all,
+        packs_changed: core.view.config.debug_compress_all,
         ..core.keyspace.notes_wanted()
     };
     core.keyspace.set_notes(wanted);

@@ -64,8 +64,8 @@ impl LogEntry {
             return None;
         }
         let arguments = match redacted(spec, args) {
-            Some(shown) => shortened(&core.config, &shown.as_args()),
-            None => shortened(&core.config, args),
+            Some(shown) => shortened(&core.view.config, &shown.as_args()),
+            None => shortened(&core.view.config, args),
         };
         let unix_us = core.clock.unix_us();
         Some(LogEntry {
@@ -140,10 +140,10 @@ pub fn add(core: &mut Core, client: ClientRef, mut entry: LogEntry) {
         entry.client_name.clone_from(&client.name);
     }
     let (logs, kind) = (&mut core.observed.command_logs, entry.kind as usize);
-    entry.id = logs.added_counts[kind] * core.facts.cores_count as u64 + core.id.index() as u64;
+    entry.id = logs.added_counts[kind] * core.view.facts.cores_count as u64 + core.id.index() as u64;
     logs.added_counts[kind] += 1;
     logs.entries[kind].push_front(entry);
-    logs.trim(&core.config);
+    logs.trim(&core.view.config);
 }
 
 /// Logs a request of a client of this core if it reaches `commandlog-request-larger-than`. The runtime calls this where

@@ -35,7 +35,7 @@ impl Core {
     /// Gives the caller the stamp that the reply to this call must wait for.
     pub(super) fn note_dependency(&mut self, call: &Call<'_>) {
         // A call that blocks has shown nothing yet, and runs again.
-        if !call.caller.origin.applies(Check::ReplicaWait) || self.hides_data() || self.running.wait.is_some() {
+        if !call.caller.origin.applies(Check::ReplicaWait) || self.view.hides_data() || self.running.wait.is_some() {
             return;
         }
         let (spec, client) = (call.command.spec(), call.caller.client);
@@ -97,7 +97,7 @@ impl Core {
 
     /// Begins or ends to note dependencies, as the view of the cluster says.
     pub fn follow_sync_role(&mut self) {
-        let is_on = self.cluster.sync == SyncRole::Primary;
+        let is_on = self.view.cluster.sync == SyncRole::Primary;
         if std::mem::replace(&mut self.commits.is_on, is_on) == is_on {
             return;
         }
@@ -111,6 +111,6 @@ impl Core {
 
     /// Sets whether each call needs [`Core::note_dependency`], or is a local write of a replica.
     pub fn follow_call_notes(&mut self) {
-        self.stamps.notes_calls = self.commits.is_on || self.replication.role.is_replica();
+        self.stamps.notes_calls = self.commits.is_on || self.view.replication.role.is_replica();
     }
 }

@@ -103,7 +103,7 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
         let core = &mut *self.core;
         DataContext {
             keyspace: &mut core.keyspace,
-            config: &core.config,
+            config: &core.view.config,
             random: &mut core.random,
             reply: self.reply.reborrow(),
             caller: &self.caller,
@@ -114,7 +114,7 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
             running: &mut core.running,
             memory: &core.memory,
             ledger: &mut core.ledger,
-            decides_expiry: !core.replication.role.is_replica() && !core.disk.loading,
+            decides_expiry: !core.view.replication.role.is_replica() && !core.view.disk.loading,
         }
     }
 

@@ -4,8 +4,6 @@
 //! A `Core` is plain data. It uses no sockets and does not know the other cores. The runtime sets its clock, runs
 //! requests through the gate and `execute`, and carries out the [`Effect`]s that handlers leave.
 
-use std::rc::Rc;
-
 use slab::Slab;
 
 use crate::base::client_ref::ClientRef;
@@ -16,8 +14,6 @@ use crate::base::hex::HexId;
 use crate::base::index_set::IndexSet;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
-use crate::cluster::view::{ClusterView, GroupRole, SlotOwners};
-use crate::config::Config;
 use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
 use crate::engine::client::Client;
@@ -29,7 +25,6 @@ use crate::engine::keys::likely_key;
 use crate::engine::loans::KeysAtHand;
 use crate::engine::long_reads::LongReads;
 use crate::engine::memory_limit::Ledger;
-use crate::engine::migration::MigrationView;
 use crate::engine::node::Node;
 use crate::engine::own_expiries::OwnExpiries;
 use crate::engine::pubsub::Subscriptions;
@@ -40,76 +35,31 @@ use crate::engine::stalls::Stalls;
 use crate::engine::stamps::{self, Stamps};
 use crate::engine::stats::CoreStats;
 use crate::engine::time::OrderTime;
+use crate::engine::view::NodeView;
 use crate::engine::watch::Watches;
 use crate::keyspace::{Key, Keyspace};
 use crate::persistence::aof::books::AppendFigures;
-use crate::persistence::state::DiskView;
 use crate::replication::state::ReplicationView;
 use crate::resp::{Args, LOOKAHEAD_MAX};
-use crate::tls::Credentials;
 
 pub use crate::engine::core_parts::{Caching, DebugSwitches, Observations, RunningCommand};
 pub use crate::engine::effect::{Effect, StateUpdate};
 pub use crate::engine::memory_limit::{CoreMemory, MemoryFigures};
 
-/// Facts about the process that never change and are the same on every core.
-#[derive(Clone, Debug)]
-pub struct NodeFacts {
-    pub run_id: HexId,
-    pub cores_count: usize,
-    /// How many of the cores can run at the same time, at least 1.
-    pub usable_cores_count: usize,
-    pub started_unix_s: i64,
-    pub process_id: u32,
-    /// Who supervises the process, as in INFO's `process_supervised`.
-    pub supervisor: &'static str,
-    pub executable: String,
-    /// Absolute path of the configuration file. Empty if there is none.
-    pub config_file: String,
-    /// Kernel name, release and machine, as in INFO's `os`.
-    pub operating_system: String,
-    /// `io_uring` or `epoll`, as in INFO's `io_backend`. `none` for cores that do not use the kernel.
-    pub io_backend: &'static str,
-    /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
-    pub has_gone: fn(i32) -> bool,
-    /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
-    pub end_input: fn(i32),
-    /// Makes the last bytes of that socket's output leave together with its end.
-    pub cork: fn(i32),
-    /// Shuts down its sending side.
-    pub end_output: fn(i32),
-}
-
 /// Everything that one core owns.
 pub struct Core {
     pub id: CoreId,
-    pub facts: Rc<NodeFacts>,
+    pub view: NodeView,
     pub keyspace: Keyspace,
     pub clients: Slab<Client>,
     /// Those that have sent or received anything since the load was last measured. Some may have gone.
     pub active_clients: IndexSet,
     /// Their sums in the last round of visits, if they were many.
     pub client_sums: Option<Box<RoundSums>>,
-    /// This core's copy of the settings. Core 0 replaces it as a whole.
-    pub config: Box<Config>,
     /// This core's copy of the users.
     pub accounts: Accounts,
-    /// What new TLS connections use. `Some` whenever the settings want TLS for anything.
-    pub tls: Option<Credentials>,
-    pub owners: SlotOwners,
-    pub cluster: ClusterView,
-    /// What this core must know about migrations.
-    pub migration: MigrationView,
-    /// How many cores get clients. These are the first ones.
-    pub active_cores: usize,
-    /// Why the layout last changed.
-    pub active_cores_reason: &'static str,
-    /// What this core must know about replication, such as the node's role.
-    pub replication: ReplicationView,
     /// On a replica: keys whose expiry its own clients have set.
     pub own_expiries: OwnExpiries,
-    /// What this core must know about the node's data files.
-    pub disk: DiskView,
     /// The state of this core's append-only file, as reported by the runtime.
     pub append_figures: AppendFigures,
     /// What this core has changed, for the append-only file and for replicas.
@@ -164,7 +114,7 @@ impl Core {
     /// Whether a request that has already passed the gate must not write now: writes are paused, they are held because
     /// slots are being handed over, or a slow script runs.
     pub fn holds_late_writes(&self) -> bool {
-        self.stalls.pauses_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
+        self.stalls.pauses_late(true, self.clock.unix()) || self.view.migration.held.is_some() || self.is_busy()
     }
 
     /// Whether a request has left anything for the runtime to do.
@@ -187,21 +137,21 @@ impl Core {
     pub fn apply(&mut self, update: StateUpdate) {
         match update {
             StateUpdate::Config(config) => {
-                self.config = config;
+                self.view.set_config(config);
                 self.settings_changed();
                 self.note_end_of_files();
             }
             StateUpdate::Cluster(view) => super::routing::follow(self, *view),
             StateUpdate::Disk(view) => {
-                let has_loaded = self.disk.loading && !view.loading;
-                if view.replaces_files && !self.disk.replaces_files {
+                let has_loaded = self.view.disk.loading && !view.loading;
+                if view.replaces_files && !self.view.disk.replaces_files {
                     // A primary's data take the place of this node's.
                     stamps::forget_writes(self);
                 }
-                if view.loading != self.disk.loading {
+                if view.loading != self.view.disk.loading {
                     super::search::note_loading(self);
                 }
-                self.disk = view;
+                self.view.set_disk(view);
                 self.note_end_of_files();
                 if has_loaded {
                     // Requests follow in this turn, and must not find expired keys.
@@ -217,22 +167,19 @@ impl Core {
             // Core 0 has applied the change when it made it.
             StateUpdate::Libraries(_) if self.id == CoreId::FIRST => {}
             StateUpdate::Libraries(change) => self.scripting.change_libraries(change),
-            StateUpdate::Tls(credentials) => self.tls = Some(credentials),
+            StateUpdate::Tls(credentials) => self.view.set_credentials(credentials),
             StateUpdate::Users(changes, caller) => super::accounts::apply(self, changes, caller),
         }
-        if self.cluster.group == GroupRole::Replica {
-            // The group's decision comes in one update, and the role in another. No write may run between them.
-            self.cluster.ok = self.replication.role.is_replica();
-        }
+        self.view.follow_group_role();
     }
 
     /// Takes over the node's role and the rest of the view of replication.
     fn follow_role(&mut self, view: ReplicationView) {
-        let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
-        if self.replication.role.is_replica() && !view.role.is_replica() {
+        let becomes_replica = view.role.is_replica() && !self.view.replication.role.is_replica();
+        if self.view.replication.role.is_replica() && !view.role.is_replica() {
             self.keyspace.packing.expect_misfit();
         }
-        self.replication = view;
+        self.view.set_replication(view);
         self.follow_call_notes();
         if self.stalls.set(Guard::Handover, view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
@@ -248,39 +195,16 @@ impl Core {
         }
     }
 
-    /// Whether data are being loaded, and clients must not use the keyspace meanwhile. A primary never serves data that
-    /// are about to be replaced, because it would lose the writes to them.
-    #[inline]
-    pub fn hides_data(&self) -> bool {
-        self.disk.loading && !(self.disk.serves_old_data && self.replication.role.is_replica())
-    }
-
-    /// Whether append-only files must contain what changes.
-    pub fn records_in_files(&self) -> bool {
-        self.config.appendonly && !self.disk.replaces_files
-    }
-
-    /// How many cores have an append-only file.
-    pub fn writers_count(&self) -> usize {
-        if self.config.cluster_enabled { self.facts.cores_count } else { 1 }
-    }
-
-    /// Whether this core never has an append-only file, and sends its records to that of core 0.
-    #[inline]
-    pub fn relays_records(&self) -> bool {
-        self.id != CoreId::FIRST && !self.config.cluster_enabled
-    }
-
     /// Lets the journal and the time follow the number of cores with slots. Only allowed while no records are on their way.
     pub fn follow_owners(&mut self) {
-        self.journal.set_route(match self.config.cluster_enabled {
-            _ if self.id == CoreId::FIRST && !self.are_slots_spread() => Route::Direct,
+        self.journal.set_route(match self.view.config.cluster_enabled {
+            _ if self.id == CoreId::FIRST && !self.view.are_slots_spread() => Route::Direct,
             true => Route::LogMerged,
             false => Route::AllMerged,
         });
         self.order_time = None;
         super::search::views::follow_owners(self);
-        self.blocked.follow_owners(&self.owners);
+        self.blocked.follow_owners(&self.view.owners);
     }
 
     /// Loads the likely keys of the next requests into the CPU's cache. A wrong guess is harmless.
@@ -291,13 +215,13 @@ impl Core {
     /// Loads these keys into the CPU's cache, as far as this core owns them. At most [`LOOKAHEAD_MAX`] are taken.
     #[inline]
     pub fn prefetch_keys<'k>(&self, db: usize, keys: impl Iterator<Item = Key<'k>>) {
-        let owns_all = self.owners.cores_count() == 1 && self.id == CoreId::FIRST;
+        let owns_all = self.view.owners.cores_count() == 1 && self.id == CoreId::FIRST;
         let mut taken = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
         let mut count = 0;
         for key in keys {
             let Some(place) = taken.get_mut(count) else { break };
             *place = key;
-            count += usize::from(owns_all || self.owners.owner(key.slot) == self.id);
+            count += usize::from(owns_all || self.view.owners.owner(key.slot) == self.id);
         }
         self.keyspace.prefetch(db, &taken[..count]);
     }
@@ -317,7 +241,7 @@ impl Core {
 
     /// Reports an event to the latency monitor if it took at least `latency-monitor-threshold`.
     pub fn note_latency(&mut self, event: &str, duration_ns: u64) {
-        let (threshold_ms, duration_ms) = (self.config.latency_monitor_threshold, duration_ns / 1_000_000);
+        let (threshold_ms, duration_ms) = (self.view.config.latency_monitor_threshold, duration_ns / 1_000_000);
         if threshold_ms > 0 && duration_ms >= threshold_ms {
             self.observed.latency.add(event, self.clock.unix().seconds(), duration_ms);
         }
@@ -381,25 +305,12 @@ impl Core {
 
     /// Which cores work now.
     pub fn layout(&self) -> Layout {
-        Layout { active_cores: self.active_cores, slot_cores: self.owners.cores_count() }
-    }
-
-    /// Whether all writes of the node pass core 0: for replicas, from a primary, or for a standalone node's file.
-    pub fn has_central_writes(&self) -> bool {
-        self.replication.feeds || self.replication.role.is_replica() || self.config.appendonly && !self.cluster.enabled
+        Layout { active_cores: self.view.active_cores, slot_cores: self.view.owners.cores_count() }
     }
 
     /// Forgets that a client of any core tracks these key prefixes.
     pub fn untrack(&mut self, client: ClientRef, prefixes: &[Vec<u8>]) {
         prefixes.iter().for_each(|prefix| self.caching.prefixes.remove_prefix(prefix, client.id));
         super::tracking::prefixes_changed(self);
-    }
-
-    /// The credentials for a connection that the settings want encrypted.
-    ///
-    /// # Panics
-    /// The settings have never wanted TLS.
-    pub fn credentials(&self) -> &Credentials {
-        self.tls.as_ref().expect("credentials are published before the settings that need them")
     }
 }

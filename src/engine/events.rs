@@ -19,14 +19,14 @@ use crate::config::NotifyFlags;
 /// Publishes an event of a key, if its class is switched on. `class` is a constant of `NotifyFlags`.
 #[inline]
 pub(super) fn publish(core: &mut Core, class: u32, event: &str, db: usize, key: &[u8]) {
-    if core.config.notify_keyspace_events.has(class) {
+    if core.view.config.notify_keyspace_events.has(class) {
         publish_of_key(core, event, db, key);
     }
 }
 
 /// Publishes an event of some fields of a hash, if the class of hashes is switched on.
 pub(super) fn publish_with_fields(core: &mut Core, event: &str, db: usize, key: &[u8], fields: &[Box<[u8]>]) {
-    let flags = core.config.notify_keyspace_events;
+    let flags = core.view.config.notify_keyspace_events;
     if !flags.has(NotifyFlags::HASH) {
         return;
     }
@@ -55,7 +55,7 @@ pub(super) fn publish_with_fields(core: &mut Core, event: &str, db: usize, key: 
 
 #[cold]
 fn publish_of_key(core: &mut Core, event: &str, db: usize, key: &[u8]) {
-    let flags = core.config.notify_keyspace_events;
+    let flags = core.view.config.notify_keyspace_events;
     if flags.has(NotifyFlags::KEYSPACE) {
         pubsub::publish(core, &channel("keyspace", db, &[key]), event.as_bytes());
     }

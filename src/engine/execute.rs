@@ -113,10 +113,10 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
         core.depend_on_file(call.caller.client, KeyScope::Write(None), false);
         return refuse(core, Some(call.command), &error, output);
     }
-    if core.config.maxmemory.bytes != 0 && !memory_limit::admits(core, call) {
+    if core.view.config.maxmemory.bytes != 0 && !memory_limit::admits(core, call) {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
-    if call.caller.origin.is_migration() | core.config.import_mode
+    if call.caller.origin.is_migration() | core.view.config.import_mode
         || core.keyspace.keeps_expired() && writes_on_primary(core, call)
     {
         return run_beside_expired_keys(core, call, output);
@@ -150,7 +150,7 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
 /// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
 #[cold]
 fn handle_as_owner(cx: &mut Context<'_>, call: &Call<'_>, handler: Handler) -> CommandResult {
-    let owner = call.slot.map_or(cx.core.id, |slot| cx.core.owners.owner(slot));
+    let owner = call.slot.map_or(cx.core.id, |slot| cx.core.view.owners.owner(slot));
     loans::as_owner(cx.core, owner, |core| {
         let mut own = Context::new(core, call.caller, call.slot, cx.reply.reborrow());
         let result = handler(&mut own, &call.args);
@@ -160,7 +160,7 @@ fn handle_as_owner(cx: &mut Context<'_>, call: &Call<'_>, handler: Handler) -> C
 }
 
 fn writes_on_primary(core: &Core, call: &Call<'_>) -> bool {
-    !core.replication.role.is_replica() && call.command.spec().flags.has(Flags::WRITE)
+    !core.view.replication.role.is_replica() && call.command.spec().flags.has(Flags::WRITE)
 }
 
 /// Runs a command while expired keys are kept: it comes from the source of a slot migration, a tool copies another server
@@ -183,7 +183,7 @@ fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyB
 
 /// Lets `work` find expired keys if its caller is an import source, and the node a primary in `import-mode`.
 fn with_expired_keys<T>(core: &mut Core, caller: &Caller, work: impl FnOnce(&mut Core) -> T) -> T {
-    if !(caller.is_import_source && core.config.import_mode) || core.replication.role.is_replica() {
+    if !(caller.is_import_source && core.view.config.import_mode) || core.view.replication.role.is_replica() {
         return work(core);
     }
     // The calls of a script come here again.
@@ -204,7 +204,7 @@ pub fn begin_repeated(core: &mut Core, origin: Origin) -> Origin {
 /// Undoes [`begin_repeated`], which has returned `outer`.
 #[inline]
 pub fn end_repeated(core: &mut Core, outer: Origin) {
-    core.keyspace.expires_nothing = core.hides_data();
+    core.keyspace.expires_nothing = core.view.hides_data();
     core.running.origin = outer;
 }
 
@@ -419,7 +419,7 @@ fn timed(
         return; // counted when the reply is ready
     }
     match is_call {
-        true => core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking),
+        true => core.stats.called(call.command, duration_ns, failed, core.view.config.latency_tracking),
         false => core.stats.add_time(call.command, duration_ns),
     }
     if output.len_bytes() >= sent_before + core.observed.reply_bytes {
@@ -432,7 +432,7 @@ fn timed(
 
 /// Counts a call whose end came long after its handler had returned.
 pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, failed: bool) {
-    core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);
+    core.stats.called(call.command, duration_ns, failed, core.view.config.latency_tracking);
     if core.observed.reply_bytes == 0 {
         observe(core, call, duration_ns, 0);
     }
@@ -446,10 +446,10 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 /// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
 #[inline]
 pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
-    let limits = &core.config.client_output_buffer_limit;
+    let limits = &core.view.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
-        (normal, _) if caller.origin.is_script() => normal.max(core.config.proto_max_bulk_len),
+        (normal, _) if caller.origin.is_script() => normal.max(core.view.config.proto_max_bulk_len),
         (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
         (_, 0) => return None,
         (normal, subscriber) => normal.max(subscriber),
@@ -472,7 +472,8 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
 /// Observes a call whose reply is the last `reply_bytes` of `output`, and applies the limits of memory to that reply.
 #[inline(never)]
 fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mut ReplyBuffer, reply_bytes: usize) {
-    if core.observed.reply_bytes == 0 || reply_bytes as u64 >= core.config.commandlog_reply_larger_than.cast_unsigned()
+    if core.observed.reply_bytes == 0
+        || reply_bytes as u64 >= core.view.config.commandlog_reply_larger_than.cast_unsigned()
     {
         observe(core, call, duration_ns, reply_bytes);
     }
@@ -498,7 +499,7 @@ fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usiz
         let cost = hot_keys::Cost { cpu_ns: duration_ns, net_bytes: cost.received_bytes + sent_bytes };
         hot_keys::note_call(core, call, cost);
     }
-    if u64::try_from(core.config.commandlog_reply_larger_than).is_ok_and(|bytes| sent_bytes >= bytes.max(1)) {
+    if u64::try_from(core.view.config.commandlog_reply_larger_than).is_ok_and(|bytes| sent_bytes >= bytes.max(1)) {
         log(core, call, LogKind::LargeReply, sent_bytes);
     }
 }
@@ -517,7 +518,7 @@ fn log(core: &mut Core, call: &Call<'_>, kind: LogKind, value: u64) -> bool {
 fn note_slow(core: &mut Core, call: &Call<'_>, duration_ns: u64) {
     let duration_us = duration_ns / 1000;
     let flags = call.command.spec().flags;
-    let is_slow = u64::try_from(core.config.slowlog_log_slower_than).is_ok_and(|us| duration_us >= us);
+    let is_slow = u64::try_from(core.view.config.slowlog_log_slower_than).is_ok_and(|us| duration_us >= us);
     if is_slow && log(core, call, LogKind::Slow, duration_us) {
         core.stats.slow_calls += 1;
         core.stats.slow_calls_us += duration_us;

@@ -73,11 +73,11 @@ impl Core {
         match () {
             // A call that blocks runs again, and a script waits as a whole.
             () if self.running.wait.is_some() || call.caller.origin.is_script() => {}
-            () if call.caller.origin.applies(Check::FileWait) && !self.hides_data() => {
+            () if call.caller.origin.applies(Check::FileWait) && !self.view.hides_data() => {
                 self.depend_on_file(call.caller.client, keys_of(call), has_recorded)
             }
             // A command of the primary has no reply, but reads and the next acknowledgement may wait for it.
-            () if has_recorded && self.reads_await_disk() => _ = self.note_file_change(only_slot(call)),
+            () if has_recorded && self.view.reads_await_disk() => _ = self.note_file_change(only_slot(call)),
             () if has_recorded => _ = self.open_file_batch(),
             () => {}
         }
@@ -86,9 +86,9 @@ impl Core {
     /// Makes the next output to this node's primary wait until the files have what the cores have applied, unless the disk is
     /// slow. A member of an in-sync set acknowledges its files by itself.
     pub fn acknowledge_after_files(&mut self, primary: ClientRef) {
-        if self.journal.is_for(JournalReader::File) && self.cluster.sync == SyncRole::Off {
+        if self.journal.is_for(JournalReader::File) && self.view.cluster.sync == SyncRole::Off {
             self.stamps.files.acknowledged = self.stamps.board.last_for_file();
-            self.depend_on_files_of(primary, self.slot_cores(), true);
+            self.depend_on_files_of(primary, self.view.slot_cores(), true);
         }
     }
 
@@ -98,12 +98,12 @@ impl Core {
         if !self.journal.is_for(JournalReader::File) {
             return;
         }
-        let is_always = self.config.appendfsync == AppendFsync::Always;
+        let is_always = self.view.config.appendfsync == AppendFsync::Always;
         let number = match keys {
             KeyScope::None if !has_recorded => return,
             KeyScope::Script if !has_recorded => return self.depend_on_file(client, KeyScope::Read(None), false),
             // A replica's primary has the data that it shows.
-            KeyScope::Read(_) if self.replication.role.is_replica() && !self.reads_await_disk() => return,
+            KeyScope::Read(_) if self.view.replication.role.is_replica() && !self.view.reads_await_disk() => return,
             // A read records only the removal of expired keys, which a start would repeat.
             KeyScope::Read(slot) => self.stamps.files.changed.position_of(slot),
             KeyScope::None | KeyScope::Script => self.note_file_change(None),
@@ -155,14 +155,6 @@ impl Core {
         if self.stamps.files.safe < self.stamps.files.last_ended.0 && !spanning_units::follow(self) {
             self.stamps.files.safe = self.stamps.board.last_safe(self.id);
         }
-    }
-
-    /// Whether the settings make a read wait until the changes of its keys are on disk. Not on a replica that is to go on
-    /// while its disk fails: the read would wait for ever.
-    #[inline]
-    pub fn reads_await_disk(&self) -> bool {
-        self.config.appendfsync == AppendFsync::Always
-            && !(self.config.replica_ignore_disk_write_errors && self.replication.role.is_replica())
     }
 }
 

@@ -23,7 +23,7 @@ pub fn needs_barrier(core: &Core) -> bool {
 
 /// Whether each core flushes by itself, and has its own append-only file. Without cluster mode, core 0 flushes for all.
 pub fn is_flush_shared(core: &Core) -> bool {
-    core.config.cluster_enabled && core.facts.cores_count > 1
+    core.view.config.cluster_enabled && core.view.facts.cores_count > 1
 }
 
 /// Drops this core's keys of slots that are another node's now, in one go as in Redis, so that nothing written since can be meant.
@@ -58,7 +58,7 @@ pub fn drop_moved_keys<'k>(core: &mut Core, keys: impl Iterator<Item = (usize, &
     let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
     for (db, name) in keys {
         let key = Key::new(name);
-        let is_own = db < core.keyspace.databases() && core.owners.owner(key.slot) == core.keys_owner();
+        let is_own = db < core.keyspace.databases() && core.view.owners.owner(key.slot) == core.keys_owner();
         if is_own && core.keyspace.remove(db, key, Disposal::Background) {
             tell_removals(core, db, &[name.into()], recorded_as);
         }

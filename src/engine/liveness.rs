@@ -14,7 +14,7 @@ const DELAY_MAX_MS: u64 = 300;
 impl Core {
     /// Shows that this core is alive at `now_ms`, in monotonic milliseconds. The next sign is due a tick later.
     pub fn promise_life(&self, now_ms: u64) {
-        self.ledger.promise_life(now_ms + 1000 / u64::from(self.config.hz.clamp(1, 500)));
+        self.ledger.promise_life(now_ms + 1000 / u64::from(self.view.config.hz.clamp(1, 500)));
     }
 
     /// This core owes no sign of life until its next promise.
@@ -25,17 +25,18 @@ impl Core {
     /// Shows life while this core has no turn: in a script, at the barrier, and while its keys are lent. `turn` is the
     /// time of its last turn. After `repl-timeout` it gives up, so that a replica takes over from a script without end.
     pub fn show_life(&mut self, turn: Clock) {
-        if !self.cluster.has_bus() {
+        if !self.view.cluster.has_bus() {
             return;
         }
         let now = Clock::read();
         let now_ms = now.monotonic_us() / 1000;
         let busy_ms = now_ms.saturating_sub(turn.monotonic_us() / 1000);
-        if busy_ms == 0 || busy_ms > u64::from(self.config.repl_timeout) * 1000 {
+        if busy_ms == 0 || busy_ms > u64::from(self.view.config.repl_timeout) * 1000 {
             return;
         }
         self.promise_life(now_ms);
-        let speaks = self.node.is_some() && !(self.replication.has_replicas && self.overdue_since_ms(now_ms).is_some());
+        let speaks =
+            self.node.is_some() && !(self.view.replication.has_replicas && self.overdue_since_ms(now_ms).is_some());
         if let Some(node) = self.node.as_mut().filter(|_| speaks) {
             node.show_life(&turn, now);
         }

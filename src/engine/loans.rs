@@ -122,18 +122,6 @@ impl Loan {
 }
 
 impl Core {
-    /// Whether more than one core has slots.
-    #[inline]
-    pub fn are_slots_spread(&self) -> bool {
-        self.owners.cores_count() > 1
-    }
-
-    /// The cores that can have slots. Core 0 is always among them.
-    #[inline]
-    pub fn slot_cores(&self) -> CoreSet {
-        CoreSet::first(self.owners.cores_count())
-    }
-
     /// The core whose keys `keyspace` holds: this one, except within [`as_owner`].
     #[inline]
     pub fn keys_owner(&self) -> CoreId {
@@ -149,7 +137,7 @@ impl Core {
     /// Whether this core can use every key of the node now. Only core 0 may.
     #[inline]
     pub fn has_all_keys(&self) -> bool {
-        self.id == CoreId::FIRST && here(self).includes(self.slot_cores())
+        self.id == CoreId::FIRST && here(self).includes(self.view.slot_cores())
     }
 
     /// The jobs that have locked keys which this core can use.
@@ -184,12 +172,12 @@ pub fn slots_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<
 /// are at hand count, so a loan may show that a larger one is needed.
 pub fn linked_owners(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> CoreSet {
     linked_slots(core, spec, args)
-        .map_or(core.slot_cores(), |all| all.iter().map(|slot| core.owners.owner(*slot)).collect())
+        .map_or(core.view.slot_cores(), |all| all.iter().map(|slot| core.view.owners.owner(*slot)).collect())
 }
 
 /// Whether a request may use keys of other slots that are linked to those which it names.
 pub fn uses_links(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    !core.cluster.enabled
+    !core.view.cluster.enabled
         && (spec.footprint().links == Links::Renamed || span::reaches_linked_keys(spec, args) || spec.runs_script())
 }
 
@@ -200,7 +188,7 @@ pub fn are_links_within(core: &Core, spec: &CommandSpec, args: &Args<'_>, slot: 
 
 /// Whether a request that [uses links](uses_links) may create series in other slots, by `ts-compaction-policy`.
 pub fn may_create_destinations(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    !core.config.ts_compaction_policy.rules.is_empty()
+    !core.view.config.ts_compaction_policy.rules.is_empty()
         && spec.flags.has(Flags::DENYOOM)
         && keys::named(spec, args).any(|key| hash_tag(key).len() == key.len())
 }
@@ -215,7 +203,7 @@ pub fn may_link(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
 /// Whether a request stores a time series whose rules may lead to other cores.
 #[inline]
 pub fn restores_series(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    !core.cluster.enabled
+    !core.view.cluster.enabled
         && spec.footprint().links == Links::Restored
         && args.get(3).and_then(payload::module_kind) == Some(ModuleKind::TimeSeries)
 }
@@ -255,12 +243,13 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
     let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
     assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
     if let Some(files) = &mut core.journal.ordering.lent_files {
-        files.follow(&core.owners);
+        files.follow(&core.view.owners);
     } else if spanning_units::has_file_per_core(core) {
-        core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id, spanning_units::run_of(core)));
+        core.journal.ordering.lent_files =
+            Some(LentFiles::new(&core.view.owners, core.id, spanning_units::run_of(core)));
     }
     core.memory.transfers.note_loan();
-    core.keyspace.borrow_all(core.owners.table(), lenders, keyspaces);
+    core.keyspace.borrow_all(core.view.owners.table(), lenders, keyspaces);
     super::attention::settings_changed(core);
 }
 
@@ -301,7 +290,7 @@ pub fn lenders(core: &Core) -> CoreSetIter {
 /// The lenders whose keys a script that runs now may use. In cluster mode, any other core than core 0 borrows
 /// only to check watches.
 pub fn lenders_for_script(core: &Core) -> CoreSet {
-    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST).collect()
+    lenders(core).filter(|_| !core.view.cluster.enabled || core.id == CoreId::FIRST).collect()
 }
 
 /// The cores whose keys this one can use now.
@@ -317,7 +306,7 @@ pub fn here(core: &Core) -> CoreSet {
 /// The owner of a key that this core can use now.
 #[inline]
 pub fn holder(core: &Core, key: &[u8]) -> CoreId {
-    if core.is_borrowing() { core.owners.owner(key_slot(key)) } else { core.keys_owner() }
+    if core.is_borrowing() { core.view.owners.owner(key_slot(key)) } else { core.keys_owner() }
 }
 
 /// This core's keyspace and those that it has borrowed, with their owners.
@@ -345,7 +334,8 @@ pub fn as_owner<T>(core: &mut Core, owner: CoreId, work: impl FnOnce(&mut Core) 
 
 /// The keys of this core or of a lender, and their users.
 pub fn users_of(core: &mut Core, owner: CoreId) -> Users<'_> {
-    let Core { keys_at_hand, keyspace, watches, blocked, owners, .. } = core;
+    let Core { keys_at_hand, keyspace, watches, blocked, view, .. } = core;
+    let owners = &view.owners;
     match keys_at_hand.part_mut(owner) {
         Some(KeyUsers { watches, blocked, .. }) => {
             Users { keyspace: keyspace.keyspace_of(owner), watches, blocked, owners }
@@ -362,7 +352,7 @@ pub(super) fn blocked_of(core: &Core, owner: CoreId) -> Option<&Blocked> {
 /// Whether a slot that this core can use may be tied to one of another core (`blocking`).
 #[inline]
 pub fn has_ties(core: &Core) -> bool {
-    core.are_slots_spread()
+    core.view.are_slots_spread()
         && (core.blocked.has_ties() || core.keys_at_hand.parts().any(|users| users.blocked.has_ties()))
 }
 

@@ -119,14 +119,14 @@ pub fn admits(core: &mut Core, call: &Call<'_>) -> bool {
 #[cold]
 fn arguments_as_data(core: &Core, call: &Call<'_>) -> Option<Vec<DataBuffer>> {
     let evicts_any = eviction_rule(core).is_some_and(|rule| !rule.volatile_only);
-    let will_fit = evicts_any && (call.args.total_bytes() as u64) < core.config.maxmemory.bytes;
+    let will_fit = evicts_any && (call.args.total_bytes() as u64) < core.view.config.maxmemory.bytes;
     (!will_fit).then(|| call.args.shared_buffers().iter().cloned().map(DataBuffer::new).collect())
 }
 
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their
 /// commands find the same keys.
 pub fn lacks_memory(core: &mut Core) -> bool {
-    core.config.maxmemory.bytes != 0 && is_full(core)
+    core.view.config.maxmemory.bytes != 0 && is_full(core)
 }
 
 /// Whether this core has lately found no room. The present state would not do: a refused value is freed at once, so a node
@@ -168,7 +168,7 @@ fn is_left_to_others(core: &Core, excess_bytes: i64) -> bool {
 
 /// The part of an excess that no core is asked for.
 fn uncovered_bytes(core: &Core, excess_bytes: i64) -> i64 {
-    let asked = (0..core.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
+    let asked = (0..core.view.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
     asked.fold(excess_bytes, i64::saturating_sub)
 }
 
@@ -177,8 +177,8 @@ fn uncovered_bytes(core: &Core, excess_bytes: i64) -> i64 {
 fn relieve(core: &mut Core) -> Pressure {
     // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
     // replicas would hear of an eviction.
-    let ignores_limit = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
-    if ignores_limit || core.disk.loading || core.stalls.is_paused(core.clock.unix()) {
+    let ignores_limit = core.view.replication.role.is_replica() && core.view.config.replica_ignore_maxmemory;
+    if ignores_limit || core.view.disk.loading || core.stalls.is_paused(core.clock.unix()) {
         // Packing changes no data, and a replica needs it to hold what its primary holds.
         if core.keyspace.packing.may_make_room() {
             packing::make_room(core, core.nanos.now_ns());
@@ -206,7 +206,7 @@ fn relieve(core: &mut Core) -> Pressure {
 
 /// Frees what waits for that on this core, as long as the node is above its limit and there is time. False when there was not enough time.
 fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
-    let time_ns = time_limit_ns(core.config.maxmemory_eviction_tenacity);
+    let time_ns = time_limit_ns(core.view.config.maxmemory_eviction_tenacity);
     while excess_bytes(core) > 0 {
         if core.keyspace.has_garbage() {
             core.keyspace.free_slice(FREED_AT_ONCE);
@@ -268,7 +268,7 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
 /// Asks cores for what is above the limit and nobody is asked for yet. False when no core has a key to evict.
 fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
     let excess_bytes = bytes_to_evict(core);
-    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
+    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
     let offers = || slot_cores(core).map(|other| core.ledger.offered(other, rule));
     if !is_lagging && offers().any(|offer| offer.is_none()) {
         // New settings have not reached a core, which may have the coldest keys. It shares the excess out when they do.
@@ -281,12 +281,12 @@ fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
     if uncovered_bytes <= 0 {
         return true;
     }
-    let wanted_bytes = uncovered_bytes + headroom_bytes(core.config.maxmemory.bytes);
-    if !core.are_slots_spread() {
+    let wanted_bytes = uncovered_bytes + headroom_bytes(core.view.config.maxmemory.bytes);
+    if !core.view.are_slots_spread() {
         ask(core, CoreId::FIRST, wanted_bytes);
         return true;
     }
-    let key_bytes_max = tolerance_bytes(core.config.maxmemory.bytes);
+    let key_bytes_max = tolerance_bytes(core.view.config.maxmemory.bytes);
     for (other, bytes) in shares(core, rule, is_lagging).split(wanted_bytes, key_bytes_max, &mut core.random) {
         ask(core, other, bytes);
     }
@@ -294,7 +294,7 @@ fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
 }
 
 fn slot_cores(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
-    (0..core.owners.cores_count()).map(CoreId::new)
+    (0..core.view.owners.cores_count()).map(CoreId::new)
 }
 
 /// Whether the writes have got so far ahead of eviction that the limit matters more than the choice of keys.
@@ -309,20 +309,21 @@ fn shares(core: &Core, rule: EvictionRule, is_lagging: bool) -> Shares {
         Some(Contender { core: other, keys_count, sample: core.ledger.sample(other) })
     };
     let mut contenders: Vec<Contender> = slot_cores(core).filter_map(contender).collect();
-    let keeps_up = |other: &Contender| core.ledger.asked(other.core) <= tolerance_bytes(core.config.maxmemory.bytes);
+    let keeps_up =
+        |other: &Contender| core.ledger.asked(other.core) <= tolerance_bytes(core.view.config.maxmemory.bytes);
     if is_lagging && contenders.iter().any(keeps_up) {
         contenders.retain(keeps_up);
     }
-    Shares::of(&contenders, core.config.maxmemory_samples)
+    Shares::of(&contenders, core.view.config.maxmemory_samples)
 }
 
 /// The least score of a key that this core may evict. `None` if the samples show no cold key here.
 fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u64> {
-    if !core.are_slots_spread() {
+    if !core.view.are_slots_spread() {
         return Some(0);
     }
-    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
-    if is_lagging && core.ledger.asked(core.keys_owner()) > tolerance_bytes(core.config.maxmemory.bytes) {
+    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
+    if is_lagging && core.ledger.asked(core.keys_owner()) > tolerance_bytes(core.view.config.maxmemory.bytes) {
         // The other cores no longer compare their keys with those of this one.
         return Some(0);
     }
@@ -340,12 +341,12 @@ fn ask(core: &mut Core, of: CoreId, bytes: i64) {
 /// Frees what this core is asked for, while the node needs that and there is time. Returns false if this core has no key
 /// that is cold enough. Nobody is asked for the rest then.
 fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
-    let time_ns = time_limit_ns(core.config.maxmemory_eviction_tenacity);
+    let time_ns = time_limit_ns(core.view.config.maxmemory_eviction_tenacity);
     let mut known_threshold = None;
     while is_asked(core) {
         let asked_bytes = core.ledger.asked(core.keys_owner());
         let excess_bytes = bytes_to_evict(core);
-        let due_bytes = asked_bytes.min(excess_bytes + headroom_bytes(core.config.maxmemory.bytes));
+        let due_bytes = asked_bytes.min(excess_bytes + headroom_bytes(core.view.config.maxmemory.bytes));
         let mut left_bytes = due_bytes;
         for _ in 0..KEYS_PER_LOOK {
             if left_bytes <= 0 {
@@ -405,10 +406,10 @@ fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
 
 /// Evicts a key with a score of at least `threshold`, and tells those who listen. Returns the bytes that are freed.
 fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64, NoVictim> {
-    let disposal = if core.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
-    let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
+    let disposal = if core.view.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
+    let begun_ns = if core.view.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
     let (evicted, freed_bytes) = freed_by(core, |core| {
-        let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal);
+        let evicted = core.keyspace.evict(rule, core.view.config.maxmemory_samples, threshold, disposal);
         evicted.inspect(|evicted| search::note_eviction(&mut core.keyspace, evicted.db, &evicted.key))
     });
     let evicted = evicted?;
@@ -422,7 +423,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64,
     let db = evicted.db as u16;
     core.notify(NotifyFlags::EVICTED, "evicted", db, &evicted.key);
     if core.journal.is_on() {
-        core.journal.record_removal(db, &evicted.key, core.config.lazyfree_lazy_eviction);
+        core.journal.record_removal(db, &evicted.key, core.view.config.lazyfree_lazy_eviction);
         core.journal.close_unit();
         if core.commits.is_on {
             core.note_change(Some(key_slot(&evicted.key)));
@@ -459,8 +460,8 @@ fn note_exceeded(core: &mut Core, pressure: Pressure) {
 
 /// Which keys may be evicted. None on a primary in `import-mode`, whose keys must stay those of the other server.
 fn eviction_rule(core: &Core) -> Option<EvictionRule> {
-    let is_importing = core.config.import_mode && !core.replication.role.is_replica();
-    EvictionRule::of(core.config.maxmemory_policy).filter(|_| !is_importing)
+    let is_importing = core.view.config.import_mode && !core.view.replication.role.is_replica();
+    EvictionRule::of(core.view.config.maxmemory_policy).filter(|_| !is_importing)
 }
 
 /// Tells the other cores what could be evicted here: when a turn ends, and when the settings have changed.
@@ -473,11 +474,11 @@ fn offer(core: &mut Core) {
 
 fn offer_own(core: &mut Core) {
     packing::offer(core);
-    let Some(rule) = eviction_rule(core).filter(|_| core.config.maxmemory.bytes != 0) else {
+    let Some(rule) = eviction_rule(core).filter(|_| core.view.config.maxmemory.bytes != 0) else {
         return core.ledger.offer(core.keys_owner(), None, 0);
     };
     let keys_count = if core.is_busy() { 0 } else { core.keyspace.evictable_len(rule) };
-    if keys_count > 0 && core.are_slots_spread() && core.keyspace.is_sample_outdated(rule, keys_count) {
+    if keys_count > 0 && core.view.are_slots_spread() && core.keyspace.is_sample_outdated(rule, keys_count) {
         core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_keys(rule));
     }
     core.ledger.offer(core.keys_owner(), Some(rule), keys_count);
@@ -486,21 +487,21 @@ fn offer_own(core: &mut Core) {
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
     core.memory.full_at_us = None;
-    core.memory.work.configure(&core.config);
+    core.memory.work.configure(&core.view.config);
     update_budget(core);
     core.keyspace.packing.forget_sweeps();
     offer(core);
-    if core.config.maxmemory.bytes == 0 {
+    if core.view.config.maxmemory.bytes == 0 {
         note_exceeded(core, Pressure::None);
     }
 }
 
 /// Tells the operator that a new limit is less than what is in use.
 pub fn warn_if_exceeded(core: &Core) {
-    if core.config.maxmemory.bytes != 0 && excess_bytes(core) > 0 {
+    if core.view.config.maxmemory.bytes != 0 && excess_bytes(core) > 0 {
         tracing::warn!(
             "maxmemory ({} bytes) is less than what is in use: keys are evicted or writes refused, as maxmemory-policy says",
-            core.config.maxmemory.bytes
+            core.view.config.maxmemory.bytes
         );
     }
 }

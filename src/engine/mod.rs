@@ -68,4 +68,5 @@ pub mod time;
 pub mod tracking;
 pub mod transactions;
 pub mod verdict;
+pub mod view;
 pub mod watch;

@@ -220,14 +220,14 @@ impl Core {
     /// safe (core 0 only).
     pub fn awaits_base(&self) -> bool {
         let has_base = self.node.as_ref().is_some_and(|node| node.persistence.append_only.has_base());
-        self.records_in_files() && !self.disk.loading && !has_base
+        self.view.records_in_files() && !self.view.disk.loading && !has_base
     }
 
     /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
     /// then may a file be written from it.
     pub fn has_whole_data(&self) -> bool {
         let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
-        !self.disk.loading && !self.disk.replaces_files && !is_partial
+        !self.view.disk.loading && !self.view.disk.replaces_files && !is_partial
     }
 }
 
@@ -258,7 +258,7 @@ impl FirstCore<'_> {
     /// The node's state, with the core's settings and random numbers, which its machines need at the same time.
     #[inline]
     pub fn split(&mut self) -> (&mut Node, &Config, &mut Random) {
-        (self.0.node.as_deref_mut().expect(CHECKED), &self.0.config, &mut self.0.random)
+        (self.0.node.as_deref_mut().expect(CHECKED), &self.0.view.config, &mut self.0.random)
     }
 
     /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view.
@@ -273,7 +273,7 @@ impl FirstCore<'_> {
 
     /// Tells the cluster which ports the cores have and which slots each core owns now.
     pub fn tell_cluster_of_core_ports(&mut self) {
-        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
+        let ports = CorePorts::of(&self.view.config, self.view.facts.cores_count, &self.view.owners);
         if let Some(cluster) = self.node_mut().cluster.as_deref_mut() {
             cluster.note_core_ports(ports);
         }

@@ -104,7 +104,7 @@ impl<'s> Standing<'s> {
     /// only the primary knows which keys have left.
     fn open<'c>(&self, core: &'c Core, slot: Slot) -> Option<Open<'c>> {
         let is_replica_read = || !self.is_about_channels() && self.reads_replica(core);
-        core.cluster.open(slot).or_else(|| core.cluster.open_on_primary(slot).filter(|_| is_replica_read()))
+        core.view.cluster.open(slot).or_else(|| core.view.cluster.open_on_primary(slot).filter(|_| is_replica_read()))
     }
 }
 
@@ -114,7 +114,7 @@ impl<'s> Standing<'s> {
 /// The redirection to another node, or what is wrong with the cluster.
 #[inline]
 pub fn serve(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, CommandError> {
-    if core.cluster.ok && core.cluster.is_settled_here(slot) {
+    if core.view.cluster.ok && core.view.cluster.is_settled_here(slot) {
         return Ok(false);
     }
     judge_slot(core, slot, standing)
@@ -134,7 +134,7 @@ fn judge_slot(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, C
     if skips_ownership(core) {
         return Ok(false);
     }
-    if core.cluster.serving(slot) == Serving::Nobody {
+    if core.view.cluster.serving(slot) == Serving::Nobody {
         return Err(CommandError::ClusterDownUnbound);
     }
     judge_health(core, standing)?;
@@ -149,11 +149,11 @@ fn judge_slot(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, C
 }
 
 fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError> {
-    if core.cluster.ok {
+    if core.view.cluster.ok {
         return Ok(());
     }
     match standing.is_about_channels() {
-        true if core.config.cluster_allow_pubsubshard_when_down => Ok(()),
+        true if core.view.config.cluster_allow_pubsubshard_when_down => Ok(()),
         true => Err(CommandError::ClusterDown),
         false if is_down_for(core, false) => Err(CommandError::ClusterDown),
         false if is_down_for(core, standing.writes(core)) => {
@@ -165,14 +165,14 @@ fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError>
 
 /// Whether the state of the cluster refuses reads of keys, or with `writes` their changes.
 pub fn is_down_for(core: &Core, writes: bool) -> bool {
-    core.cluster.enabled
-        && !core.cluster.ok
-        && (writes || !core.config.cluster_allow_reads_when_down || core.cluster.is_duplicate)
+    core.view.cluster.enabled
+        && !core.view.cluster.ok
+        && (writes || !core.view.config.cluster_allow_reads_when_down || core.view.cluster.is_duplicate)
 }
 
 /// The owner of a slot serves it. Its replicas serve reads if the client allows that.
 fn judge_owner(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), CommandError> {
-    match core.cluster.serving(slot) {
+    match core.view.cluster.serving(slot) {
         Serving::Here => Ok(()),
         Serving::Elsewhere { is_primary: true, .. } if standing.reads_replica(core) => Ok(()),
         Serving::Elsewhere { address, .. } => {
@@ -199,7 +199,7 @@ impl KeysSeen {
         if spec.is_routed_without_key() {
             return Ok(());
         }
-        self.crosses_databases |= core.config.has_cluster_databases() && crosses_databases(db, spec, args);
+        self.crosses_databases |= core.view.config.has_cluster_databases() && crosses_databases(db, spec, args);
         keys::for_each_key(spec, args, &mut |bytes| {
             let first = self.first.get_or_insert_with(|| bytes.to_vec());
             self.has_several |= first != bytes;
@@ -244,7 +244,7 @@ pub fn judge_transaction(core: &Core, caller: &Caller, queue: &[Queued]) -> Resu
     let mut seen = KeysSeen::default();
     let mut db = caller.db;
     for queued in queue.iter().filter(|queued| queued.command.spec().group != Group::PubSub) {
-        db = queued.selected_db(core.config.databases_count()).unwrap_or(db);
+        db = queued.selected_db(core.view.config.databases_count()).unwrap_or(db);
         seen.add(core, db, queued.command.spec(), &queued.args.as_args())?;
     }
     let Some(first) = &seen.first else { return Ok(()) };
@@ -271,18 +271,18 @@ fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> R
 /// no longer serves. They are told so.
 pub fn follow(core: &mut Core, view: ClusterView) {
     let is_closed = view.is_closed;
-    let old = std::mem::replace(&mut core.cluster, view);
+    let old = core.view.replace_cluster(view);
     core.keep_view_for_script(old);
     core.follow_sync_role();
     if is_closed {
         return;
     }
     if core.observed.slot_usage.is_measured() {
-        core.observed.slot_usage.retain(|slot| core.cluster.is_of_own_shard(slot));
+        core.observed.slot_usage.retain(|slot| core.view.cluster.is_of_own_shard(slot));
     }
     end_dropping_of_returned(core);
     blocking::redirect(core);
-    if core.cluster.enabled {
+    if core.view.cluster.enabled {
         pubsub::leave_slots(core);
     }
 }
@@ -290,8 +290,9 @@ pub fn follow(core: &mut Core, view: ClusterView) {
 /// A slot may come back to this node while the removal of its old keys is still being reported. This finishes the
 /// report.
 fn end_dropping_of_returned(core: &mut Core) {
-    let takes_keys =
-        |slot: &Slot| core.cluster.is_of_own_shard(*slot) || core.cluster.open(*slot) == Some(Open::Importing);
+    let takes_keys = |slot: &Slot| {
+        core.view.cluster.is_of_own_shard(*slot) || core.view.cluster.open(*slot) == Some(Open::Importing)
+    };
     let returned: SlotSet = core.keyspace.leaving_slots().filter(takes_keys).collect();
     if !returned.is_empty() {
         flush::end_dropping(core, |slot| returned.contains(slot));
@@ -304,10 +305,10 @@ fn end_dropping_of_returned(core: &mut Core) {
 /// # Errors
 /// The redirection to another node, or what is wrong with the cluster.
 pub fn judge_waiter(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), CommandError> {
-    if !core.cluster.ok {
+    if !core.view.cluster.ok {
         return Err(CommandError::ClusterDown);
     }
-    if standing.open(core, slot) == Some(Open::Importing) && core.cluster.serving(slot) != Serving::Nobody {
+    if standing.open(core, slot) == Some(Open::Importing) && core.view.cluster.serving(slot) != Serving::Nobody {
         return Ok(());
     }
     judge_owner(core, slot, standing)
@@ -317,9 +318,9 @@ pub fn judge_waiter(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(
 /// the owner, or if the slot is moving here.
 pub fn hears_channel(core: &Core, channel: &[u8]) -> bool {
     let slot = key_slot(channel);
-    match core.cluster.serving(slot) {
+    match core.view.cluster.serving(slot) {
         Serving::Here | Serving::Elsewhere { is_primary: true, .. } => true,
-        Serving::Elsewhere { .. } => core.cluster.open(slot) == Some(Open::Importing),
+        Serving::Elsewhere { .. } => core.view.cluster.open(slot) == Some(Open::Importing),
         Serving::Nobody => false,
     }
 }

@@ -16,6 +16,7 @@ use super::execute::{self, Call};
 use super::gate::rules;
 use super::journal::JournalReader;
 use super::origin::{Check, Origin};
+use super::view::NodeState;
 use crate::persistence::aof::changed_slots::KeyScope;
 
 use super::node::FirstCore;
@@ -206,7 +207,7 @@ pub fn may_defer(core: &FirstCore<'_>) -> bool {
 }
 
 fn has_all_documents(core: &Core) -> bool {
-    !core.cluster.enabled && core.has_all_keys()
+    !core.view.cluster.enabled && core.has_all_keys()
 }
 
 /// # Errors
@@ -227,7 +228,7 @@ pub fn next_version(core: &mut FirstCore<'_>) -> Version {
 
 /// Changes the catalog. Returns what the journal must record as the argument of PING, unless nothing has changed.
 pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
-    let keeps_dropped = core.cluster.enabled;
+    let keeps_dropped = core.view.cluster.enabled;
     let NodeSearch { catalog, uses, .. } = &mut core.node_mut().search;
     let news = catalog.apply(update, keeps_dropped)?;
     uses.retain(|index, _| catalog.definitions().get(*index).is_some());
@@ -249,7 +250,7 @@ pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>
 /// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
 pub fn note_flush(core: &mut Core, origin: Origin) {
     let Some(mut core) = core.first() else { return };
-    if !core.cluster.enabled {
+    if !core.view.cluster.enabled {
         if !core.node().search.catalog.is_empty() {
             apply(&mut core, Update::clearing());
         }
@@ -286,14 +287,14 @@ pub fn run_task(core: &mut Core, task: &mut Task, client: ClientRef, end_ns: u64
     let (progress, cores_count) = match task {
         Task::Index(task) => {
             let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
-            let (owner_of, slots) = (&|slot| core.owners.owner(slot), &|| slot_view(core, None));
+            let (owner_of, slots) = (&|slot| core.view.owners.owner(slot), &|| slot_view(core, None));
             (with_keys(core, |keys| task.run(Slice { keys, owner_of, slots, is_over: &is_over })), 1)
         }
         Task::Fetch(fetch, _) => (run_fetch(core, fetch, client, end_ns), 1),
         Task::Series(task) => {
             let progress = run_series(core, task, end_ns, end_bytes);
             // The other cores have about as many rows, if the budget is used up.
-            (progress, if core.memory.work.free_bytes() == 0 { core.owners.cores_count() } else { 1 })
+            (progress, if core.memory.work.free_bytes() == 0 { core.view.owners.cores_count() } else { 1 })
         }
     };
     match progress {
@@ -305,7 +306,7 @@ pub fn run_task(core: &mut Core, task: &mut Task, client: ClientRef, end_ns: u64
 
 fn with_keys<R>(core: &Core, work: impl FnOnce(&HeldKeys<'_>) -> R) -> R {
     let here = loans::here(core);
-    work(&HeldKeys { keyspace: &core.keyspace, has_slot: &|slot| here.contains(core.owners.owner(slot)) })
+    work(&HeldKeys { keyspace: &core.keyspace, has_slot: &|slot| here.contains(core.view.owners.owner(slot)) })
 }
 
 fn run_fetch(core: &mut Core, fetch: &mut Fetch, client: ClientRef, end_ns: u64) -> Progress {
@@ -331,11 +332,11 @@ fn run_series(core: &mut Core, task: &mut SeriesTask, end_ns: u64, end_bytes: is
         }
     }
     let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
-    let view = core.cluster.enabled.then(|| slot_view(core, Some(core.id)));
+    let view = core.view.cluster.enabled.then(|| slot_view(core, Some(core.id)));
     let slots = || view.clone().unwrap_or_default();
     let here = loans::here(core);
-    let has_slot = |slot| here.contains(core.owners.owner(slot));
-    task.run((&mut core.keyspace, &has_slot), (&core.accounts, &core.config), &slots, &is_over)
+    let has_slot = |slot| here.contains(core.view.owners.owner(slot));
+    task.run((&mut core.keyspace, &has_slot), (&core.accounts, &core.view.config), &slots, &is_over)
         .transpose()
         .map_or(Progress::Paused, Progress::Done)
 }
@@ -348,11 +349,11 @@ pub fn check_rows(core: &Core, bytes: usize) -> Result<(), SearchError> {
 
 /// The slots that a core has keys of now, or with `None` the node.
 fn slot_view(core: &Core, owner: Option<CoreId>) -> SlotView {
-    let Core { cluster, owners, migration, .. } = core;
+    let NodeState { cluster, owners, migration, .. } = &*core.view;
     let mut view = SlotView::default();
     if !routing::is_down_for(core, false) {
         // As for keys, only a primary waits until its open slots are verified.
-        let unverified = migration.unverified.iter().filter(|_| !core.replication.role.is_replica());
+        let unverified = migration.unverified.iter().filter(|_| !core.view.replication.role.is_replica());
         let unsure = migration.hidden.iter().chain(unverified).fold(SlotSet::new(), |all, slots| all.with(slots));
         view.served = cluster.own_slots(owners, owner).without(&unsure);
     }
@@ -390,8 +391,14 @@ pub fn note_viewed(core: &mut Core, client: ClientRef) {
     note_shown(core, client);
     core.depend_on_file(client, KeyScope::Read(None), false);
     // A replica's primary has the data that it shows.
-    if core.journal.is_for(JournalReader::File) && (core.reads_await_disk() || !core.replication.role.is_replica()) {
-        core.depend_on_files_of(client, core.slot_cores().without(CoreSet::of(core.id)), !core.reads_await_disk());
+    if core.journal.is_for(JournalReader::File)
+        && (core.view.reads_await_disk() || !core.view.replication.role.is_replica())
+    {
+        core.depend_on_files_of(
+            client,
+            core.view.slot_cores().without(CoreSet::of(core.id)),
+            !core.view.reads_await_disk(),
+        );
     }
 }
 
@@ -409,7 +416,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
     };
     // Only the driver can let a task wait for memory.
-    let runs_tasks = !(cx.core.cluster.enabled || may_defer && cx.core.memory.work.is_short());
+    let runs_tasks = !(cx.core.view.cluster.enabled || may_defer && cx.core.memory.work.is_short());
     let mut supply = Supply::Nothing;
     let before_bytes = cx.core.memory.work_bytes();
     let grown_bytes = |core: &Core| usize::try_from(core.memory.work_bytes() - before_bytes).unwrap_or(0);

@@ -27,14 +27,14 @@ impl FirstCore<'_> {
             memory_limit::reserve_for_idle_work(self);
             memory_limit::warn_if_exceeded(self);
             let limit_bytes = self.node().host.memory().container_limit_bytes;
-            memory_limit::warn_of_container(&self.config, limit_bytes);
+            memory_limit::warn_of_container(&self.view.config, limit_bytes);
         }
         if changed.contains(&"appendonly") {
             self.append_only_changed();
         }
         self.tell_cluster_of_core_ports();
 
-        let (clock, old) = (self.clock, self.disk.clone());
+        let (clock, old) = (self.clock, self.view.disk.clone());
         let node = self.node_mut();
         node.trim_migrations();
         let disk = node.persistence.view(&node.config, &old);
@@ -43,7 +43,7 @@ impl FirstCore<'_> {
         if disk != old {
             self.effects.push(Effect::Publish(StateUpdate::Disk(disk)));
         }
-        if replication != self.replication {
+        if replication != self.view.replication {
             self.effects.push(Effect::Publish(StateUpdate::Replication(replication)));
         }
         if let Some(step) = step {
@@ -65,22 +65,22 @@ impl FirstCore<'_> {
 impl Core {
     /// Makes anew what this core has made of its settings. Core 0 does it twice for each change.
     pub fn settings_changed(&mut self) {
-        self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
-        self.keyspace.lazy_free = lazy_free(&self.config);
+        self.keyspace.set_access_policy(super::settings::access_policy(&self.view.config));
+        self.keyspace.lazy_free = lazy_free(&self.view.config);
         let packing = pack_settings(self);
         self.keyspace.packing.configure(packing);
         if self.keyspace.packing.has_compression() {
             let data_bytes = memory_limit::counted_bytes(self);
             self.keyspace.packing.set_budget(compression::budget(self, data_bytes));
         }
-        self.observed.command_logs.trim(&self.config);
-        self.observed.slot_usage.measure(slot_usage::is_wanted(&self.config));
+        self.observed.command_logs.trim(&self.view.config);
+        self.observed.slot_usage.measure(slot_usage::is_wanted(&self.view.config));
         self.update_thresholds();
         self.set_time_of_keys(self.keyspace.now());
         memory_limit::settings_changed(self);
         super::attention::settings_changed(self);
         super::tracking::limit(self);
-        if !self.config.latency_tracking {
+        if !self.view.config.latency_tracking {
             self.stats.forget_latencies();
         }
     }
@@ -91,15 +91,16 @@ impl Core {
         const OFF: usize = usize::MAX / 4;
         let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
         let measures_all = self.observed.slot_usage.is_measured() || hot_keys::is_active(self);
-        self.observed.slow_threshold_ns = slow_threshold_ns(&self.config);
-        let charged_bytes = match memory_limit::limits_clients(&self.config) {
+        self.observed.slow_threshold_ns = slow_threshold_ns(&self.view.config);
+        let charged_bytes = match memory_limit::limits_clients(&self.view.config) {
             true => memory_limit::CHARGED_REPLY_BYTES_MIN,
-            false => memory_limit::budget_bytes(&self.config).map_or(OFF, |_| memory_limit::NOTED_REPLY_BYTES_MIN),
+            false => memory_limit::budget_bytes(&self.view.config).map_or(OFF, |_| memory_limit::NOTED_REPLY_BYTES_MIN),
         };
-        self.limits_replies = charged_bytes != OFF || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
+        self.limits_replies =
+            charged_bytes != OFF || self.view.config.client_output_buffer_limit.normal.hard_bytes != 0;
         self.observed.reply_bytes =
-            if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
-        self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
+            if measures_all { 0 } else { bytes(self.view.config.commandlog_reply_larger_than).min(charged_bytes) };
+        self.observed.large_request_bytes = bytes(self.view.config.commandlog_request_larger_than);
     }
 }
 
@@ -108,7 +109,7 @@ pub fn pack_settings(core: &Core) -> PackSettings {
     /// The samples of all cores take at most this fraction of `maxmemory`, and none is larger than this.
     const SAMPLES_DIVISOR: u64 = 32;
     const SAMPLE_BYTES_MAX: u64 = 1 << 20;
-    let config = &core.config;
+    let config = &core.view.config;
     let mode = match (config.debug_compress_all, config.compresses()) {
         (true, _) => PackMode::CompressAll,
         (_, true) => PackMode::Compress,
@@ -116,7 +117,7 @@ pub fn pack_settings(core: &Core) -> PackSettings {
     };
     let sample_bytes = match config.maxmemory.bytes {
         0 => SAMPLE_BYTES_MAX,
-        bytes => (bytes / SAMPLES_DIVISOR / core.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX),
+        bytes => (bytes / SAMPLES_DIVISOR / core.view.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX),
     };
     PackSettings { mode, sample_bytes: sample_bytes as usize }
 }

@@ -25,12 +25,12 @@ pub struct LastUnit {
 
 /// Whether each core has its own append-only file.
 pub fn has_file_per_core(core: &Core) -> bool {
-    core.cluster.enabled && core.journal.has_file()
+    core.view.cluster.enabled && core.journal.has_file()
 }
 
 /// Names this process in the marks of its units.
 pub fn run_of(core: &Core) -> u64 {
-    HistoryMark::of(&core.facts.run_id).0
+    HistoryMark::of(&core.view.facts.run_id).0
 }
 
 /// Lets all cores wait for the units that core 0 has numbered so far (core 0).
@@ -50,8 +50,8 @@ fn update(core: &mut Core) -> bool {
     let (board, last) = (&core.stamps.board, &mut core.stamps.files.last_unit);
     let number = board.last_unit();
     // A replica numbers a unit before the cores apply it. Its acknowledgements wait for all files anyway.
-    if number != last.number && !core.replication.role.is_replica() {
-        *last = LastUnit { number, batch: board.last_for_file(), awaited: CoreSet::first(core.facts.cores_count) };
+    if number != last.number && !core.view.replication.role.is_replica() {
+        *last = LastUnit { number, batch: board.last_for_file(), awaited: CoreSet::first(core.view.facts.cores_count) };
     }
     let is_safe = |core| board.is_safe(FileBatch { core, number: last.batch, is_for_read: false });
     last.awaited = last.awaited.iter().filter(|core| !is_safe(*core)).collect();

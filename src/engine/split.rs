@@ -18,8 +18,8 @@ use crate::resp::Args;
 
 /// Whether requests may be split now. Monitors, and logs or measurements of every call, must see whole requests.
 pub fn is_allowed(core: &Core) -> bool {
-    core.are_slots_spread()
-        && !core.cluster.enabled
+    core.view.are_slots_spread()
+        && !core.view.cluster.enabled
         && core.monitors.is_empty()
         && core.observed.reply_bytes > 0
         && core.observed.slow_threshold_ns > 0
@@ -34,9 +34,9 @@ pub fn join_of(spec: &CommandSpec, args: &Args<'_>) -> Option<Join> {
 /// Returns that core and the arguments.
 pub fn next_part(core: &Core, spec: &CommandSpec, args: &Args<'_>, first: usize) -> (CoreId, Range<usize>) {
     let step = if let Keys::Range { step, .. } = spec.keys { step } else { 1 };
-    let owner = core.owners.owner(key_slot(&args[first]));
+    let owner = core.view.owners.owner(key_slot(&args[first]));
     let mut later = (first + step..args.len()).step_by(step);
-    let end = later.find(|index| core.owners.owner(key_slot(&args[*index])) != owner);
+    let end = later.find(|index| core.view.owners.owner(key_slot(&args[*index])) != owner);
     (owner, first..end.unwrap_or(args.len()))
 }
 
@@ -50,7 +50,7 @@ pub fn can_split_transaction(core: &Core, client: &Client, queue: &[Queued]) -> 
     };
     // The user may have changed since the commands were queued.
     let is_permitted = |queued: &Queued| {
-        let request = Request::new(queued.command, queued.args.as_args(), client.db, &core.config);
+        let request = Request::new(queued.command, queued.args.as_args(), client.db, &core.view.config);
         core.accounts.get(client.user).rights.check(&request).is_ok()
     };
     client.watch_cores.is_empty()

@@ -140,7 +140,7 @@ pub fn present(core: &Core) -> GuardSet {
     let mut stalls = core.stalls.reported;
     stalls.set(Guard::ClientPause, core.stalls.is_paused_by_client(core.clock.unix()));
     stalls.set(Guard::Search, search::is_behind(&core.keyspace));
-    stalls.set(Guard::Migration, core.migration.held.is_some());
+    stalls.set(Guard::Migration, core.view.migration.held.is_some());
     stalls.set(Guard::Snapshot, core.keyspace.is_snapshot_awaited());
     stalls
 }
@@ -150,7 +150,7 @@ pub fn pausing_guard(core: &Core) -> Guard {
     match core.stalls.reported.iter().find(|guard| NODE_PAUSES.has(*guard)) {
         _ if core.stalls.is_paused_by_client(core.clock.unix()) => Guard::ClientPause,
         Some(guard) => guard,
-        None if core.disk.loading => Guard::Loading,
+        None if core.view.disk.loading => Guard::Loading,
         None => Guard::Migration,
     }
 }
@@ -158,12 +158,12 @@ pub fn pausing_guard(core: &Core) -> Guard {
 /// Whether a pause or a migration may make requests wait at the gate.
 #[inline]
 pub fn has_pause_or_migration(core: &Core) -> bool {
-    core.stalls.is_paused(core.clock.unix()) || core.migration.held.is_some()
+    core.stalls.is_paused(core.clock.unix()) || core.view.migration.held.is_some()
 }
 
 /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
 pub fn has_only_client_pause(core: &Core) -> bool {
-    let is_held = core.stalls.reported.has_any(NODE_PAUSES) || core.migration.held.is_some();
+    let is_held = core.stalls.reported.has_any(NODE_PAUSES) || core.view.migration.held.is_some();
     core.stalls.is_paused_by_client(core.clock.unix()) && !is_held
 }
 
@@ -186,7 +186,7 @@ pub fn follow_board(core: &mut Core) {
 pub fn update(core: &mut Core) {
     let stalls = &mut core.stalls;
     let is_spent = stalls.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
-    stalls.set(Guard::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.disk.refusal.is_none());
+    stalls.set(Guard::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.view.disk.refusal.is_none());
     stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
 }
 

@@ -275,7 +275,10 @@ impl Core {
     #[inline(never)]
     fn stamp_writer(&mut self, client: ClientRef) {
         self.stamps.last_writer = Some(client.id);
-        if !self.running.origin.applies(Check::ReplicaWait) || self.hides_data() || self.replication.role.is_replica() {
+        if !self.running.origin.applies(Check::ReplicaWait)
+            || self.view.hides_data()
+            || self.view.replication.role.is_replica()
+        {
             return;
         }
         let Stamps { board, open, .. } = &mut self.stamps;
@@ -301,7 +304,7 @@ impl Core {
     pub(super) fn note_writing_script(&mut self, caller: &Caller) {
         if caller.stamp == Stamp::UNKNOWN
             && caller.origin.applies(Check::ReplicaWait)
-            && !self.replication.role.is_replica()
+            && !self.view.replication.role.is_replica()
         {
             self.give_stamp(caller.client, Stamp::NONE);
         }
@@ -366,13 +369,13 @@ impl Core {
         Copies {
             applied: receipts.iter().filter(|receipt| receipt.applied >= stamp.log).count(),
             synced: receipts.iter().filter(|receipt| receipt.synced >= stamp.log).count(),
-            is_synced_here: stamp != Stamp::UNKNOWN && self.records_in_files() && board.is_synced(stamp.file),
+            is_synced_here: stamp != Stamp::UNKNOWN && self.view.records_in_files() && board.is_synced(stamp.file),
         }
     }
 
     /// Lets no core count the append-only files any more, if they are off now. Core 0's writer enters when they are back.
     pub(super) fn note_end_of_files(&self) {
-        if self.id == CoreId::FIRST && !self.records_in_files() {
+        if self.id == CoreId::FIRST && !self.view.records_in_files() {
             self.stamps.board.enter_has_files(false);
         }
     }

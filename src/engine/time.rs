@@ -117,7 +117,7 @@ impl Core {
     pub fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
         self.reset_time_of_keys();
-        self.keyspace.expires_nothing = self.hides_data();
+        self.keyspace.expires_nothing = self.view.hides_data();
         self.keyspace.is_dumping = self.key_moves.is_active();
     }
 
@@ -170,8 +170,8 @@ impl Core {
     #[inline]
     pub fn set_time_of_keys(&mut self, now: UnixMillis) {
         // On a replica, an expired key stays until the primary removes it. A suspended script may still need it.
-        let keeps_expired = self.replication.role.is_replica()
-            || self.config.import_mode
+        let keeps_expired = self.view.replication.role.is_replica()
+            || self.view.config.import_mode
             || self.is_busy()
             || self.stalls.is_paused(self.clock.unix());
         self.keyspace.set_clock(now, keeps_expired);

@@ -120,7 +120,7 @@ pub enum Plan {
 pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Result<Plan, CommandError> {
     let standing = Standing::of_transaction(caller, &transaction.queue);
     let mut common = None;
-    for queued in transaction.queue.iter_mut().filter(|_| core.cluster.enabled) {
+    for queued in transaction.queue.iter_mut().filter(|_| core.view.cluster.enabled) {
         let spec = queued.command.spec();
         let Placed { slot, is_slot_open, .. } = gate::place(core, spec, &queued.args.as_args(), standing)?;
         queued.slot = slot;
@@ -132,26 +132,30 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
             common = Some(slot);
         }
     }
-    Ok(if core.facts.cores_count > 1 && has_pieces(core, &transaction.queue) { Plan::Pieces } else { Plan::OneCore })
+    Ok(if core.view.facts.cores_count > 1 && has_pieces(core, &transaction.queue) {
+        Plan::Pieces
+    } else {
+        Plan::OneCore
+    })
 }
 
 /// Whether a transaction must run at the barrier: in pieces, or because it may change the state of the node. No core may
 /// see its writes without that change.
 pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
     let may_publish = |queued: &Queued| queued.command.spec().run.is_for_first_core();
-    has_pieces(core, queue) || core.are_slots_spread() && queue.iter().any(may_publish)
+    has_pieces(core, queue) || core.view.are_slots_spread() && queue.iter().any(may_publish)
 }
 
 /// Whether the commands of a transaction must run on several cores.
 fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
-    core.cluster.enabled && may_have_several_owners(core, queue)
+    core.view.cluster.enabled && may_have_several_owners(core, queue)
         || queue.iter().any(|queued| !queued.needs_all_keys && concerns_other_cores(core, queued.command.spec()))
 }
 
 fn may_have_several_owners(core: &Core, queue: &[Queued]) -> bool {
     let mut slots = slots(queue);
-    slots.next().is_some_and(|first| slots.any(|slot| !core.owners.are_always_together(first, slot)))
+    slots.next().is_some_and(|first| slots.any(|slot| !core.view.owners.are_always_together(first, slot)))
 }
 
 /// Whether the transaction's commands may use keys of several cores.
@@ -164,10 +168,11 @@ pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
     let writes_on_first = |queued: &Queued| {
         queued.command.spec().run.is_for_first_core() && queued.flags.has(Flags::WRITE) && slots(queue).next().is_some()
     };
-    core.facts.cores_count > 1
+    core.view.facts.cores_count > 1
         && (queue.iter().any(|queued| queued.needs_all_keys || writes_on_first(queued))
             || has_roaming_script(core, queue)
-            || !core.cluster.enabled && (may_have_several_owners(core, queue) || queue.iter().any(needs_first_core)))
+            || !core.view.cluster.enabled
+                && (may_have_several_owners(core, queue) || queue.iter().any(needs_first_core)))
 }
 
 /// Whether a script of a transaction may need all keys. Its code may have changed since it was queued, and the transaction
@@ -207,7 +212,7 @@ fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
 /// can run the others, so one is chosen on which the client watches keys.
 pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> CoreId {
     let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != RunsOn::Connection;
-    let of_keys = slots(queue).next().map(|slot| core.owners.owner(slot));
+    let of_keys = slots(queue).next().map(|slot| core.view.owners.owner(slot));
     let needed = of_keys.or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
     needed.or(watch_cores.iter().next()).unwrap_or(core.id)
 }
@@ -215,15 +220,17 @@ pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> Core
 /// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, core 0 can have them.
 fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
     match spec.run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => core.cluster.enabled || !spec.is_about_keyspace(),
-        Run::OnFirstCore(_) => core.cluster.enabled,
+        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+            core.view.cluster.enabled || !spec.is_about_keyspace()
+        }
+        Run::OnFirstCore(_) => core.view.cluster.enabled,
         _ => false,
     }
 }
 
 /// Whether a transaction may need a loan, for its own keys or for those that its client watches on `watch_cores`.
 pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
-    let watched = watch_cores.common(core.slot_cores());
+    let watched = watch_cores.common(core.view.slot_cores());
     // An attempt cannot undo the end of the watches.
     let needs_more = || watched != CoreSet::of(running_core(core, queue, watched)) || may_be_undone(core, queue);
     needs_all_keys(core, queue) || !watched.is_empty() && needs_more()
@@ -269,7 +276,7 @@ pub fn objection(core: &Core, caller: &Caller, queue: &[Queued]) -> Option<Objec
     }
     // Only the owner of an open slot knows which keys have left.
     let is_open = |slot| matches!(routing::serve(core, slot, Standing::of_transaction(caller, queue)), Ok(true));
-    if slot_of(queue).is_some_and(|slot| core.owners.owner(slot) == core.id && is_open(slot))
+    if slot_of(queue).is_some_and(|slot| core.view.owners.owner(slot) == core.id && is_open(slot))
         && let Err(redirection) = routing::judge_transaction(core, caller, queue)
     {
         return Some(Objection::Refused(redirection));
@@ -517,7 +524,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
 /// # Errors
 /// The reply to that command. The rest of the transaction still runs.
 pub fn admit_queued(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let request = Request::new(call.command, call.args, call.caller.db, &core.config);
+    let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
     accounts::admit(core, &call.caller, &request, LogPlace::Transaction).map_err(|denial| denial.error_at_exec())
 }
 
@@ -538,7 +545,8 @@ pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> 
         core.effects.push(Effect::Unwatch { client: caller.client, cores });
     }
     // What the cluster has against it is said first, if this is an EXEC at all.
-    let transaction = transaction.filter(|_| core.cluster.enabled && !matches!(error, CommandError::WrongArity(_)));
+    let transaction =
+        transaction.filter(|_| core.view.cluster.enabled && !matches!(error, CommandError::WrongArity(_)));
     let elsewhere = transaction.and_then(|mut transaction| plan(core, &caller, &mut transaction).err());
     elsewhere
         .unwrap_or_else(|| if matches!(error, CommandError::Redirect(_)) { error.clone() } else { discarded(error) })

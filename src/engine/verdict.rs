@@ -19,12 +19,12 @@ pub fn of_core(core: &Core) -> Verdict {
         verdict.add(question, rules::reason(core, writes));
         verdict.add(question, core.stalls.pause_reason(writes, core.clock.unix()));
         verdict.add(question, routing::is_down_for(core, writes).then_some(Reason::ClusterDown));
-        verdict.add(question, core.migration.may_hold(writes).then_some(Reason::Migration));
+        verdict.add(question, core.view.migration.may_hold(writes).then_some(Reason::Migration));
     }
     verdict.add(Question::Writes, memory_limit::was_full(core).then_some(Reason::OutOfMemory));
     verdict.add(Question::Writes, core.append_figures.is_stalled.then_some(Reason::SlowDisk));
     // With `always`, a read of a changed key waits for the fsync too.
-    let holds_reads = core.append_figures.is_stalled && core.config.appendfsync == AppendFsync::Always;
+    let holds_reads = core.append_figures.is_stalled && core.view.config.appendfsync == AppendFsync::Always;
     verdict.add(Question::Reads, holds_reads.then_some(Reason::SlowDisk));
     verdict.add(Question::Writes, core.commits.is_stalled.then_some(Reason::AwaitsSet));
     if let Some(node) = &core.node {
@@ -35,7 +35,7 @@ pub fn of_core(core: &Core) -> Verdict {
 
 fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
     let mut is_replica = node.replication.upstream.is_some();
-    if core.config.group_witness {
+    if core.view.config.group_witness {
         return Question::ALL.into_iter().for_each(|question| verdict.add(question, [Reason::Witness]));
     }
     if let Some(machine) =
@@ -55,9 +55,9 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
     } else if let Some(upstream) = &node.replication.upstream {
         verdict.add(Question::Promotion, Reason::of_condition(condition_without_cluster(core, upstream)));
         // Sentinel heeds this.
-        verdict.add(Question::Promotion, (core.config.replica_priority == 0).then_some(Reason::NoFailover));
+        verdict.add(Question::Promotion, (core.view.config.replica_priority == 0).then_some(Reason::NoFailover));
     }
-    let of_disk = core.disk.refusal.as_ref().map(|refusal| match refusal {
+    let of_disk = core.view.disk.refusal.as_ref().map(|refusal| match refusal {
         WriteRefusal::Snapshot => Reason::SaveFailed,
         WriteRefusal::AppendOnly(_) => Reason::AofFailed,
     });
@@ -70,7 +70,7 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
 /// Such a replica cannot know whether its primary has gone on without it, so it is never outdated.
 fn condition_without_cluster(core: &Core, upstream: &Upstream) -> Condition {
     match () {
-        () if core.hides_data() || upstream.has_large_buffer => Condition::Loading,
+        () if core.view.hides_data() || upstream.has_large_buffer => Condition::Loading,
         () if upstream.halt.is_some() => Condition::Halted,
         () if !upstream.resumes && !upstream.is_linked() => Condition::Missing,
         () if !upstream.has_synced => Condition::Unsynchronised,

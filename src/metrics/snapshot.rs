@@ -8,10 +8,11 @@ use crate::cluster::migration::{End, Totals};
 use crate::commands::server::info::{CommonFigures, Share, Wanted};
 use crate::config::Config;
 use crate::engine::client_figures::ClientFigures;
-use crate::engine::core::{Core, NodeFacts};
+use crate::engine::core::Core;
 use crate::engine::durations::Buckets;
 use crate::engine::node::Node;
 use crate::engine::readiness::{self, ProbeFailure};
+use crate::engine::view::NodeFacts;
 
 /// One core's figures at one moment.
 pub struct Snapshot {
@@ -83,7 +84,7 @@ impl Collector {
         let cluster = node.in_cluster();
         NodeSnapshot {
             config: node.config.clone(),
-            facts: NodeFacts::clone(&core.facts),
+            facts: NodeFacts::clone(&core.view.facts),
             common,
             cluster: cluster.map(|cluster| ClusterFigures::of(cluster.state(), *cluster.machine().peers().stats())),
             moving_slots: [End::Export, End::Import].map(moving_slots),

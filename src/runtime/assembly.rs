@@ -37,7 +37,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::engine::accounts::Accounts;
-use crate::engine::core::{Core, CoreMemory, NodeFacts};
+use crate::engine::core::{Core, CoreMemory};
 use crate::engine::node::Node;
 use crate::engine::relocation::Layout;
 use crate::engine::relocation::room::CoreRoom;
@@ -45,6 +45,8 @@ use crate::engine::spec::Part;
 use crate::engine::stalls::Stalls;
 use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
+use crate::engine::view::NodeFacts;
+use crate::engine::view::{NodeState, NodeView};
 use crate::keyspace::{Keyspace, KeyspaceOptions};
 use crate::persistence::aof::orders::AppendFile;
 use crate::persistence::snapshots::saving::Saving;
@@ -274,15 +276,8 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     let access = crate::engine::settings::access_policy(&config);
     let census = setup.census.clone();
     let is_active = id.index() < setup.layout().active_cores;
-    let mut core = Core {
-        resting_figures: Box::new(move |working_count| Part::new(census.resting_figures(working_count))),
-        id,
+    let state = NodeState {
         facts: Rc::new(setup.facts.clone()),
-        keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),
-        clients: Slab::new(),
-        active_clients: Default::default(),
-        client_sums: None,
-        accounts: Accounts::new(&setup.users),
         tls: setup.tls.clone(),
         owners: setup.slot_owners(),
         cluster: setup.cluster.clone(),
@@ -290,8 +285,19 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         active_cores: setup.layout().active_cores,
         active_cores_reason: "the node has started",
         replication: ReplicationView { role: start_role(&config), ..ReplicationView::default() },
-        own_expiries: Default::default(),
         disk: DiskView { loading: setup.loads, ..DiskView::default() },
+        config: Box::new(config),
+    };
+    let mut core = Core {
+        resting_figures: Box::new(move |working_count| Part::new(census.resting_figures(working_count))),
+        id,
+        view: NodeView::new(id, state),
+        keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),
+        clients: Slab::new(),
+        active_clients: Default::default(),
+        client_sums: None,
+        accounts: Accounts::new(&setup.users),
+        own_expiries: Default::default(),
         append_figures: Default::default(),
         journal: Default::default(),
         commits: Default::default(),
@@ -322,7 +328,6 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         effects: Vec::new(),
         node,
         ledger: Box::new(CoreLedger::new(setup.census.ledger.clone(), id)),
-        config: Box::new(config),
     };
     core.settings_changed();
     core.follow_owners();

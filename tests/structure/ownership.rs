@@ -10,7 +10,7 @@ const ANYWHERE: &str = "engine/ commands/ runtime/";
 /// Each field of `Core`, and the places beside `engine/core.rs` that may assign to it or into it, or borrow it mutably. All
 /// other code reads it, or calls its methods.
 const CORE_WRITERS: &[(&str, &str)] = &[
-    ("id facts monitors long_reads disk resting_figures", ""),
+    ("id view monitors long_reads resting_figures", ""),
     // The working material of requests.
     ("keyspace clients effects random stats", ANYWHERE),
     ("node", "engine/node commands/debug/ commands/server/config runtime/server/effects"),
@@ -20,14 +20,7 @@ const CORE_WRITERS: &[(&str, &str)] = &[
     ("is_at_barrier", "runtime/server/at_barrier"),
     ("clock core_clock nanos", "engine/time"),
     ("order_time", "engine/time runtime/server/lending"),
-    // Copies of the node's state.
-    ("config", "runtime/features/loading/"),
     ("accounts", "engine/accounts/"),
-    ("tls", "commands/server/config"),
-    ("owners active_cores active_cores_reason", "engine/relocation/ runtime/features/relocation/"),
-    ("cluster", "engine/routing engine/scripting/parked runtime/features/bus/"),
-    ("migration", "engine/migration/"),
-    ("replication", "runtime/features/replication/ runtime/features/snapshots/"),
     ("limits_replies", "engine/settings"),
     // What goes with the keys in a loan.
     ("keys_at_hand watches", "engine/loans"),

@@ -181,7 +181,7 @@ fn dry_run(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if !command.spec().arity.accepts(words.len()) {
         return Err(CommandError::WrongArity(command.spec().name.into()));
     }
-    let request = Request::new(command, words, cx.caller.db, &cx.core.config);
+    let request = Request::new(command, words, cx.caller.db, &cx.core.view.config);
     match accounts.get(user).rights.check(&request) {
         Ok(()) => cx.reply.ok(),
         Err(denial) => cx.reply.bulk(&denial.explanation(&args[2], &request)),

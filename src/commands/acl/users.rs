@@ -21,7 +21,7 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !acl::is_valid_name(name) {
         return Err(CommandError::text_static("ERR Usernames can't contain spaces or null characters"));
     }
-    let (known, dialect) = (&cx.core.accounts, cx.core.config.dialect(check_rule));
+    let (known, dialect) = (&cx.core.accounts, cx.core.view.config.dialect(check_rule));
     let user = known.find(name).map_or_else(|| User::new(dialect), |id| known.get(id).user.clone());
     let rules: Vec<&[u8]> = args.iter().skip(3).collect();
     let user = user.with_rules(&rules, dialect).map_err(|RuleError { rule, fault }| match fault {
@@ -117,14 +117,16 @@ pub(super) fn names(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// ACL LOAD: the whole file or nothing. Clients of users that remain stay connected.
 pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    if cx.core.config.aclfile.is_empty() {
+    if cx.core.view.config.aclfile.is_empty() {
         return Err(NO_FILE);
     }
     let node = cx.core.node_mut();
     let config = node.config.clone();
     let (loaded, default) = node.disk_waits.run(move || config.reread_users(check_rule))?.map_err(|error| {
-        let place =
-            error.file.filter(|file| *file == cx.core.config.aclfile).map(|file| format!("{file}:{}: ", error.line));
+        let place = error
+            .file
+            .filter(|file| *file == cx.core.view.config.aclfile)
+            .map(|file| format!("{file}:{}: ", error.line));
         CommandError::formatted(format!(
             "ERR {}{}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed",
             place.unwrap_or_default(),
@@ -138,7 +140,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 
 /// ACL SAVE.
 pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    if cx.core.config.aclfile.is_empty() {
+    if cx.core.view.config.aclfile.is_empty() {
         return Err(NO_FILE);
     }
     let mut text = Vec::new();

@@ -19,7 +19,7 @@ const QUERY_BUFFER_BYTES: usize = 16 * 1024;
 const OWN_OUTPUT_BYTES: usize = 16 * 1024;
 
 fn filter<'a>(core: &Core, args: &Args<'a>) -> Result<Filter<'a>, CommandError> {
-    Filter::parse(args, Purpose::List, &core.accounts, core.config.databases_count())
+    Filter::parse(args, Purpose::List, &core.accounts, core.view.config.databases_count())
 }
 
 /// A core's lines with the numbers of their clients.

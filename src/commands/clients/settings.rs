@@ -100,7 +100,7 @@ pub(super) fn capabilities(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResu
 
 /// CLIENT IMPORT-SOURCE <ON | OFF>.
 pub(super) fn import_source(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    if !cx.core.config.import_mode && !args[2].eq_ignore_ascii_case(b"off") {
+    if !cx.core.view.config.import_mode && !args[2].eq_ignore_ascii_case(b"off") {
         return Err(CommandError::text_static("ERR Server is not in import mode"));
     }
     cx.client().is_import_source = on_or_off(&args[2])?;

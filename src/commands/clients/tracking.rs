@@ -93,7 +93,7 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
         cx.core.effects.push(Effect::Untrack { client: own, prefixes });
         return Err(error);
     }
-    let cores_count = cx.core.active_cores;
+    let cores_count = cx.core.view.active_cores;
     switch_on(cx.client(), options.tracking, redirect, cores_count);
     let redirect = cx.client().tracking.as_ref().and_then(|tracking| tracking.redirect_of(own));
     if redirect.is_some() || cx.core.caching.redirects.get(own.id).is_some() {

@@ -25,13 +25,13 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     let slot = parse_slot(&args[2])?;
     let in_background = match args.get(3) {
-        None => cx.core.config.lazyfree_lazy_user_flush,
+        None => cx.core.view.config.lazyfree_lazy_user_flush,
         Some(mode) if is_word(mode, "ASYNC") => true,
         Some(mode) if is_word(mode, "SYNC") => false,
         Some(_) => return Err(CommandError::Syntax),
     };
     // The source would hand over a slot that lacks keys.
-    if checks_slot && cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
+    if checks_slot && cx.core.view.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
         return Err(CommandError::formatted(format!("ERR the slot {slot} is being migrated to this node")));
     }
     let (disposal, command) = if in_background { (Disposal::Background, "UNLINK") } else { (Disposal::Now, "DEL") };

@@ -299,8 +299,8 @@ pub fn event(core: &mut FirstCore<'_>, job: &HexId, event: Event) {
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     if cx.core.keys_owner() == CoreId::FIRST
-        && (matches!(cx.caller.origin, Origin::Primary | Origin::File) || cx.core.hides_data())
-        && cx.core.cluster.enabled
+        && (matches!(cx.caller.origin, Origin::Primary | Origin::File) || cx.core.view.hides_data())
+        && cx.core.view.cluster.enabled
         && let Some(core) = &mut cx.core.first()
     {
         note_known(core, args)?;
@@ -484,13 +484,13 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if spec.has(Trait::SelectsDatabase) {
         // Here, because the next commands wait for nothing, and must not run in another database.
         let db = parse_i64(&args[1]).and_then(|db| u16::try_from(db).ok());
-        let Some(db) = db.filter(|db| u32::from(*db) < core.config.databases_count()) else {
+        let Some(db) = db.filter(|db| u32::from(*db) < core.view.config.databases_count()) else {
             return refusal(CommandError::InvalidDbIndex);
         };
         core.clients[index as usize].db = db;
         return Verdict::Dropped;
     }
-    if core.replication.role.is_replica() {
+    if core.view.replication.role.is_replica() {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
@@ -504,17 +504,17 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     };
     // The right to SYNCSLOTS alone must not be one to write every key.
     let caller = core.clients[index as usize].caller(core.id);
-    let request = Request::new(command, *args, caller.db, &core.config);
+    let request = Request::new(command, *args, caller.db, &core.view.config);
     if let Err(denial) = accounts::admit(core, &caller, &request, LogPlace::Alone) {
         return refusal(denial.error(&core.accounts.get(caller.user).name, &request));
     }
-    if core.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
+    if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
     if core.stalls.has(Guard::Compression) && core.stalls.lacks_room() {
         return Verdict::Wait(Awaited::RoomForWrites);
     }
-    run(RunsOn::Core(core.owners.owner(slot)), Some(slot))
+    run(RunsOn::Core(core.view.owners.owner(slot)), Some(slot))
 }
 
 const NOT_IMPORTED: CommandError = CommandError::text_static("ERR not a key of the slots that are imported");

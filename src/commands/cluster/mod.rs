@@ -312,7 +312,7 @@ fn membership<'c>(cx: &'c mut FirstContext<'_>) -> Result<&'c mut Membership, Co
 
 /// Refuses in standalone mode; on any core.
 pub(super) fn needs_cluster(cx: &Context<'_>) -> CommandResult {
-    if cx.core.cluster.enabled { Ok(()) } else { Err(CommandError::ClusterDisabled) }
+    if cx.core.view.cluster.enabled { Ok(()) } else { Err(CommandError::ClusterDisabled) }
 }
 
 /// Has an order synced and carried out.
@@ -402,7 +402,7 @@ fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> 
         };
         if redirects { machine.leave(now, kind) } else { machine.reset(now, kind) }
     })?;
-    if cx.core.cluster.enabled {
+    if cx.core.view.cluster.enabled {
         search::note_reset(&mut cx.core);
     }
     cx.reply.ok();

@@ -96,7 +96,7 @@ struct Found {
 pub fn cluster_scan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     needs_cluster(cx)?;
     let options = Options::parse(args)?;
-    let run_id = cx.core.facts.run_id;
+    let run_id = cx.core.view.facts.run_id;
     let fingerprint = &run_id.as_bytes()[..FINGERPRINT_BYTES];
     let cursor = (&args[1] != b"0").then(|| parse_cursor(&args[1], fingerprint)).transpose()?;
     if cursor.zip(options.slot).is_some_and(|(cursor, slot)| cursor.slot() != slot) {
@@ -142,7 +142,7 @@ fn scan(
         cursor = ScanCursor::before(slot);
         // An empty slot costs nothing here, and would cost the client a call.
         let is_full = left == 0 && core.keyspace.slot_len(cx.db(), slot) > 0;
-        if is_full || core.owners.owner(slot) != core.keys_owner() || !core.cluster.is_of_own_shard(slot) {
+        if is_full || core.view.owners.owner(slot) != core.keys_owner() || !core.view.cluster.is_of_own_shard(slot) {
             return Some(cursor);
         }
     }

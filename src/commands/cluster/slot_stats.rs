@@ -141,7 +141,7 @@ fn parse_limit(number: &[u8]) -> Result<usize, CommandError> {
 }
 
 fn shows_all(core: &Core) -> bool {
-    core.config.cluster_slot_stats_enabled
+    core.view.config.cluster_slot_stats_enabled
 }
 
 /// One core's figures: for the slots that it owns, and for others whose requests it has run.
@@ -149,9 +149,10 @@ pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Co
     needs_cluster(cx)?;
     let core = &*cx.core;
     let query = Query::parse(args, shows_all(core))?;
-    let has_figures =
-        |slot| core.owners.owner(slot) == core.keys_owner() || core.observed.slot_usage.of(slot) != SlotCost::default();
-    let slots = query.slots().filter(|slot| has_figures(*slot) && core.cluster.is_of_own_shard(*slot));
+    let has_figures = |slot| {
+        core.view.owners.owner(slot) == core.keys_owner() || core.observed.slot_usage.of(slot) != SlotCost::default()
+    };
+    let slots = query.slots().filter(|slot| has_figures(*slot) && core.view.cluster.is_of_own_shard(*slot));
     let databases = core.keyspace.used_databases();
     let stats = slots.map(|slot| {
         let keys = databases.iter().map(|db| core.keyspace.slot_len(*db, slot)).sum();

@@ -167,7 +167,7 @@ fn close_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetS
     let machine = membership(cx)?.machine();
     let may_leave =
         machine.state().myself().id != target && machine.ownership().may_order_slots(&[slot].into_iter().collect());
-    if !may_leave || !cx.core.cluster.is_settled_here(slot) || cx.core.node().disk_waits.attempt.is_none() {
+    if !may_leave || !cx.core.view.cluster.is_settled_here(slot) || cx.core.node().disk_waits.attempt.is_none() {
         return Ok(());
     }
     order_slot(cx, args, slot, SetSlot::Migrating(target), false)?;
@@ -177,7 +177,7 @@ fn close_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetS
 
 /// With `appendfsync always` the order is synced, because the keys that follow it are.
 fn order_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetSlot, has_keys: bool) -> CommandResult {
-    let is_synced = cx.core.config.appendonly && cx.core.config.appendfsync == AppendFsync::Always;
+    let is_synced = cx.core.view.config.appendonly && cx.core.view.config.appendfsync == AppendFsync::Always;
     let durability = if is_synced { Durability::Synced } else { Durability::Written };
     let outcome = cx.core.order(durability, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
     outcome.map_err(|refusal| set_slot_refusal(refusal, args))
@@ -200,13 +200,13 @@ pub fn open_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
 /// them.
 pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     // Such a slot is open to writes. The count would be wrong if the job ended before the merge.
-    if let Some(core) = cx.core.first().filter(|core| !core.replication.role.is_replica())
+    if let Some(core) = cx.core.first().filter(|core| !core.view.replication.role.is_replica())
         && let Some((slot, form)) = set_slot_of(args)
     {
         refuse_beside(job_in_the_way(core.node(), slot, form))?;
     }
     let slot = parse_i64(&args[2]).and_then(Slot::checked);
-    let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.keys_owner());
+    let own = slot.filter(|slot| cx.core.view.owners.owner(*slot) == cx.core.keys_owner());
     let Some(slot) = own else { return Ok(Part::new(0_u64)) };
     let mut keys_count = 0;
     for db in cx.core.keyspace.used_databases() {
@@ -341,7 +341,7 @@ pub fn get_keys_in_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult 
     let (Some(slot), Ok(limit)) = (Slot::checked(number), usize::try_from(limit)) else {
         return Err(invalid);
     };
-    if cx.core.cluster.has_lost_data {
+    if cx.core.view.cluster.has_lost_data {
         // A tool would take the empty list for the end of a move, and give the slot away without its keys.
         return Err(CommandError::ClusterDown);
     }

@@ -33,7 +33,7 @@ pub fn kill(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandR
     if !is_word(&args[2], "KILL") {
         return Err(unknown(args));
     }
-    if !cx.core.cluster.enabled {
+    if !cx.core.view.cluster.enabled {
         return Err(CommandError::text_static("ERR Debug option only available for cluster mode enabled setup!"));
     }
     if !parts.into_iter().any(Part::take::<bool>) {

@@ -17,7 +17,7 @@ const SLICE_KEYS: usize = 1000;
 /// The key, if this core owns its slot.
 fn own_key<'k>(cx: &Context<'_>, bytes: &'k [u8]) -> Option<Key<'k>> {
     let key = Key::new(bytes);
-    (cx.core.owners.owner(key.slot) == cx.core.keys_owner()).then_some(key)
+    (cx.core.view.owners.owner(key.slot) == cx.core.keys_owner()).then_some(key)
 }
 
 // ---- digests ----------------------------------------------------------------------------------------------------
@@ -241,7 +241,7 @@ pub fn populate(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandEr
     let (count, size) = (number(2)?, number(4)?);
     let size = usize::try_from(size)
         .ok()
-        .filter(|size| *size as u64 <= cx.core.config.proto_max_bulk_len)
+        .filter(|size| *size as u64 <= cx.core.view.config.proto_max_bulk_len)
         .ok_or(CommandError::StringTooLong)?;
     cx.core.debug.has_changed_data = true;
     let prefix = args.get(3).unwrap_or(b"key");

@@ -347,7 +347,7 @@ fn defragment(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
 }
 
 fn replicate(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    if !cx.core.replication.feeds {
+    if !cx.core.view.replication.feeds {
         return Err(CommandError::text_static("ERR This node writes no replication stream"));
     }
     let mut bytes = Vec::new();
@@ -449,7 +449,7 @@ fn load_again(cx: &mut Context<'_>, order: Reload) -> CommandResult {
     if cx.caller.must_not_wait {
         return Err(CommandError::text_static("ERR data cannot be loaded again within a transaction"));
     }
-    if cx.core.disk.loading {
+    if cx.core.view.disk.loading {
         return Err(CommandError::Loading);
     }
     cx.core.effects.push(Effect::Reload(order));

@@ -18,14 +18,14 @@ pub fn slot_core(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> Command
     needs_cluster(cx)?;
     let slot = parse_i64(&args[2]).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)?;
     let Some(wanted) = args.get(3) else {
-        let home = cx.core.owners.home(slot).index();
+        let home = cx.core.view.owners.home(slot).index();
         cx.reply.integer(home as i64);
         return Ok(());
     };
-    let cores_count = cx.core.facts.cores_count;
+    let cores_count = cx.core.view.facts.cores_count;
     let index = parse_i64(wanted).and_then(|number| usize::try_from(number).ok()).filter(|index| *index < cores_count);
     let home = CoreId::new(index.ok_or(CommandError::text_static("ERR Invalid or out of range core"))?);
-    if cx.core.cluster.serving(slot) != Serving::Here {
+    if cx.core.view.cluster.serving(slot) != Serving::Here {
         return Err(CommandError::text_static("ERR The slot is not served by this node"));
     }
     cx.core.effects.push(Effect::Relocate { slot, home });

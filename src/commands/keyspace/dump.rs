@@ -146,8 +146,8 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
     if let Some(made) = cx.core.key_moves.take_made() {
         return made.map(Some);
     }
-    let (limits, trusted) = (LoadLimits::of(&cx.core.config), cx.core.debug.skips_checksums);
-    let check = cx.core.config.rdb_version_check;
+    let (limits, trusted) = (LoadLimits::of(&cx.core.view.config), cx.core.debug.skips_checksums);
+    let check = cx.core.view.config.rdb_version_check;
     let large = args.shared(3).filter(|_| key_moves::may_be_sliced(&cx.caller, args));
     if let Some(payload) = large
         && let Some(sliced) = payload::open_in_slices(&payload, trusted, check, &limits)?

@@ -41,10 +41,10 @@ fn in_background(args: &Args<'_>) -> Result<Option<bool>, CommandError> {
 }
 
 fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Part, CommandError> {
-    let in_background = in_background(args)?.unwrap_or(cx.core.config.lazyfree_lazy_user_flush);
+    let in_background = in_background(args)?.unwrap_or(cx.core.view.config.lazyfree_lazy_user_flush);
     let disposal = if in_background { Disposal::Background } else { Disposal::Now };
     let client = cx.caller.client;
-    if cx.caller.port.is_of_core() && cx.core.facts.cores_count > 1 {
+    if cx.caller.port.is_of_core() && cx.core.view.facts.cores_count > 1 {
         flush_own_slots(cx.core, db, disposal);
         if db.is_none_or(|db| db == 0) {
             // The port of core 0 speaks for the shard.
@@ -62,7 +62,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
-    if db.is_none() && !(cx.core.config.save.is_empty() || cx.core.journal.is_suspended()) {
+    if db.is_none() && !(cx.core.view.config.save.is_empty() || cx.core.journal.is_suspended()) {
         cx.core.keyspace.stats.dirty_at_flush = Some(cx.core.keyspace.stats.dirty);
     }
     if removed > 0 && !in_background {
@@ -76,7 +76,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
 /// of this node's slots.
 fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
     let mut shown = SlotSet::full();
-    core.migration.hidden.iter().flat_map(|hidden| hidden.iter()).for_each(|slot| _ = shown.remove(slot));
+    core.view.migration.hidden.iter().flat_map(|hidden| hidden.iter()).for_each(|slot| _ = shown.remove(slot));
     let is_recorded = core.journal.is_on();
     let command: &[u8] = if disposal == Disposal::Background { b"UNLINK" } else { b"DEL" };
     let is_told = is_recorded || core.keyspace.notes_wanted().changed;
@@ -99,7 +99,7 @@ fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
     if is_flush_shared(cx.core) && !cx.caller.needs_all_keys {
         // What is loaded is recorded already.
         if !cx.core.journal.is_suspended() {
-            let db = db.filter(|_| cx.core.config.has_cluster_databases()).map(|_| cx.caller.db);
+            let db = db.filter(|_| cx.core.view.config.has_cluster_databases()).map(|_| cx.caller.db);
             db.inspect(|db| record_keys_for_file(cx.core, *db));
             cx.core.effects.push(Effect::Flushed { db });
         }

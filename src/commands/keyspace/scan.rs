@@ -146,7 +146,7 @@ fn found_bytes_max(cx: &Context<'_>, pattern: Option<&[u8]>) -> usize {
     if !work.may_refuse(&cx.caller) {
         return usize::MAX;
     }
-    let cores_count = if pattern.and_then(slot_of_pattern).is_some() { 1 } else { cx.core.owners.cores_count() };
+    let cores_count = if pattern.and_then(slot_of_pattern).is_some() { 1 } else { cx.core.view.owners.cores_count() };
     let bytes_max = work.request_bytes_max();
     bytes_max.min(bytes_max.max(memory_limit::room_bytes(cx.core)) / cores_count)
 }
@@ -183,7 +183,7 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let (keyspace, db) = (&cx.core.keyspace, cx.caller.db as usize);
     match slot_of_pattern(pattern) {
         // The keys of a slot that is being imported are not this node's yet.
-        Some(slot) if cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) => {}
+        Some(slot) if cx.core.view.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) => {}
         Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
         None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
     }

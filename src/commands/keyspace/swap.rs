@@ -10,7 +10,7 @@ use crate::resp::Args;
 
 /// SWAPDB index1 index2. Core 0 runs it with all keys.
 fn swapdb(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.cluster.enabled {
+    if cx.core.view.cluster.enabled {
         return Err(CommandError::text_static("ERR SWAPDB is not allowed in cluster mode"));
     }
     let number = |at: usize, error: &'static str| int(&args[at]).map_err(|_| CommandError::text_static(error));

@@ -39,12 +39,12 @@ fn parse(args: &Args<'_>) -> Result<SlotSet, CommandError> {
 fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let (slots, core) = (parse(args)?, &mut *cx.core);
     if cx.caller.origin.applies(Check::SlotOwnership) {
-        if !core.cluster.enabled {
+        if !core.view.cluster.enabled {
             return Err(CommandError::ClusterDisabled);
         }
-        let is_imported = |slot| core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot));
+        let is_imported = |slot| core.view.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot));
         let is_needed = |slot: &Slot| {
-            core.cluster.is_of_own_shard(*slot) || core.cluster.open(*slot).is_some() || is_imported(*slot)
+            core.view.cluster.is_of_own_shard(*slot) || core.view.cluster.open(*slot).is_some() || is_imported(*slot)
         };
         if let Some(slot) = slots.iter().find(is_needed) {
             return Err(CommandError::formatted(format!("ERR the slot {slot} is served by this node")));

@@ -56,12 +56,12 @@ fn wanted(args: &Args<'_>) -> Result<Wanted, CommandError> {
 
 /// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds].
 fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.config.cluster_enabled {
+    if cx.core.view.config.cluster_enabled {
         return Err(CommandError::text_static(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
-    if cx.core.config.is_in_group() {
+    if cx.core.view.config.is_in_group() {
         return super::group_failover::failover(cx, args);
     }
     let now_ms = cx.core.clock.monotonic_us() / 1000;

@@ -100,7 +100,7 @@ fn send_filtered(cx: &mut Context<'_>, filter: SnapshotFilter, is_old: bool) {
         aof_base: false,
         slot_imports: Vec::new(),
     };
-    let (mut bytes, mut encoder) = (Vec::new(), Encoder::new(cx.core.config.rdbcompression));
+    let (mut bytes, mut encoder) = (Vec::new(), Encoder::new(cx.core.view.config.rdbcompression));
     file::header(&facts, &mut bytes);
     if filter == SnapshotFilter::Functions {
         let libraries = cx.core.scripting.libraries().iter();
@@ -141,7 +141,8 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     let mut facts = cx.client().replica_facts.take().unwrap_or_default();
-    let master_user: &[u8] = if cx.core.config.masteruser.is_empty() { b"default" } else { &cx.core.config.masteruser };
+    let master_user: &[u8] =
+        if cx.core.view.config.masteruser.is_empty() { b"default" } else { &cx.core.view.config.masteruser };
     facts.is_master_user = *cx.core.accounts.get(cx.caller.user).name == *master_user;
     let mut at = 1;
     let outcome = loop {
@@ -196,7 +197,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             b"compression" if !is_word(value, "ZSTD") => {
                 break Err(CommandError::quoting("ERR Unsupported compression: ", value, ""));
             }
-            b"compression" if cx.core.config.repl_compression => facts.channel.is_compressed = true,
+            b"compression" if cx.core.view.config.repl_compression => facts.channel.is_compressed = true,
             b"compression" => break Err(CommandError::text_static("ERR repl-compression is no on the master")),
             b"rdb-filter-only" => match parse_filter(value) {
                 Ok(filter) => facts.filter = Some(filter),

@@ -58,7 +58,7 @@ fn note_role(core: &mut FirstCore<'_>, is_promoted: bool) {
 
 /// Whether this request is a REPLICAOF NO ONE that will not be refused.
 pub fn is_promotion(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let is_refused = core.config.cluster_enabled || core.node.as_ref().is_some_and(|node| node.has_elected_role());
+    let is_refused = core.view.config.cluster_enabled || core.node.as_ref().is_some_and(|node| node.has_elected_role());
     matches!(spec.name, "replicaof" | "slaveof") && !is_refused && names_no_one(args)
 }
 
@@ -74,12 +74,12 @@ fn names_no_one(args: &Args<'_>) -> bool {
 
 /// REPLICAOF host port | NO ONE.
 fn replicaof(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.config.cluster_enabled {
+    if cx.core.view.config.cluster_enabled {
         return Err(CommandError::text_static("ERR REPLICAOF not allowed in cluster mode."));
     }
     let (asked_by, is_elected) = (asked_by(cx), cx.core.node().has_elected_role());
     if names_no_one(args) {
-        if is_elected && cx.core.cluster.group != GroupRole::Serving {
+        if is_elected && cx.core.view.cluster.group != GroupRole::Serving {
             return Err(ELECTED);
         }
         if cx.core.node().replication.upstream.is_some() {
@@ -141,7 +141,7 @@ fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             cx.reply.bulk(upstream.link.word().as_bytes());
             cx.reply.integer(place);
         }
-        None if cx.core.config.group_witness => {
+        None if cx.core.view.config.group_witness => {
             cx.reply.array(1);
             cx.reply.bulk(b"witness");
         }

@@ -42,7 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 /// WAIT numreplicas timeout.
 fn wait(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.replication.role.is_replica() {
+    if cx.core.view.replication.role.is_replica() {
         return Err(CommandError::text_static(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
              configured to be writable (which is not the default) writes to replicas are just local and are not \
@@ -62,13 +62,13 @@ fn waitaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     };
     let replicas = plain_count(&args[2])?;
     let timeout = Timeout::milliseconds(&args[3])?;
-    if cx.core.replication.role.is_replica() {
+    if cx.core.view.replication.role.is_replica() {
         return Err(CommandError::text_static(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local \
              and are not propagated.",
         ));
     }
-    if here && !cx.core.config.appendonly {
+    if here && !cx.core.view.config.appendonly {
         return Err(no_files());
     }
     count_or_wait(cx, Wanted::Synced { here, replicas }, timeout)

@@ -151,7 +151,7 @@ fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult 
 
 /// FUNCTION DUMP.
 fn dump(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    let mut encoder = Encoder::new(cx.core.config.rdbcompression);
+    let mut encoder = Encoder::new(cx.core.view.config.rdbcompression);
     let codes = cx.core.scripting.libraries().iter().map(|library| &*library.code);
     let mut bytes = Vec::new();
     payload::write_functions(codes, &mut encoder, &mut bytes);
@@ -173,7 +173,7 @@ fn restore(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => return Err(subcommand_error(&args[1])),
     };
-    let sealed = payload::open_with(&args[2], cx.core.debug.skips_checksums, cx.core.config.rdb_version_check)
+    let sealed = payload::open_with(&args[2], cx.core.debug.skips_checksums, cx.core.view.config.rdb_version_check)
         .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
     libraries::restore(&mut cx.core, &codes, policy).map_err(failed)?;

@@ -43,7 +43,7 @@ impl<'a> SearchCall<'a> {
         if attempt.earlier_count == 0 {
             attempt.begun_ns = cx.core.stats.last_instant_ns;
         }
-        let defaults = Defaults { dialect: cx.core.config.search_default_dialect as usize };
+        let defaults = Defaults { dialect: cx.core.view.config.search_default_dialect as usize };
         SearchCall { args: *args, user: cx.caller.user, resp: cx.caller.resp, defaults, attempt, is_forwarded: false }
     }
 
@@ -51,7 +51,7 @@ impl<'a> SearchCall<'a> {
     fn may_use(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> bool {
         let accounts = &cx.core.accounts;
         let allows = |command| {
-            let request = Request::new(command, self.args, 0, &cx.core.config);
+            let request = Request::new(command, self.args, 0, &cx.core.view.config);
             accounts.get(self.user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
         };
         !cx.caller.origin.applies(Check::Rights)
@@ -80,7 +80,8 @@ impl<'a> SearchCall<'a> {
 
     /// In a cluster, puts the command off until the primaries have exchanged their catalogs, unless they just have.
     fn exchange_first(&self, cx: &mut FirstContext<'_>) -> CommandResult {
-        let is_due = cx.core.cluster.enabled && !cx.core.replication.role.is_replica() && !self.attempt.has_exchanged;
+        let is_due =
+            cx.core.view.cluster.enabled && !cx.core.view.replication.role.is_replica() && !self.attempt.has_exchanged;
         if is_due && search::may_defer(&cx.core) { self.run(cx, Job::exchange(None), None).map(drop) } else { Ok(()) }
     }
 
@@ -98,11 +99,11 @@ impl<'a> SearchCall<'a> {
         let user = cx.core.accounts.get(self.user).name[..].into();
         let asker =
             Asker { user, resp: self.resp, defaults: self.defaults, digest: cx.core.node().search.catalog.digest() };
-        ClusterCall { asker, command: (&self.args).into(), reads_replica: cx.core.replication.role.is_replica() }
+        ClusterCall { asker, command: (&self.args).into(), reads_replica: cx.core.view.replication.role.is_replica() }
     }
 
     fn subject(&self, cx: &FirstContext<'_>, index: Version) -> Subject {
-        let cluster = cx.core.cluster.enabled.then(|| self.for_cluster(cx));
+        let cluster = cx.core.view.cluster.enabled.then(|| self.for_cluster(cx));
         Subject::new(index, self.resp, cluster, self.attempt.earlier_count)
     }
 }
@@ -120,7 +121,7 @@ fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         CommandError::text_static("NOPERM The user of a node needs +ft._shard +ft._define and all keys");
     let accounts = &cx.core.accounts;
     let allows = |command| {
-        let request = Request::new(command, *args, 0, &cx.core.config);
+        let request = Request::new(command, *args, 0, &cx.core.view.config);
         let rights = &accounts.get(cx.caller.user).rights;
         rights.allows_prefixes(&request, &[Box::default()], KeyUse { reads: true, writes: true })
     };
@@ -130,7 +131,7 @@ fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// The time limit of a command without TIMEOUT.
 fn default_timeout_ms(cx: &FirstContext<'_>) -> Option<u64> {
-    Some(cx.core.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
+    Some(cx.core.view.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
 }
 
 const READ: CommandSpec = CommandSpec {

@@ -63,7 +63,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let own = &cx.core.node().search;
     let created_ms = own.catalog.find(name).ok().map(|listed| listed.version.time_ms);
     let is_known = created_ms.is_some();
-    if cx.core.cluster.enabled && cx.core.replication.role.is_replica() {
+    if cx.core.view.cluster.enabled && cx.core.view.replication.role.is_replica() {
         // After an earlier attempt, the catalog of this replica was behind.
         let is_answered_here = is_known
             && match kind {

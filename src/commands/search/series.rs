@@ -14,7 +14,7 @@ use crate::search::job::{ClusterCall, Job, SeriesOrder};
 fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
     let query = series_task::parse(args)?;
-    let cluster = cx.core.cluster.enabled.then(|| {
+    let cluster = cx.core.view.cluster.enabled.then(|| {
         let cluster = call.for_cluster(cx);
         ClusterCall { reads_replica: cluster.reads_replica && cx.caller.routing.is_readonly(), ..cluster }
     });

@@ -68,7 +68,7 @@ pub fn get(cx: &mut FirstContext<'_>, args: &Args<'_>, describes: bool) -> Comma
             ["Description", description, "Value"].into_iter().for_each(|text| cx.reply.simple(text));
         }
         match value {
-            Value::Directive(_, read) => cx.reply.bulk(read(&cx.core.config).to_string().as_bytes()),
+            Value::Directive(_, read) => cx.reply.bulk(read(&cx.core.view.config).to_string().as_bytes()),
             Value::Fixed(text) => cx.reply.bulk(text.as_bytes()),
         }
     }

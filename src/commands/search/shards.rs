@@ -29,7 +29,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         .filter(|spec| (spec.group == super::READ.group) != matches!(part, Part::Series(_)))
         .filter(|spec| command.len() > 1 && spec.arity.accepts(command.len()))
         .ok_or(CommandError::Syntax)?;
-    if !cx.core.cluster.enabled {
+    if !cx.core.view.cluster.enabled {
         return Err(CommandError::ClusterDisabled);
     }
     let accounts = &cx.core.accounts;
@@ -45,7 +45,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         return Ok(());
     }
-    if cx.core.replication.role.is_replica() {
+    if cx.core.view.replication.role.is_replica() {
         return Err(CommandError::text_static("TRYAGAIN it is a replica"));
     }
     call.is_forwarded = false;

@@ -153,7 +153,7 @@ fn get_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError>
 fn get_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let mut entries: Vec<LogEntry> = parts.into_iter().flat_map(Part::take::<Vec<LogEntry>>).collect();
     entries.compact_sort_by_key(|entry| std::cmp::Reverse((entry.unix_us, entry.id)));
-    entries.truncate(count(args)?.min(kind(args)?.length_max(&cx.core.config)));
+    entries.truncate(count(args)?.min(kind(args)?.length_max(&cx.core.view.config)));
     cx.reply.array(entries.len());
     for entry in &entries {
         cx.reply.array(6);
@@ -175,7 +175,7 @@ fn len_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError>
 /// SLOWLOG LEN and COMMANDLOG LEN type.
 fn len_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let total: usize = parts.into_iter().map(Part::take::<usize>).sum();
-    cx.reply.integer(total.min(kind(args)?.length_max(&cx.core.config)) as i64);
+    cx.reply.integer(total.min(kind(args)?.length_max(&cx.core.view.config)) as i64);
     Ok(())
 }
 

@@ -120,7 +120,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let values: Vec<&[u8]> = args.iter().skip(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = values.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
-    let requester = Requester { local: cx.caller.local, loading: cx.core.disk.loading };
+    let requester = Requester { local: cx.caller.local, loading: cx.core.view.disk.loading };
     let node = cx.core.node_mut();
     let Change { mut config, mut changed } = node.config.set(&pairs, requester).map_err(refusal)?;
     // Tools that apply all settings again must not remove the passwords that ACL SETUSER has added.
@@ -134,7 +134,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
             return Err(refusal(SetError::failed("requirepass", reason)));
         }
         changed.retain(|name| *name != "requirepass");
-        config.file_rows.clone_from(&cx.core.config.file_rows);
+        config.file_rows.clone_from(&cx.core.view.config.file_rows);
     }
     if changed.contains(&"requirepass") {
         accounts::group::check_member(&cx.core)?;
@@ -148,7 +148,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let credentials = prepare_files(node, &config, &changed, requester.loading)?;
     store_fsync_policy(&mut cx.core, &config)?;
-    let is_replica = cx.core.replication.role.is_replica();
+    let is_replica = cx.core.view.replication.role.is_replica();
     let node = cx.core.node_mut();
     let applied = adjust_oom_score(&*node.host, &config, &changed, is_replica)
         .and_then(|()| apply(&*node.host, &node.config, &config, &changed));
@@ -159,14 +159,14 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     config.log_settings_without_effect(|name| changed.contains(&name));
     node.config = config;
     if let Some(credentials) = credentials {
-        cx.core.tls = Some(credentials.clone());
+        cx.core.view.set_credentials(credentials.clone());
         cx.core.effects.push(Effect::Publish(StateUpdate::Tls(credentials)));
     }
     if !changed.is_empty() {
         cx.core.publish_settings(&changed);
     }
     if changed.contains(&"requirepass") {
-        let user = cx.core.accounts.default_user().with_requirepass(&cx.core.config.requirepass);
+        let user = cx.core.accounts.default_user().with_requirepass(&cx.core.view.config.requirepass);
         // The setting has changed already, so a handover must not refuse this.
         let caller = Caller { port: ClientPort::Node, ..cx.caller };
         accounts::group::change_for(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], &caller)?;
@@ -319,7 +319,7 @@ pub fn rewrite_file(core: &mut FirstCore<'_>) -> CommandResult {
 fn rewrite_job(
     core: &FirstCore<'_>,
 ) -> Result<impl FnOnce() -> Result<Users, CommandError> + Send + use<>, CommandError> {
-    let path = core.facts.config_file.clone();
+    let path = core.view.facts.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
     }

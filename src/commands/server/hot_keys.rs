@@ -110,7 +110,7 @@ fn parse_options(core: &Core, args: &Args<'_>) -> Result<Options, CommandError> 
             options.sample_ratio = positive(value, i32::MAX.into(), "ERR SAMPLE ratio must be positive")? as u64;
         } else if !is_word(name, "SLOTS") {
             return Err(CommandError::Syntax);
-        } else if !core.cluster.enabled {
+        } else if !core.view.cluster.enabled {
             return Err(CommandError::text_static("ERR SLOTS parameter cannot be used in non-cluster mode"));
         } else if options.slots.is_some() {
             return Err(CommandError::text_static("ERR SLOTS parameter already specified"));
@@ -129,7 +129,7 @@ fn parse_slots(core: &Core, numbers: &[&[u8]]) -> Result<Box<SlotSet>, CommandEr
     let mut slots = Box::new(SlotSet::new());
     for number in numbers {
         let slot = parse_i64(number).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)?;
-        if !core.cluster.is_of_own_shard(slot) {
+        if !core.view.cluster.is_of_own_shard(slot) {
             return Err(CommandError::formatted(format!("ERR slot {slot} not handled by this node")));
         }
         if slots.contains(slot) {
@@ -187,7 +187,8 @@ fn get_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRes
     };
     sessions.for_each(|other| session.merge(other));
     let (core, options) = (&*cx.core, &session.options);
-    let own_slots = || Slot::all().filter(|slot| !core.cluster.enabled || core.cluster.is_of_own_shard(*slot));
+    let own_slots =
+        || Slot::all().filter(|slot| !core.view.cluster.enabled || core.view.cluster.is_of_own_shard(*slot));
     let slots: SlotSet = options.slots.as_deref().cloned().unwrap_or_else(|| own_slots().collect());
     let totals = totals(&session, session.ended.unwrap_or(core.clock.unix()).since(session.begun).max(0));
     let lists = [

@@ -76,7 +76,7 @@ pub fn with_default_handover(options: ShutdownOptions, config: &config::Config) 
 /// look into a snapshot; and what was loaded in part is not saved, whoever asks for it. Said on core 0, before the node begins to end.
 pub fn may_end(core: &FirstCore<'_>, options: ShutdownOptions) -> bool {
     // While data are being loaded, the file has them.
-    let is_partial = !core.disk.loading && !core.has_whole_data();
+    let is_partial = !core.view.disk.loading && !core.has_whole_data();
     let has_slots = core.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0);
     let obstacle = match () {
         // With FAILOVER this is judged when the handover is over.
@@ -117,7 +117,7 @@ fn shutdown(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(cx.core.busy_error());
     }
     tracing::info!("User requested shutdown...");
-    let options = with_default_handover(options, &cx.core.config);
+    let options = with_default_handover(options, &cx.core.view.config);
     if !may_end(&cx.core, options) {
         return Err(CANNOT_END);
     }
@@ -137,7 +137,7 @@ pub fn prepare_restart(core: &mut FirstCore<'_>, options: ShutdownOptions) -> Co
     if !may_end(core, options) {
         return Err(CANNOT_END);
     }
-    if core.facts.config_file.is_empty() { Ok(()) } else { rewrite_file(core) }
+    if core.view.facts.config_file.is_empty() { Ok(()) } else { rewrite_file(core) }
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Call
 /// # Errors
 /// This node is the clone of a member, so its changes of users would never reach the group.
 pub fn check_member(core: &FirstCore<'_>) -> Result<(), CommandError> {
-    match core.cluster.is_duplicate && core.config.is_in_group() {
+    match core.view.cluster.is_duplicate && core.view.config.is_in_group() {
         true => Err(CommandError::text_static("ERR Another process has the id of this node. Change users there")),
         false => Ok(()),
     }
@@ -38,7 +38,8 @@ pub fn check_member(core: &FirstCore<'_>) -> Result<(), CommandError> {
 /// # Errors
 /// The change could remove a password of the group that this member does not know yet.
 pub fn check_change(core: &FirstCore<'_>, name: &[u8], user: &User) -> Result<(), CommandError> {
-    let is_unknown = core.config.is_in_group() && stored(core).is_some_and(|group| group.latest_of(name).is_none());
+    let is_unknown =
+        core.view.config.is_in_group() && stored(core).is_some_and(|group| group.latest_of(name).is_none());
     if name == DEFAULT_USER && user.is_open() && is_unknown {
         return Err(CommandError::text_static("TRYAGAIN This member does not have the users of its group yet"));
     }
@@ -67,7 +68,7 @@ pub fn load(
     gone.retain(|name| !loaded.contains_key(name));
     let mut users: Vec<NamedUser> = gone.into_iter().map(|name| (name, None)).collect();
     users.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    users.retain(|(name, _)| name != DEFAULT_USER || default != DefaultLine::Absent || !core.config.is_in_group());
+    users.retain(|(name, _)| name != DEFAULT_USER || default != DefaultLine::Absent || !core.view.config.is_in_group());
     let outdated = keep_news(core, &mut users, default);
     change_and_report(core, users, caller, UserEvent::Loaded)?;
     report(core, UserEvent::Ignored(outdated));
@@ -80,10 +81,10 @@ fn keep_news(core: &FirstCore<'_>, users: &mut Vec<NamedUser>, default: DefaultL
     let state = core.node().cluster.as_deref().map(Membership::state);
     let Some(state) = state.filter(|state| state.map().is_group()) else { return Vec::new() };
     let (group, is_primary) = (&state.group_users, state.myself().slots_count() > 0);
-    if default == DefaultLine::WithoutPassword && !core.config.requirepass.is_empty() {
+    if default == DefaultLine::WithoutPassword && !core.view.config.requirepass.is_empty() {
         // Such a line has the password of CONFIG SET requirepass, which is no edit of the file.
         let before = group.configured_line(DEFAULT_USER).and_then(|line| parse_line(line));
-        let unedited = before.map(|(_, user)| user.with_requirepass(&core.config.requirepass));
+        let unedited = before.map(|(_, user)| user.with_requirepass(&core.view.config.requirepass));
         users.retain(|(name, user)| name != DEFAULT_USER || *user != unedited);
     }
     let line = |(name, user): &NamedUser| user.as_ref().map(|user| line_of(name, user));
@@ -109,7 +110,7 @@ pub fn note_save(core: &mut FirstCore<'_>, users: &Users) {
 
 /// The same for CONFIG REWRITE. Beside an `aclfile`, it writes only the passwords of the default user.
 pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
-    if core.config.aclfile.is_empty() {
+    if core.view.config.aclfile.is_empty() {
         return note_save(core, users);
     }
     let mut lines = stored(core).map(GroupUsers::configured).unwrap_or_default();
@@ -161,7 +162,7 @@ pub fn apply(core: &mut FirstCore<'_>, names: &[Vec<u8>]) {
 
 /// Clears `requirepass` after the default user has got `nopass`. The setting would win at the next start.
 pub fn end_needless_requirepass(core: &mut FirstCore<'_>) {
-    if core.accounts.default_user().passwords.is_none() && !core.config.requirepass.is_empty() {
+    if core.accounts.default_user().passwords.is_none() && !core.view.config.requirepass.is_empty() {
         core.node_mut().config.requirepass.clear();
         core.publish_settings(&["requirepass"]);
     }
@@ -190,7 +191,7 @@ fn change_and_report(
     }
     check_member(core)?;
     // A user that stays as it is here is reported too: a member out of reach may have changed it before.
-    let reported = users.iter().filter(|(name, _)| core.config.is_in_group() && acl::is_valid_name(name));
+    let reported = users.iter().filter(|(name, _)| core.view.config.is_in_group() && acl::is_valid_name(name));
     let lines = reported.map(|(name, user)| (name.clone(), user.as_ref().map(|user| line_of(name, user)))).collect();
     users.retain(|user| differs(core, user));
     super::change(core, users, caller.client)?;

@@ -267,7 +267,7 @@ pub fn admit(core: &mut Core, caller: &Caller, request: &Request<'_>, place: Pla
 /// # Errors
 /// The reply to the request.
 pub fn admit_again(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let request = Request::new(call.command, call.args, call.caller.db, &core.config);
+    let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
     let verdict = admit(core, &call.caller, &request, Place::Alone);
     verdict.map_err(|denial| denial.error(&core.accounts.get(call.caller.user).name, &request))
 }

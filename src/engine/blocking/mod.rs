@@ -79,7 +79,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     let (command, caller, slot) = (call.command, call.caller, call.slot);
     let span = caller.needs_all_keys.then(|| Span::of(command.spec(), &call.args)).flatten();
     let owners: CoreSet = match &span {
-        Some(span) => span.awaited.iter().map(|slot| core.owners.owner(*slot)).collect(),
+        Some(span) => span.awaited.iter().map(|slot| core.view.owners.owner(*slot)).collect(),
         None => CoreSet::of(wait.keys.first().map_or(core.id, |key| loans::holder(core, key))),
     };
     let tables = owners.iter().filter_map(|owner| loans::blocked_of(core, owner));
@@ -104,7 +104,7 @@ pub fn look_again(core: &mut Core) {
 /// Serves the clients that wait for keys that have changed, the earliest first, until none can be served. A key whose
 /// waiters need keys that are not here is left for a loan. Nobody is served while data are loaded: they may be from the past.
 pub fn serve(core: &mut Core) {
-    if core.replication.is_failing_over && core.replication.role.is_replica() && !core.disk.loading {
+    if core.view.replication.is_failing_over && core.view.replication.role.is_replica() && !core.view.disk.loading {
         // The new primary has written, so it has taken over. Nothing must be popped here.
         dismiss_waiters(core);
     }
@@ -117,7 +117,7 @@ pub fn serve(core: &mut Core) {
             continue;
         }
         let line = loans::users_of(core, owner).blocked.take_line(&place);
-        if !core.disk.loading {
+        if !core.view.disk.loading {
             let mut exhausted = HashSet::default();
             line.into_iter().for_each(|index| offer_key(core, At { owner, index }, &place, &mut exhausted));
         }
@@ -131,7 +131,7 @@ fn offer_key(core: &mut Core, copy: At, place: &KeyInDb, exhausted: &mut HashSet
     let is_exhausted = home.get(core).wait.group.as_ref().is_some_and(|group| exhausted.contains(group));
     // Only while slots move can the same key send one waiter away, and not the one before it.
     if is_exhausted
-        && home.get(core).slot.is_none_or(|slot| !core.cluster.enabled || core.cluster.is_settled_here(slot))
+        && home.get(core).slot.is_none_or(|slot| !core.view.cluster.enabled || core.view.cluster.is_settled_here(slot))
     {
         return;
     }
@@ -162,21 +162,21 @@ enum Turn {
 fn home_of(core: &Core, copy: At) -> Option<At> {
     let waiter = loans::blocked_of(core, copy.owner)?.waiters.get(copy.index)?;
     let Some((span, _)) = waiter.copy.as_deref() else { return Some(copy) };
-    let owner = core.owners.owner(span.home);
+    let owner = core.view.owners.owner(span.home);
     Some(At { owner, index: loans::blocked_of(core, owner)?.find(waiter.caller.client.id, waiter.sequence)? })
 }
 
 /// Returns the error that sends a waiter after its keys, if they have moved to another node since it began to wait.
 /// `is_key_gone` tells of the key that has just changed.
 fn redirection(core: &Core, waiter: &Waiter, is_key_gone: bool) -> Option<CommandError> {
-    if !core.cluster.enabled {
+    if !core.view.cluster.enabled {
         // The new primary's first writes may arrive before the end of FAILOVER is published.
         return slot_or_role_redirection(core, waiter);
     }
     // XREADGROUP needs all its keys. The other commands can wait while any of their keys is here.
     let needs_all_keys = waiter.wait.or_removed;
     let slot = waiter.slot.filter(|_| is_key_gone || needs_all_keys)?;
-    if core.cluster.is_settled_here(slot) {
+    if core.view.cluster.is_settled_here(slot) {
         return None;
     }
     let args = waiter.args.as_args();
@@ -193,7 +193,7 @@ fn serve_one(core: &mut Core, home: At) -> Turn {
     // What is taken for a client that has gone would be lost.
     let turn = if is_locked {
         Turn::Locked
-    } else if (core.facts.has_gone)(call.caller.descriptor) {
+    } else if (core.view.facts.has_gone)(call.caller.descriptor) {
         core.effects.push(Effect::Gone(call.caller.client));
         Turn::Over
     } else if run_again(core, home, &call) {
@@ -237,7 +237,7 @@ fn answer(core: &mut Core, home: At, reply: Box<ReplyBuffer>, has_run: bool) {
 fn end(core: &mut Core, home: At) -> (ClientRef, u32) {
     let Waiter { caller: Caller { client, .. }, sequence, copy, .. } = home.remove(core);
     let others =
-        copy.map_or_else(CoreSet::default, |copy| copy.0.owners(&core.owners)).without(CoreSet::of(home.owner));
+        copy.map_or_else(CoreSet::default, |copy| copy.0.owners(&core.view.owners)).without(CoreSet::of(home.owner));
     for owner in others {
         match loans::here(core).contains(owner) {
             true => remove_copy(core, owner, client.id, sequence),
@@ -264,7 +264,7 @@ pub fn time_out(core: &mut Core) {
     }
     // Such a request may write.
     let is_paused = core.is_handing_over() || core.stalls.is_paused(Clock::read().unix());
-    let must_wait = is_paused || core.is_busy() || core.disk.loading;
+    let must_wait = is_paused || core.is_busy() || core.view.disk.loading;
     while let Some((at_ms, index)) = core.blocked.retries.first().copied()
         && at_ms <= now_ms
     {
@@ -324,7 +324,7 @@ pub fn recount_copies(core: &mut Core) {
 fn count_copies(core: &mut Core, index: usize) -> bool {
     let Nothing::Copies(mut wait) = core.blocked.waiters[index].wait.nothing else { return false };
     let copies = core.copies_of(wait.stamp);
-    let stays_synced = wait.copies.is_synced_here && core.records_in_files();
+    let stays_synced = wait.copies.is_synced_here && core.view.records_in_files();
     wait.copies = Copies { is_synced_here: copies.is_synced_here || stays_synced, ..copies };
     core.blocked.waiters[index].wait.nothing = Nothing::Copies(wait);
     wait.is_over()
@@ -346,7 +346,7 @@ pub fn unblock(core: &mut Core, client_id: u64, with_error: bool) -> bool {
 /// Ends the waits for keys that another node serves now. Their clients get the redirection and keep their connections.
 pub fn redirect(core: &mut Core) {
     // During FAILOVER, the other node may still be a replica. It would send the clients back.
-    if core.cluster.is_closed || !core.cluster.enabled && core.replication.holds_writes {
+    if core.view.cluster.is_closed || !core.view.cluster.enabled && core.view.replication.holds_writes {
         return;
     }
     let redirected: Vec<(At, CommandError)> =
@@ -365,7 +365,7 @@ fn homes(core: &Core) -> impl Iterator<Item = At> {
 /// Returns the error that sends a waiter to the node that serves it now: the slot's owner, or this node's primary.
 fn slot_or_role_redirection(core: &Core, waiter: &Waiter) -> Option<CommandError> {
     let (key, spec, args) = (waiter.wait.keys.first()?, waiter.command.spec(), &waiter.args.as_args());
-    match core.cluster.enabled {
+    match core.view.cluster.enabled {
         // All keys have the same slot.
         true => routing::judge_waiter(core, key_slot(key), Standing::of_call(&waiter.caller, spec, args)).err(),
         false => rules::redirection(core, Asked { spec, args, queue: &[] }, waiter.caller.routing),
@@ -386,13 +386,13 @@ fn refuse(core: &mut Core, home: At, error: &CommandError) {
 ///
 /// During FAILOVER they go on waiting, because the node may become the primary again. Call this again when it has ended.
 pub fn on_demotion(core: &mut Core) {
-    if !core.replication.is_failing_over {
+    if !core.view.replication.is_failing_over {
         dismiss_waiters(core);
     }
 }
 
 fn dismiss_waiters(core: &mut Core) {
-    let can_stay = |waiter: &Waiter| match core.cluster.enabled {
+    let can_stay = |waiter: &Waiter| match core.view.cluster.enabled {
         _ if waiter.wait.keys.is_empty() => false,
         true => !waiter.command.spec().flags.has(Flags::WRITE),
         false => waiter.caller.routing.follows_redirects(),

@@ -98,11 +98,12 @@ pub fn partners(core: &Core, slots: &[Slot]) -> CoreSet {
     let (mut cores, mut seen, mut targets) = (CoreSet::default(), HashSet::default(), Vec::new());
     let mut named = slots.iter().copied();
     while let Some(slot) = named.next().or_else(|| targets.pop()) {
-        let Some(tie) = loans::blocked_of(core, core.owners.owner(slot)).and_then(|own| own.ties.0.get(&slot)) else {
+        let Some(tie) = loans::blocked_of(core, core.view.owners.owner(slot)).and_then(|own| own.ties.0.get(&slot))
+        else {
             continue;
         };
         cores.extend(tie.cores);
-        if cores == core.slot_cores() {
+        if cores == core.view.slot_cores() {
             break;
         }
         targets.extend(tie.targets.keys().filter(|target| seen.insert(**target)));

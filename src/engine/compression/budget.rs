@@ -20,7 +20,7 @@ const SURVEY_BYTES_MAX: i64 = 4 << 20;
 /// This core's budget, if the node has `data_bytes`. The cores share only half of what is free, because each may use its
 /// part before it hears of the others.
 pub fn budget(core: &Core, data_bytes: i64) -> Budget {
-    let (limit_bytes, cores_count) = (limit_bytes(core), core.owners.cores_count() as i64);
+    let (limit_bytes, cores_count) = (limit_bytes(core), core.view.owners.cores_count() as i64);
     let queue_bytes = |divisor: i64| {
         (data_bytes / divisor / cores_count).max(QUEUE_BYTES_MIN).min(limit_bytes / divisor / cores_count) as usize
     };
@@ -28,21 +28,21 @@ pub fn budget(core: &Core, data_bytes: i64) -> Budget {
     Budget {
         new_bytes: queue_bytes(NEW_DIVISOR),
         hot_bytes: queue_bytes(HOT_DIVISOR),
-        room_bytes: if core.disk.loading { 0 } else { free_bytes(ROOMY_DIVISOR).max(0) as usize },
+        room_bytes: if core.view.disk.loading { 0 } else { free_bytes(ROOMY_DIVISOR).max(0) as usize },
         spare_bytes: free_bytes(RESERVE_DIVISOR),
     }
 }
 
 /// The size of this core's part of a survey.
 pub fn survey_bytes(core: &Core) -> usize {
-    (limit_bytes(core) / SURVEY_DIVISOR).min(SURVEY_BYTES_MAX) as usize / core.owners.cores_count()
+    (limit_bytes(core) / SURVEY_DIVISOR).min(SURVEY_BYTES_MAX) as usize / core.view.owners.cores_count()
 }
 
 /// `maxmemory`, or else the memory of the machine or the container. Plain values can be several times as large as compressed
 /// ones, so with compression only the advised part of that memory counts.
 pub fn limit_bytes(core: &Core) -> i64 {
-    let bytes = match core.config.maxmemory.bytes {
-        0 if core.config.compresses() => core.memory.system_bytes / 100 * MAXMEMORY_ADVISED_PERCENT,
+    let bytes = match core.view.config.maxmemory.bytes {
+        0 if core.view.config.compresses() => core.memory.system_bytes / 100 * MAXMEMORY_ADVISED_PERCENT,
         0 => core.memory.system_bytes,
         bytes => bytes,
     };

@@ -46,7 +46,7 @@ pub fn note_loaded(core: &mut FirstCore<'_>, is_on: bool) -> bool {
 
 /// Follows the primary, or the source of a slot, unless the directive says otherwise.
 pub fn follow(core: &mut FirstCore<'_>, is_on: bool) {
-    let is_replica = core.replication.role.is_replica();
+    let is_replica = core.view.replication.role.is_replica();
     let config = &mut core.node_mut().config;
     config.is_primary_compressed = is_on && is_replica;
     match config.value_compression {
@@ -61,8 +61,8 @@ pub fn follow(core: &mut FirstCore<'_>, is_on: bool) {
 
 /// Tells the files and the replicas of the directive, if the data say something else and the files can take it now.
 pub fn record_directive(core: &mut FirstCore<'_>) {
-    let can_record = !core.disk.loading && (core.journal.has_file() || !core.config.appendonly);
-    let is_replica = core.replication.role.is_replica();
+    let can_record = !core.view.disk.loading && (core.journal.has_file() || !core.view.config.appendonly);
+    let is_replica = core.view.replication.role.is_replica();
     let config = &mut core.node_mut().config;
     config.is_primary_compressed &= is_replica;
     let is_on = config.compresses();
@@ -73,7 +73,7 @@ pub fn record_directive(core: &mut FirstCore<'_>) {
 
 /// Tells a replica that has connected. It may have restarted, or have had another primary.
 pub fn tell_replicas(core: &mut FirstCore<'_>) {
-    if core.config.compresses() {
+    if core.view.config.compresses() {
         write_to_stream(core, true);
     }
 }

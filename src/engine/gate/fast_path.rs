@@ -47,7 +47,7 @@ impl<'a> FastPath<'a> {
             && client.migration.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.asking
-            && !(client.routing.follows_redirects() && core.replication.role.is_replica())
+            && !(client.routing.follows_redirects() && core.view.replication.role.is_replica())
             && !client.is_in_series
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
@@ -86,17 +86,17 @@ impl<'a> FastPath<'a> {
             return None;
         }
         if let Some(account) = &self.account {
-            account.rights.check(&Request::new(command, *args, self.call.caller.db, &core.config)).ok()?;
+            account.rights.check(&Request::new(command, *args, self.call.caller.db, &core.view.config)).ok()?;
         }
         let slot = match (spec.keys, known) {
             (Keys::At(at, _), Some(key)) if std::ptr::eq(key.bytes, args.get(at)?) => Some(key.slot),
-            _ if core.cluster.enabled => common_slot(core, spec, args).ok()?,
-            _ if core.facts.cores_count == 1 => None,
+            _ if core.view.cluster.enabled => common_slot(core, spec, args).ok()?,
+            _ if core.view.facts.cores_count == 1 => None,
             _ => only_slot(core, spec, args, stays_unlinked),
         };
-        let owner = match core.cluster.enabled {
-            true => core.owners.owner(slot.filter(|slot| core.cluster.is_settled_here(*slot))?),
-            false if core.are_slots_spread() => core.owners.owner(slot?),
+        let owner = match core.view.cluster.enabled {
+            true => core.view.owners.owner(slot.filter(|slot| core.view.cluster.is_settled_here(*slot))?),
+            false if core.view.are_slots_spread() => core.view.owners.owner(slot?),
             false => CoreId::FIRST,
         };
         (self.call.command, self.call.slot) = (command, slot);
@@ -117,7 +117,7 @@ fn only_slot(
         Span::Slot(slot) => Some(slot),
         Span::NoKeys | Span::AllKeys => span::slot_of_series(core, spec, args).filter(|slot| stays_unlinked(*slot)),
     };
-    let is_counted = slot.is_none() && !core.are_slots_spread() && split::join_of(spec, args).is_none();
+    let is_counted = slot.is_none() && !core.view.are_slots_spread() && split::join_of(spec, args).is_none();
     core.stats.requests_for_all_keys += u64::from(is_counted);
     slot
 }
@@ -127,12 +127,12 @@ pub fn gate_agrees(core: &mut Core, call: &Call<'_>, owner: CoreId) -> bool {
     let verdict = super::check(core, call.caller.client.index, &call.args);
     let Verdict::Run { command, place, slot, is_slot_open: false } = verdict else { return false };
     let place = match (place, call.slot) {
-        (RunsOn::AllKeys, _) if !core.are_slots_spread() => RunsOn::Core(CoreId::FIRST),
+        (RunsOn::AllKeys, _) if !core.view.are_slots_spread() => RunsOn::Core(CoreId::FIRST),
         (RunsOn::AllKeys, Some(slot)) if span::slot_of_series(core, command.spec(), &call.args) == call.slot => {
-            RunsOn::Core(core.owners.owner(slot))
+            RunsOn::Core(core.view.owners.owner(slot))
         }
         _ => place,
     };
     // With one core and without cluster mode, the gate computes no slot.
-    command == call.command && place == RunsOn::Core(owner) && (slot == call.slot || !core.cluster.enabled)
+    command == call.command && place == RunsOn::Core(owner) && (slot == call.slot || !core.view.cluster.enabled)
 }

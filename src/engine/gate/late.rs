@@ -20,7 +20,7 @@ use crate::resp::Args;
 /// Whether this core may refuse what another core accepts although both have applied the same state updates.
 #[inline]
 pub fn has_own_objections(core: &Core) -> bool {
-    core.is_busy() || !core.cluster.ok
+    core.is_busy() || !core.view.cluster.ok
 }
 
 /// Judges a single request.
@@ -47,7 +47,7 @@ fn judge_call_by(core: &Core, call: &Call<'_>, refusal: Refusal) -> Result<bool,
     let (spec, asked) = (call.command.spec(), asked_by(call));
     if call.caller.origin.is_migration() {
         // It has run on another node already. No client and no script sees its slot yet.
-        let of_role = core.replication.role.is_replica().then_some(CommandError::ReadOnly);
+        let of_role = core.view.replication.role.is_replica().then_some(CommandError::ReadOnly);
         return of_role.or_else(|| rules::data_refusal(core, asked)).map_or(Ok(false), Err);
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
@@ -74,7 +74,7 @@ pub fn judge_bound_part(core: &Core, call: &Call<'_>) -> Result<bool, CommandErr
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let has_keys = core.cluster.enabled || core.id.index() < core.owners.cores_count();
+    let has_keys = core.view.cluster.enabled || core.id.index() < core.view.owners.cores_count();
     let spec = call.command.spec();
     // It would see the first writes of a script without the later ones.
     if core.is_any_script_half_done() && (spec.flags.has(Flags::READONLY) || spec.has(Trait::ReportsSections)) {
@@ -140,5 +140,5 @@ fn slot_of_keys(spec: &CommandSpec, slot: Option<Slot>) -> Option<Slot> {
 }
 
 fn route(core: &Core, slot: Option<Slot>, standing: Standing<'_>) -> Result<bool, CommandError> {
-    slot.filter(|_| core.cluster.enabled).map_or(Ok(false), |slot| routing::serve(core, slot, standing))
+    slot.filter(|_| core.view.cluster.enabled).map_or(Ok(false), |slot| routing::serve(core, slot, standing))
 }

@@ -93,7 +93,7 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let verdict = judge(core, index, args);
     if matches!(verdict, Verdict::Refused { error: CommandError::Loading, .. })
-        && core.disk.is_load_awaited(core.clock.monotonic_us())
+        && core.view.disk.is_load_awaited(core.clock.monotonic_us())
     {
         return Verdict::Wait(Awaited::EndOfPause);
     }
@@ -132,8 +132,9 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                         let needs_all_keys = *place == RunsOn::AllKeys || flushes || restores_series;
                         let args = bound.unwrap_or_else(|| ArgsBuf::from(args));
                         let queued = Queued { command: *command, flags, slot: *slot, needs_all_keys, args };
-                        transaction.add(queued, core.config.databases_count());
-                        let is_too_long = transaction.requests_bytes as u64 > core.config.client_query_buffer_limit;
+                        transaction.add(queued, core.view.config.databases_count());
+                        let is_too_long =
+                            transaction.requests_bytes as u64 > core.view.config.client_query_buffer_limit;
                         // The source of a migration has run its transaction already.
                         if is_too_long && client.migration.is_none() {
                             return end_long_transaction(core, index);
@@ -157,7 +158,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         }
         Verdict::Run { command, .. } if command.spec().has(Trait::Watches) => {
             args.iter().skip(1).for_each(|key| client.watched_keys.add(client.db, key));
-            args.iter().skip(1).for_each(|key| client.watch_cores.insert(core.owners.owner(key_slot(key))));
+            args.iter().skip(1).for_each(|key| client.watch_cores.insert(core.view.owners.owner(key_slot(key))));
             client.has_footprint = true;
             verdict
         }
@@ -183,7 +184,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let Verdict::Run { command, .. } = &verdict else { return verdict };
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());
-    let needs_barrier = core.facts.cores_count > 1
+    let needs_barrier = core.view.facts.cores_count > 1
         && !core.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
@@ -258,7 +259,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         && let Some(error) = rules::redirection(core, asked, client.routing)
     {
         // During FAILOVER the other node is still a replica, and would send the client back.
-        return match core.replication.holds_writes {
+        return match core.view.replication.holds_writes {
             true => Verdict::Wait(Awaited::EndOfPause),
             false => Verdict::Refused { error, command: Some(command) },
         };
@@ -377,7 +378,7 @@ fn clip(bytes: &[u8], length: usize) -> &[u8] {
 /// The checks that do not depend on the keys.
 #[inline]
 fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    if spec.flags.has(Flags::PROTECTED) && !core.config.enable_debug_command.allows(client.is_local()) {
+    if spec.flags.has(Flags::PROTECTED) && !core.view.config.enable_debug_command.allows(client.is_local()) {
         return Some(CommandError::text_static(
             "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it \
              from a local connection, otherwise you need to set this option in the configuration file, and then \
@@ -398,7 +399,7 @@ fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandEr
 fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<'_>) -> Option<CommandError> {
     let client = &core.clients[index as usize];
     let db = client.transaction.as_ref().and_then(|transaction| transaction.selected_db).unwrap_or(client.db);
-    let (user, request) = (client.user, Request::new(command, *args, db, &core.config));
+    let (user, request) = (client.user, Request::new(command, *args, db, &core.view.config));
     let denial = core.accounts.get(user).rights.check(&request).err()?;
     let place = if client.transaction.is_some() { LogPlace::Transaction } else { LogPlace::Alone };
     let (who, error) = (client.caller(core.id).client, denial.error(&core.accounts.get(user).name, &request));
@@ -462,14 +463,14 @@ pub(super) fn place(
     if let Keys::SlotNumber(at) = spec.keys {
         // If the argument is not a slot, the command still goes to its handler, which returns the error.
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
-        return settled(slot.map_or(place, |slot| RunsOn::Core(core.owners.owner(slot))), slot);
+        return settled(slot.map_or(place, |slot| RunsOn::Core(core.view.owners.owner(slot))), slot);
     }
     // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
-    let publisher = || if core.are_slots_spread() { RunsOn::Core(core.id) } else { place };
+    let publisher = || if core.view.are_slots_spread() { RunsOn::Core(core.id) } else { place };
     let roams = core.is_roaming_script(spec, args);
-    if !core.cluster.enabled {
+    if !core.view.cluster.enabled {
         let span = match place {
-            _ if core.facts.cores_count == 1 => Span::NoKeys,
+            _ if core.view.facts.cores_count == 1 => Span::NoKeys,
             _ if spec.is_publish() => return settled(publisher(), None),
             RunsOn::Every if flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
@@ -477,7 +478,7 @@ pub(super) fn place(
         };
         return match span {
             Span::NoKeys => settled(place, None),
-            Span::Slot(slot) => settled(RunsOn::Core(core.owners.owner(slot)), Some(slot)),
+            Span::Slot(slot) => settled(RunsOn::Core(core.view.owners.owner(slot)), Some(slot)),
             Span::AllKeys => settled(RunsOn::AllKeys, None),
         };
     }
@@ -485,10 +486,10 @@ pub(super) fn place(
     let is_slot_open = slot.map_or(Ok(false), |slot| routing::serve(core, slot, standing))?;
     let place = match slot {
         _ if roams => RunsOn::AllKeys,
-        Some(slot) if spec.run.is_for_owner() => RunsOn::Core(core.owners.owner(slot)),
+        Some(slot) if spec.run.is_for_owner() => RunsOn::Core(core.view.owners.owner(slot)),
         None if spec.is_publish() => publisher(),
         // The reply could never leave, because this node is no member of its own in-sync set.
-        None if core.cluster.has_lost_data && core.commits.is_on && spec.flags.has(Flags::READONLY) => {
+        None if core.view.cluster.has_lost_data && core.commits.is_on && spec.flags.has(Flags::READONLY) => {
             return Err(CommandError::ClusterDown);
         }
         _ => place,
@@ -500,7 +501,7 @@ pub(super) fn place(
 /// the command is refused before the other keys are checked.
 #[inline]
 fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, CommandError> {
-    let bound = |slot| match core.cluster.serving(slot) {
+    let bound = |slot| match core.view.cluster.serving(slot) {
         Serving::Nobody if !routing::skips_ownership(core) => Err(CommandError::ClusterDownUnbound),
         _ => Ok(slot),
     };

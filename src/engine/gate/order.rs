@@ -55,7 +55,7 @@ impl PipelineOrder {
                 let mut orders =
                     queue.iter().map(|one| PipelineOrder::of_command(core, one.command.spec(), &one.args.as_args()));
                 match orders.all(|order| matches!(order, PipelineOrder::ByKeys | PipelineOrder::AllKeys)) {
-                    true if core.are_slots_spread() && transactions::needs_all_keys(core, queue) => {
+                    true if core.view.are_slots_spread() && transactions::needs_all_keys(core, queue) => {
                         let is_split = split::is_allowed(core) && split::can_split_transaction(core, client, queue);
                         if is_split { PipelineOrder::ByKeys } else { PipelineOrder::AllKeys }
                     }
@@ -73,7 +73,7 @@ impl PipelineOrder {
             () if spec.flags.has(Flags::UNORDERED) => PipelineOrder::Unordered,
             () if spec.flags.has(Flags::ADMIN) => PipelineOrder::FenceAfterReplies,
             () if !spec.run.is_for_owner() => PipelineOrder::Fence,
-            () if core.are_slots_spread() => PipelineOrder::with_spread_slots(core, spec, args),
+            () if core.view.are_slots_spread() => PipelineOrder::with_spread_slots(core, spec, args),
             () => PipelineOrder::ByKeys,
         }
     }

@@ -63,11 +63,11 @@ const LATE_RULES: [(Reason, Rule); 3] =
 /// Whether the rules below accept every data command of a single core, except writes to a read-only replica.
 #[inline]
 pub(super) fn accept_data_commands(core: &Core) -> bool {
-    core.cluster.ok
-        && core.disk.refusal.is_none()
+    core.view.cluster.ok
+        && core.view.disk.refusal.is_none()
         && !lacks_replicas(core)
         && !is_stale(core)
-        && !core.disk.loading
+        && !core.view.disk.loading
         && !core.is_busy()
 }
 
@@ -102,8 +102,8 @@ pub fn reason(core: &Core, writes: bool) -> Option<Reason> {
 /// has said READONLY.
 #[cold]
 pub(in crate::engine) fn redirection(core: &Core, asked: Asked<'_>, client: RoutingOptions) -> Option<CommandError> {
-    let redirects = client.follows_redirects() && core.replication.role.is_replica() && !core.cluster.enabled;
-    let primary = core.config.replicaof.as_ref().filter(|_| redirects)?;
+    let redirects = client.follows_redirects() && core.view.replication.role.is_replica() && !core.view.cluster.enabled;
+    let primary = core.view.config.replicaof.as_ref().filter(|_| redirects)?;
     let needs_primary =
         asked.writes(core) || !client.is_readonly() && asked.any(core, |flags| flags.has(Flags::READONLY));
     needs_primary.then(|| CommandError::Redirect(format!("{}:{}", primary.host, primary.port)))
@@ -125,13 +125,13 @@ pub(super) fn scripted_transaction_refusal(core: &Core, asked: Asked<'_>) -> Opt
 /// Whether this is a member of a failover group that is neither its confirmed primary nor a replica.
 #[inline]
 fn is_fenced(core: &Core) -> bool {
-    !core.cluster.ok && !core.cluster.enabled
+    !core.view.cluster.ok && !core.view.cluster.enabled
 }
 
 /// Whether a client is closed after this refusal. Some libraries look for a group's primary only when they reconnect.
 #[cold]
 pub(super) fn ends_connection(core: &Core, refusal: &CommandError) -> bool {
-    match core.cluster.group {
+    match core.view.cluster.group {
         GroupRole::Fenced => [FENCED_WRITE, FENCED_READ].contains(refusal),
         // Another member may have named this one before it heard of the failover.
         GroupRole::Replica => *refusal == CommandError::ReadOnly,
@@ -144,16 +144,17 @@ pub(super) fn ends_connection(core: &Core, refusal: &CommandError) -> bool {
 /// It must not stop a request of which a part has run. The node may be confirmed again, and keep that part.
 #[inline]
 pub(super) fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    if !is_fenced(core) || core.hides_data() {
+    if !is_fenced(core) || core.view.hides_data() {
         return None;
     }
-    let may_read =
-        core.config.cluster_allow_reads_when_down && !core.config.group_witness && !core.cluster.is_duplicate;
+    let may_read = core.view.config.cluster_allow_reads_when_down
+        && !core.view.config.group_witness
+        && !core.view.cluster.is_duplicate;
     let runs_script = asked.spec.runs_script() || asked.queue.iter().any(|queued| queued.command.spec().runs_script());
     match () {
         // Nobody would get the message, and a witness never gets one.
         () if asked.writes(core) || asked.spec.is_publish() => Some(FENCED_WRITE),
-        () if core.config.group_witness && asked.spec.has(Trait::Subscribes) => Some(FENCED_READ),
+        () if core.view.config.group_witness && asked.spec.has(Trait::Subscribes) => Some(FENCED_READ),
         () if !may_read && (runs_script || asked.any(core, |flags| flags.has(Flags::READONLY))) => Some(FENCED_READ),
         () => None,
     }
@@ -177,13 +178,13 @@ fn stale_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 /// [`disk_refusal`], if a snapshot is the cause.
 #[inline]
 fn snapshot_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    matches!(core.disk.refusal, Some(WriteRefusal::Snapshot)).then(|| disk_refusal(core, asked)).flatten()
+    matches!(core.view.disk.refusal, Some(WriteRefusal::Snapshot)).then(|| disk_refusal(core, asked)).flatten()
 }
 
 /// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.
 #[inline]
 fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    let refusal = core.disk.refusal.as_ref()?;
+    let refusal = core.view.disk.refusal.as_ref()?;
     (asked.writes(core) || asked.spec.has(Trait::ChecksHealth)).then(|| disk_error(refusal))
 }
 
@@ -192,10 +193,11 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     let is_refused = |flags: Flags| {
-        !flags.has(Flags::LOADING) && (core.hides_data() || flags.has_any(Flags::ADMIN.and(Flags::NO_ASYNC_LOADING)))
+        !flags.has(Flags::LOADING)
+            && (core.view.hides_data() || flags.has_any(Flags::ADMIN.and(Flags::NO_ASYNC_LOADING)))
     };
-    let is_exempt = || core.disk.is_swap_held && asked.spec.has(Trait::ChangesRole);
-    (core.disk.loading && asked.any(core, is_refused) && !is_exempt()).then_some(CommandError::Loading)
+    let is_exempt = || core.view.disk.is_swap_held && asked.spec.has(Trait::ChangesRole);
+    (core.view.disk.loading && asked.any(core, is_refused) && !is_exempt()).then_some(CommandError::Loading)
 }
 
 /// Refuses nearly everything while a script of any core takes too long.
@@ -216,30 +218,32 @@ pub fn script_write_refusal(core: &Core, origin: Origin, follows_writes: bool) -
         () if is_read_only(core) && origin.applies(Check::ReadOnly) => Some(CommandError::ReadOnly),
         () if follows_writes || !origin.applies(Check::Health) => None,
         () if is_fenced(core) => Some(FENCED_WRITE),
-        () => core.disk.refusal.as_ref().map(disk_error).or(lacks_replicas(core).then_some(CommandError::NoReplicas)),
+        () => {
+            core.view.disk.refusal.as_ref().map(disk_error).or(lacks_replicas(core).then_some(CommandError::NoReplicas))
+        }
     }
 }
 
 /// Whether fewer replicas are up to date than `min-replicas-to-write` requires.
 #[inline]
 pub fn lacks_replicas(core: &Core) -> bool {
-    let config = &core.config;
+    let config = &core.view.config;
     let is_asked = config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0;
     is_asked
-        && !core.replication.role.is_replica()
-        && core.replication.good_replicas < config.min_replicas_to_write as usize
+        && !core.view.replication.role.is_replica()
+        && core.view.replication.good_replicas < config.min_replicas_to_write as usize
 }
 
 /// Whether this is a replica to which only its primary writes.
 #[inline]
 pub(super) fn is_read_only(core: &Core) -> bool {
-    core.replication.role.is_replica() && core.config.replica_read_only
+    core.view.replication.role.is_replica() && core.view.config.replica_read_only
 }
 
 /// Whether this replica has no link to its primary, and `replica-serve-stale-data` is off.
 #[inline]
 pub fn is_stale(core: &Core) -> bool {
-    core.replication.role == Role::Replica { is_linked: false } && !core.config.replica_serve_stale_data
+    core.view.replication.role == Role::Replica { is_linked: false } && !core.view.config.replica_serve_stale_data
 }
 
 /// Redis's error for a write that could not be saved.

@@ -47,7 +47,7 @@ pub fn reaches_linked_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
 /// (`runtime::cores::linked_slots`). A replica gets its rules from its primary at any time, so it always takes a loan.
 pub fn slot_of_series(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
     let is_for_series = matches!(spec.run, Run::OnKeys(_)) && reaches_linked_keys(spec, args);
-    if !is_for_series || spec.flags.has(Flags::SLICED) || core.replication.role.is_replica() {
+    if !is_for_series || spec.flags.has(Flags::SLICED) || core.view.replication.role.is_replica() {
         return None;
     }
     let Span::Slot(slot) = of_named_keys(spec, args) else { return None };
@@ -76,5 +76,5 @@ pub fn of_named_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
 
 /// Whether this request may use keys of several slots.
 pub fn needs_all_keys(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    !core.cluster.enabled && of_arguments(spec, args) == Span::AllKeys || core.is_roaming_script(spec, args)
+    !core.view.cluster.enabled && of_arguments(spec, args) == Span::AllKeys || core.is_roaming_script(spec, args)
 }

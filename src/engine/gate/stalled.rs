@@ -14,7 +14,7 @@ use crate::resp::Args;
 #[inline]
 pub(super) fn awaited(core: &Core, client: &Client, asked: Asked<'_>, slot: Option<Slot>) -> Option<Awaited> {
     if core.stalls.is_paused(core.clock.unix()) && is_held_by_pause(core, client, asked)
-        || core.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
+        || core.view.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
     {
         return Some(Awaited::EndOfPause);
     }

@@ -44,10 +44,10 @@ pub struct Dumper {
 impl Dumper {
     pub fn new(core: &Core) -> Dumper {
         Dumper {
-            encoder: Encoder::new(core.config.rdbcompression)
-                .with_dialect(Dialect::of(&core.config))
+            encoder: Encoder::new(core.view.config.rdbcompression)
+                .with_dialect(Dialect::of(&core.view.config))
                 .with_active_times(ActiveTimes::InValue),
-            command: if core.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
+            command: if core.view.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
             ..Dumper::default()
         }
     }

@@ -236,13 +236,13 @@ pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) ->
     core.running.client_id = job.caller.client.id;
     let is_short = !job.order.copies && remove_keys(core, &job, moved) < moved.len();
     let slot = job.keys.first().map(|key| key_slot(key));
-    let is_migrating = |slot: &Slot| matches!(core.cluster.open(*slot), Some(Open::MigratingTo(_)));
-    if let Some(slot) = slot.filter(|slot| core.cluster.enabled && !job.order.copies && !is_migrating(slot)) {
+    let is_migrating = |slot: &Slot| matches!(core.view.cluster.open(*slot), Some(Open::MigratingTo(_)));
+    if let Some(slot) = slot.filter(|slot| core.view.cluster.enabled && !job.order.copies && !is_migrating(slot)) {
         core.effects.push(Effect::Migration(migration::Order::KeysLeft(slot)));
     }
     // A migration may have taken the keys along. As after a broken connection, two nodes may have them then.
-    let has_left = |key: &[u8]| matches!(core.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });
-    let is_in_doubt = is_short && core.cluster.enabled && job.keys.first().is_some_and(|key| has_left(key));
+    let has_left = |key: &[u8]| matches!(core.view.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });
+    let is_in_doubt = is_short && core.view.cluster.enabled && job.keys.first().is_some_and(|key| has_left(key));
     let outcome = if is_in_doubt { Outcome::Broken { while_writing: false } } else { outcome };
     let mut reply = Box::new(ReplyBuffer::new());
     let error = outcome.error();

@@ -155,7 +155,7 @@ impl<N: Network> Mover<N> {
         let Job { order, keys, db, .. } = core.key_moves.job(number);
         let is_move = !order.copies && usize::try_from(order.db) == Ok(*db);
         let target = Target { host: order.host.clone(), port: order.port.clone() };
-        let confirmed = core.migration.confirmed_moves.as_ref();
+        let confirmed = core.view.migration.confirmed_moves.as_ref();
         let confirmed = confirmed
             .filter(|moves| is_move && keys.iter().all(|key| moves.includes(key_slot(key), target.port_number())));
         let mut job = Move {

@@ -33,7 +33,7 @@ pub fn counted_bytes(core: &Core) -> i64 {
 /// Bytes above the limit; negative below it.
 #[inline]
 pub(super) fn excess_bytes(core: &Core) -> i64 {
-    counted_bytes(core).saturating_sub_unsigned(core.config.maxmemory.bytes)
+    counted_bytes(core).saturating_sub_unsigned(core.view.config.maxmemory.bytes)
 }
 
 /// Bytes above the limit that nothing but eviction will free.
@@ -59,7 +59,7 @@ pub fn publish(core: &Core) {
 /// computed from its `used_memory`. The amount then stays fixed, and later work evicts nothing.
 pub fn reserve_for_idle_work(core: &mut Core) {
     let work_bytes = core.ledger.settle(core.allocated_bytes()) - counted_bytes(core) + core.memory.reserved_bytes;
-    let bytes_max = if core.config.maxmemory.bytes == 0 { 0 } else { RESERVED_BYTES_MAX };
+    let bytes_max = if core.view.config.maxmemory.bytes == 0 { 0 } else { RESERVED_BYTES_MAX };
     core.memory.reserved_bytes = work_bytes.clamp(0, bytes_max);
     publish(core);
 }

@@ -21,7 +21,7 @@ pub fn room_bytes(core: &Core) -> usize {
 /// writes never wait.
 #[inline]
 pub(super) fn room_for_work_bytes(core: &Core, data_bytes: usize) -> usize {
-    room_beside(core, data_bytes.max(core.config.maxmemory.bytes as usize))
+    room_beside(core, data_bytes.max(core.view.config.maxmemory.bytes as usize))
 }
 
 /// What the capacity leaves beside so many allocated bytes.
@@ -36,14 +36,14 @@ fn room_beside(core: &Core, allocated_bytes: usize) -> usize {
 /// The same if no other process used the container or the machine.
 #[inline]
 pub(super) fn unshared_room_beside(core: &Core, allocated_bytes: usize) -> usize {
-    let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * core.facts.cores_count;
+    let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * core.view.facts.cores_count;
     let taken_bytes = kernel_bytes + allocated_bytes + core.ledger.resident_waste_bytes();
     (core.memory.system_bytes as usize).saturating_sub(taken_bytes)
 }
 
 /// Whether waste has used up the room of the container or machine. Defragmentation will return it, but needs some time.
 pub fn is_full_of_waste(core: &Core) -> bool {
-    core.config.activedefrag
+    core.view.config.activedefrag
         && core.ledger.resident_waste_bytes() >= KERNEL_BYTES
         && unshared_room_beside(core, size(core.ledger.settle(core.allocated_bytes()))) == 0
 }
@@ -57,7 +57,8 @@ pub fn note_available(core: &Core, available_bytes: u64, resident_bytes: u64) {
 
 /// Measures the resident memory that is not allocated, unless the machine or container has ample room.
 pub fn measure_waste(core: &Core, anonymous_bytes: impl FnOnce() -> Option<u64>) {
-    let matters = core.memory.work.is_on() && core.config.maxmemory.bytes > core.memory.system_bytes / TIGHT_DIVISOR;
+    let matters =
+        core.memory.work.is_on() && core.view.config.maxmemory.bytes > core.memory.system_bytes / TIGHT_DIVISOR;
     let allocated_bytes = size(core.ledger.settle(core.allocated_bytes()));
     let resident_bytes = matters.then(anonymous_bytes).flatten().unwrap_or(0) as usize;
     core.ledger.enter_resident_waste(resident_bytes.saturating_sub(allocated_bytes));

@@ -63,7 +63,7 @@ impl TurnReplies {
 /// Charges a reply that this core has just made. Returns false if it must be dropped. Its client is closed then.
 #[inline]
 pub(super) fn keeps_reply(core: &mut Core, caller: &Caller, reply_bytes: usize) -> bool {
-    let Some(limit_bytes) = clients_limit_bytes(&core.config).filter(|_| !caller.no_evict) else { return true };
+    let Some(limit_bytes) = clients_limit_bytes(&core.view.config).filter(|_| !caller.no_evict) else { return true };
     let fits = core.memory.replies.get_or_insert_default().charge(caller.client.id, reply_bytes as u64, limit_bytes);
     core.effects.extend((!fits).then_some(Effect::Evict(caller.client)));
     fits

@@ -32,8 +32,9 @@ pub(super) enum Outcome {
 /// writes must wait for further slices.
 #[cold]
 pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
-    let (limit_bytes, time_ns) = (core.config.maxmemory.bytes, time_limit_ns(core.config.maxmemory_eviction_tenacity));
-    let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.owners.cores_count();
+    let (limit_bytes, time_ns) =
+        (core.view.config.maxmemory.bytes, time_limit_ns(core.view.config.maxmemory_eviction_tenacity));
+    let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.view.owners.cores_count();
     let (here, mut has_work) = (loans::here(core), false);
     for owner in here.iter() {
         has_work |= loans::as_owner(core, owner, |core| {
@@ -47,7 +48,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
                     break;
                 }
             }
-            if !has_work && !core.disk.loading && excess_bytes(core) > 0 {
+            if !has_work && !core.view.disk.loading && excess_bytes(core) > 0 {
                 core.keyspace.packing.note_excess(can_evict);
             }
             offer(core);
@@ -59,7 +60,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
         return Outcome::HasRoom;
     }
     let outcome = |will_help| if will_help { Outcome::UnderWay } else { Outcome::NoHelp };
-    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
+    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
     let (now_us, mut is_awaited) = (core.clock.monotonic_us(), false);
     let may_wake = now_us >= core.memory.wake_packers_at_us;
     for packer in slot_cores(core).filter(|other| core.ledger.would_pack(*other)) {

@@ -88,7 +88,7 @@ pub fn read_again(
 fn claim(core: &mut Core, bytes: usize) -> Option<usize> {
     update_budget(core);
     let spare_bytes = core.memory.work.spare_bytes();
-    let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.active_cores);
+    let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.view.active_cores);
     let wanted_bytes = bytes.saturating_mul(4).min(pool_bytes);
     let others_bytes = size(core.ledger.settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
     let granted_bytes = wanted_bytes.min(pool_bytes.saturating_sub(others_bytes));
@@ -168,5 +168,5 @@ fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
 #[inline]
 fn client_bytes_max(core: &Core, caller: &Caller) -> usize {
     let is_limited = || caller.wants_reply && !caller.no_evict && !caller.origin.is_script();
-    clients_limit_bytes(&core.config).filter(|_| is_limited()).map_or(usize::MAX, |bytes| bytes as usize)
+    clients_limit_bytes(&core.view.config).filter(|_| is_limited()).map_or(usize::MAX, |bytes| bytes as usize)
 }

@@ -285,7 +285,7 @@ impl WorkBudget {
 
 /// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
 pub fn unbudgeted_room_bytes(core: &Core) -> usize {
-    if core.memory.work.is_on() && core.config.maxmemory_work.is_some() {
+    if core.memory.work.is_on() && core.view.config.maxmemory_work.is_some() {
         0
     } else {
         room_for_work_bytes(core, size(counted_bytes(core)))
@@ -295,7 +295,7 @@ pub fn unbudgeted_room_bytes(core: &Core) -> usize {
 /// The limit for work that cannot fail cleanly, because some of its writes have run. It is higher, by up to `maxmemory`, if
 /// the machine or the container has ample room.
 pub fn hard_limit_bytes(core: &Core) -> usize {
-    let maxmemory_bytes = core.config.maxmemory.bytes;
+    let maxmemory_bytes = core.view.config.maxmemory.bytes;
     let spare_bytes = core.memory.system_bytes.saturating_sub(maxmemory_bytes.saturating_mul(2)) / 4;
     let work = &core.memory.work;
     work.limit_bytes().max(work.figures.base_bytes.saturating_add(spare_bytes.min(maxmemory_bytes) as usize))
@@ -304,7 +304,7 @@ pub fn hard_limit_bytes(core: &Core) -> usize {
 /// The limit for a pipeline that cannot wait: its client does not read yet, or it has its place in the order of several
 /// cores. Redis serves both, so they fail only for a budget in bytes, or to save the process.
 pub fn pipeline_limit_bytes(core: &Core) -> usize {
-    match core.config.maxmemory_work {
+    match core.view.config.maxmemory_work {
         _ if core.memory.work.is_system_short => core.memory.work.limit_bytes(),
         Some(BytesOrPercent::Bytes(_)) => hard_limit_bytes(core),
         Some(BytesOrPercent::Percent(_)) | None => usize::MAX,
@@ -314,8 +314,8 @@ pub fn pipeline_limit_bytes(core: &Core) -> usize {
 /// The most that a script may allocate in Lua before its first write. Redis has no such limit, so a script fails only for a
 /// budget in bytes, or to save the process.
 pub fn lua_limit_bytes(core: &Core) -> usize {
-    let spare_bytes = core.memory.system_bytes.saturating_sub(core.config.maxmemory.bytes) / 2;
-    match core.config.maxmemory_work {
+    let spare_bytes = core.memory.system_bytes.saturating_sub(core.view.config.maxmemory.bytes) / 2;
+    match core.view.config.maxmemory_work {
         Some(BytesOrPercent::Bytes(_)) => hard_limit_bytes(core),
         Some(BytesOrPercent::Percent(_)) | None => hard_limit_bytes(core).max(spare_bytes as usize),
     }
@@ -332,7 +332,7 @@ pub fn admit_waiting_request(core: &Core) -> bool {
 /// next update, or each would begin one.
 pub fn admit_large_request(core: &Core) -> bool {
     let work = &core.memory.work;
-    if work.is_congested() || !work.is_tight(core.active_cores) {
+    if work.is_congested() || !work.is_tight(core.view.active_cores) {
         return !work.is_congested();
     }
     let claimed_bytes = work.pressure.paced_bytes as i64 / 8 + 1;
@@ -356,7 +356,8 @@ pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
     let allocated_bytes = core.ledger.settle(core.allocated_bytes());
     let data_bytes = size(counted_bytes);
-    let auto_room_bytes = if core.config.maxmemory_work.is_none() { room_for_work_bytes(core, data_bytes) } else { 0 };
+    let auto_room_bytes =
+        if core.view.config.maxmemory_work.is_none() { room_for_work_bytes(core, data_bytes) } else { 0 };
     let unshared_room_bytes = unshared_room_beside(core, data_bytes);
     let work = &mut core.memory.work;
     work.own_transit.moving_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
@@ -364,12 +365,12 @@ pub fn update_budget(core: &mut Core) {
     // A reply that another core has claimed is in transit before it is allocated.
     let used_bytes = size(allocated_bytes - counted_bytes - transit.unfilled_bytes).max(size(transit.bytes()));
     let base_bytes =
-        work.budget_bytes.saturating_add((core.config.maxmemory.bytes as usize).saturating_sub(data_bytes));
+        work.budget_bytes.saturating_add((core.view.config.maxmemory.bytes as usize).saturating_sub(data_bytes));
     work.figures = Figures { used_bytes, base_bytes, auto_room_bytes, unshared_room_bytes };
-    work.share_bytes = base_bytes.max(work.spare_bytes() / (2 * core.active_cores));
+    work.share_bytes = base_bytes.max(work.spare_bytes() / (2 * core.view.active_cores));
     work.is_system_short = used_bytes > (core.memory.system_bytes as usize).saturating_sub(data_bytes) / 2;
     work.pressure =
-        if work.is_on() { Pressure::of(&work.figures, transit, core.active_cores) } else { Pressure::default() };
+        if work.is_on() { Pressure::of(&work.figures, transit, core.view.active_cores) } else { Pressure::default() };
     core.ledger.set_oldest_read(core.long_reads.oldest_large_number());
     if work.has_job_waited.take() {
         jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);

@@ -52,7 +52,7 @@ pub struct Exports {
 impl Exports {
     /// Begins to walk through those of the slots that this core owns.
     pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
-        let slots = slots.iter().filter(|slot| core.owners.owner(*slot) == core.id).collect();
+        let slots = slots.iter().filter(|slot| core.view.owners.owner(*slot) == core.id).collect();
         core.set_tap(job, true);
         self.exports.push(Export {
             job,
@@ -143,7 +143,8 @@ impl Exports {
     /// A core sends no more writes for the slots of a job. When none does, this core has everything that there will be.
     /// Returns what core 0 must be sent then.
     pub fn marked<B: From<Vec<u8>>, C>(&mut self, core: &mut Core, job: HexId) -> Vec<MigrationMessage<B, C>> {
-        if !self.marks.is_last(job, core.facts.cores_count) || self.exports.iter().all(|export| export.job != job) {
+        if !self.marks.is_last(job, core.view.facts.cores_count) || self.exports.iter().all(|export| export.job != job)
+        {
             return Vec::new();
         }
         let mut news = self.take_news(core);
@@ -167,7 +168,7 @@ impl Export {
 
     /// Counts keys for the target. `rdb-key-save-delay` slows the walk as it slows a snapshot, for tests.
     fn note_walked(&mut self, core: &Core, keys: u64) {
-        let delay_us = u64::try_from(core.config.rdb_key_save_delay).unwrap_or(0);
+        let delay_us = u64::try_from(core.view.config.rdb_key_save_delay).unwrap_or(0);
         self.keys += keys;
         self.due_us = self.due_us.saturating_add(keys.saturating_mul(delay_us));
         self.is_delayed = delay_us > 0 && self.due_us > core.clock.monotonic_us();

@@ -205,24 +205,24 @@ impl MigrationView {
 
 /// Takes over a new view.
 pub fn follow(core: &mut Core, view: MigrationView) {
-    if view.held != core.migration.held || view.unverified != core.migration.unverified {
+    if view.held != core.view.migration.held || view.unverified != core.view.migration.unverified {
         core.effects.push(Effect::PauseChanged);
     }
-    if view.hidden != core.migration.hidden {
+    if view.hidden != core.view.migration.hidden {
         match &view.hidden {
             Some(slots) => core.keyspace.hide_slots(slots),
             None => core.keyspace.hide_slots(&SlotSet::new()),
         }
     }
-    core.migration = view;
+    core.view.set_migration(view);
 }
 
 /// Whether a request has to wait: it writes to a held slot or to all slots, or it uses an open slot that is unverified.
 #[cold]
 pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>, slot: Option<Slot>) -> bool {
-    let MigrationView { held, unverified, .. } = &core.migration;
+    let MigrationView { held, unverified, .. } = &core.view.migration;
     let is_unverified =
-        |slot| unverified.as_ref().is_some_and(|slots| slots.contains(slot)) && core.cluster.open(slot).is_some();
+        |slot| unverified.as_ref().is_some_and(|slots| slots.contains(slot)) && core.view.cluster.open(slot).is_some();
     let is_one = |spec: &CommandSpec, args: &Args<'_>, slot: Option<Slot>| {
         let writes = spec.group != Group::PubSub && core.scripting.flags_of(spec, args).has_any(Flags::REPLICATES);
         // With in-sync sets, reads must not show old values of a slot that its target already serves.

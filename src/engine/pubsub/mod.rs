@@ -46,7 +46,7 @@ pub fn publish_in_shard(core: &mut Core, channel: &[u8], payload: &[u8]) -> usiz
 /// limit of subscribers applies to them too.
 fn deliver(core: &mut Core, mut to: Vec<ClientRef>, delivery: Delivery) {
     if core.running.origin.is_script() {
-        let limit_bytes = core.config.client_output_buffer_limit.pubsub.hard_bytes;
+        let limit_bytes = core.view.config.client_output_buffer_limit.pubsub.hard_bytes;
         let overrun = core.scripting.published.add(&mut to, delivery.payload_bytes(), limit_bytes);
         core.effects.extend(overrun.into_iter().map(Effect::Overran));
     }

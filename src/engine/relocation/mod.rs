@@ -134,21 +134,21 @@ impl Relocation {
 
     /// Whether slots may change their core. `core` is any core before the relocation.
     pub fn concerns_slots(&self, core: &Core) -> bool {
-        !self.homes.is_empty() || self.layout.is_some_and(|layout| layout.slot_cores != core.owners.cores_count())
+        !self.homes.is_empty() || self.layout.is_some_and(|layout| layout.slot_cores != core.view.owners.cores_count())
     }
 
     /// Works out which slots change their core. `None` if the relocation concerns no slots.
     pub fn transfers(&self, core: &Core) -> Option<Transfers> {
-        let mut owners = self.concerns_slots(core).then(|| core.owners.clone())?;
-        if !core.cluster.enabled && !core.are_slots_spread() && self.layout.is_some() {
+        let mut owners = self.concerns_slots(core).then(|| core.view.owners.clone())?;
+        if !core.view.cluster.enabled && !core.view.are_slots_spread() && self.layout.is_some() {
             // The clients for which slots had been tied to core 0 may have gone.
-            owners = SlotOwners::striped(core.facts.cores_count);
+            owners = SlotOwners::striped(core.view.facts.cores_count);
         }
         self.layout.inspect(|layout| owners.spread_over(layout.slot_cores));
         self.homes.iter().for_each(|(slot, home)| owners.set_home(*slot, *home));
-        let mut takers = vec![CoreSet::default(); core.facts.cores_count];
-        for slot in Slot::all().filter(|slot| core.owners.owner(*slot) != owners.owner(*slot)) {
-            takers[core.owners.owner(slot).index()].insert(owners.owner(slot));
+        let mut takers = vec![CoreSet::default(); core.view.facts.cores_count];
+        for slot in Slot::all().filter(|slot| core.view.owners.owner(*slot) != owners.owner(*slot)) {
+            takers[core.view.owners.owner(slot).index()].insert(owners.owner(slot));
         }
         Some(Transfers { owners, takers })
     }
@@ -175,13 +175,15 @@ impl Transfers {
 
     /// Whether this slot changes its core.
     pub fn moves(&self, core: &Core, slot: Slot) -> bool {
-        core.owners.owner(slot) != self.owners.owner(slot)
+        core.view.owners.owner(slot) != self.owners.owner(slot)
     }
 
     /// The slots that `core` gives away.
     pub fn leaving(&self, core: &Core) -> SlotSet {
         match self.is_giver(core.id) {
-            true => Slot::all().filter(|slot| core.owners.owner(*slot) == core.id && self.moves(core, *slot)).collect(),
+            true => {
+                Slot::all().filter(|slot| core.view.owners.owner(*slot) == core.id && self.moves(core, *slot)).collect()
+            }
             false => SlotSet::default(),
         }
     }
@@ -199,7 +201,7 @@ impl Transfers {
             // A watched key may be on any taker now, or still on the giver.
             client.watch_cores.iter().for_each(|giver| client.watch_cores.extend(self.takers[giver.index()]));
         }
-        core.owners = self.owners;
+        core.view.set_owners(self.owners);
         given
     }
 }
@@ -207,7 +209,7 @@ impl Transfers {
 impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
         // The waiters take their marks back before the others leave with the tables.
-        let waiters = core.blocked.take_slots(&mut core.keyspace, slots, &core.owners);
+        let waiters = core.blocked.take_slots(&mut core.keyspace, slots, &core.view.owners);
         let tables = core.keyspace.take_slots(slots);
         let memory_bytes = leaving_bytes(core, &tables);
         core.memory.transfers.add_slots(-memory_bytes);
@@ -231,7 +233,7 @@ impl Moved {
         core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
-        core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.owners);
+        core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.view.owners);
     }
 }
 

@@ -117,11 +117,11 @@ pub(super) fn duration_max_us(config: &Config) -> u64 {
 
 /// The most memory that the writes of an attempt may add.
 fn added_bytes_max(core: &Core) -> i64 {
-    let node_bytes = match core.config.maxmemory.bytes {
+    let node_bytes = match core.view.config.maxmemory.bytes {
         0 => NODE_BYTES_MAX,
         limit_bytes => NODE_BYTES_MAX.min(limit_bytes / MAXMEMORY_DIVISOR),
     };
-    (node_bytes / core.owners.cores_count() as u64).max(CORE_BYTES_MIN).cast_signed()
+    (node_bytes / core.view.owners.cores_count() as u64).max(CORE_BYTES_MIN).cast_signed()
 }
 
 /// Whether the running attempt has used most of that memory.
@@ -131,7 +131,7 @@ pub(super) fn is_large(core: &Core) -> bool {
 
 /// Whether a script without a proof needs an attempt here, because this core lacks keys.
 pub fn lacks_keys(core: &Core, origin: Origin) -> bool {
-    core.are_slots_spread() && !core.has_all_keys() && origin.applies(Check::ScriptReach)
+    core.view.are_slots_spread() && !core.has_all_keys() && origin.applies(Check::ScriptReach)
 }
 
 /// Begins an attempt between two units of the journal. `tracks` says that its client caches what it reads.
@@ -143,7 +143,7 @@ pub fn begin(core: &mut Core, tracks: bool) {
     let attempt = &mut core.scripting.attempt;
     assert!(attempt.state == State::Off, "the last attempt has ended, and its request has left");
     attempt.state = if is_hopeless { State::Failed } else { State::Running };
-    attempt.deadline_us = now_us() + duration_max_us(&core.config);
+    attempt.deadline_us = now_us() + duration_max_us(&core.view.config);
     attempt.effects_count = core.effects.len();
     attempt.stats.begin(&core.stats);
     attempt.journal.set(&mut core.journal);

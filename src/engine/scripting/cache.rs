@@ -267,7 +267,7 @@ pub fn record_use(core: &mut Core, used: ScriptUse) {
 #[cold]
 fn announce_use(core: &mut Core, digest: Digest, code: Bytes) {
     let used = core.scripting.cache.new_use(digest, code);
-    if core.facts.cores_count > 1 {
+    if core.view.facts.cores_count > 1 {
         core.effects.push(Effect::ScriptUse(Box::new(used.clone())));
     }
     record_use(core, used);

@@ -148,10 +148,10 @@ impl Run {
             },
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
-            allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
+            allows_cross_slot: !core.view.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             impact: Impact::None,
             lacks_memory,
-            may_wait: core.facts.cores_count > 1 && core.scripting.may_park && origin.applies(Check::ScriptReach),
+            may_wait: core.view.facts.cores_count > 1 && core.scripting.may_park && origin.applies(Check::ScriptReach),
             attempt_slot,
             needs_loan: false,
         })
@@ -219,9 +219,9 @@ impl Run {
     /// would see half of the script or act between its halves: the stream of a primary, or a migration.
     #[cold]
     pub fn may_be_suspended(&self, core: &Core) -> bool {
-        let is_migrating = core.migration.hidden.is_some()
+        let is_migrating = core.view.migration.hidden.is_some()
             || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
-        let is_exposed = core.replication.role.is_replica() || is_migrating;
+        let is_exposed = core.view.replication.role.is_replica() || is_migrating;
         let is_loaded = core.journal.is_suspended();
         !self.is_half_done() || is_loaded || !is_exposed && !core.journal.has_taps()
     }
@@ -235,9 +235,9 @@ impl Run {
                 Supply::Refused(b"Wrong number of args for redis.acl_check_cmd()".to_vec())
             }
             (Some(_), None) => Supply::Flag(true),
-            (Some(command), Some(account)) => {
-                Supply::Flag(account.rights.check(&Request::new(command, args, self.db(core), &core.config)).is_ok())
-            }
+            (Some(command), Some(account)) => Supply::Flag(
+                account.rights.check(&Request::new(command, args, self.db(core), &core.view.config)).is_ok(),
+            ),
         }
     }
 
@@ -249,7 +249,7 @@ impl Run {
     /// Refuses and logs what the user may not do.
     fn judge_rights(&self, core: &mut Core, command: CommandId, args: &Args<'_>) -> Result<(), String> {
         let Some(account) = &self.account else { return Ok(()) };
-        let request = Request::new(command, *args, self.db(core), &core.config);
+        let request = Request::new(command, *args, self.db(core), &core.view.config);
         account.rights.check(&request).map_err(|denial| {
             accounts::report_denial(core, self.caller.user, self.caller.client, &request, denial, LogPlace::Script);
             format!("ACL failure in script: {}", String::from_utf8_lossy(&denial.text(&account.name, &request)))
@@ -356,7 +356,7 @@ impl Run {
         let slot = self.place(core, spec, args)?;
         // So have those that name their slot, or they had come before it was held.
         let is_held = |slot| {
-            let held = core.migration.held.as_ref().filter(|_| self.named_slot != Some(slot));
+            let held = core.view.migration.held.as_ref().filter(|_| self.named_slot != Some(slot));
             held.is_some_and(|held| held.contains(slot))
         };
         if spec.flags.has(Flags::WRITE) && slot.is_some_and(is_held) {
@@ -407,10 +407,10 @@ impl Run {
     /// The slot of the command's keys, which this core must have.
     fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, Halt> {
         let Some(client) = core.running.guest.as_deref() else { unreachable!("the script's client is in place") };
-        if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+        if !core.view.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
         }
-        if !core.cluster.enabled
+        if !core.view.cluster.enabled
             && self.attempt_slot.is_some()
             && core.scripting.attempt.is_on()
             && attempt::is_data_command(spec)
@@ -418,8 +418,9 @@ impl Run {
             // `fits_attempt` has found all its keys in this slot.
             return Ok(self.attempt_slot);
         }
-        let are_here = |slots: Vec<Slot>| slots.iter().all(|slot| loans::here(core).contains(core.owners.owner(*slot)));
-        if !core.cluster.enabled
+        let are_here =
+            |slots: Vec<Slot>| slots.iter().all(|slot| loans::here(core).contains(core.view.owners.owner(*slot)));
+        if !core.view.cluster.enabled
             && self.caller.needs_all_keys
             && loans::slots_of(core, spec, args).is_some_and(are_here)
         {
@@ -450,7 +451,7 @@ impl Run {
             return Err("Script attempted to access keys that do not hash to the same slot".into());
         }
         self.used_slots = used_slots;
-        if core.facts.cores_count > 1 && self.is_elsewhere(spec, &placed) {
+        if core.view.facts.cores_count > 1 && self.is_elsewhere(spec, &placed) {
             self.check_other_place(core, spec, &placed)?;
         }
         Ok(slot)
@@ -509,7 +510,7 @@ fn judge(core: &Core, origin: Origin, order: &Order<'_>, lacks_memory: bool) -> 
     let text = |text: &'static str| Err(CommandError::text_static(text));
     let is_stale = rules::is_stale(core) && origin.applies(Check::Health);
     let Some(flags) = order.flags else { return if is_stale { Err(rules::STALE) } else { Ok(()) } };
-    if flags.has(FunctionFlags::NO_CLUSTER) && core.cluster.enabled {
+    if flags.has(FunctionFlags::NO_CLUSTER) && core.view.cluster.enabled {
         return text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
     if is_stale && !flags.has(FunctionFlags::ALLOW_STALE) {

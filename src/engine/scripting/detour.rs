@@ -68,7 +68,7 @@ impl Detour {
 pub(super) fn is_question(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     matches!(spec.run, Run::OnEveryCore { .. })
         && !(spec.is_about_keyspace() || spec.flags.has_any(Flags::NOSCRIPT.and(Flags::NO_MULTI)))
-        && (core.are_slots_spread() || !is_info_of_node(spec, args))
+        && (core.view.are_slots_spread() || !is_info_of_node(spec, args))
 }
 
 /// Whether this is an INFO to which cores without slots add nothing.

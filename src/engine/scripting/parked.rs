@@ -242,7 +242,7 @@ impl Core {
 
     /// Keeps the node busy for a transaction in pieces, whose script is parked. It may go on with the keys of any core.
     pub fn suspend_transaction(&mut self, client_id: u64, is_half_done: bool) {
-        let (is_function, lenders) = (self.scripting.all_busy().any(|busy| busy.is_function), self.slot_cores());
+        let (is_function, lenders) = (self.scripting.all_busy().any(|busy| busy.is_function), self.view.slot_cores());
         self.scripting.transaction = Some(Busy {
             is_function,
             is_half_done,
@@ -298,7 +298,7 @@ impl Core {
 
     /// Whether writes wait until this node, or some of its slots, are handed over.
     pub fn is_handing_over(&self) -> bool {
-        self.stalls.has(Guard::Handover) || self.migration.held.is_some()
+        self.stalls.has(Guard::Handover) || self.view.migration.held.is_some()
     }
 
     /// Whether there is such a script, and it may go on: it might write, and is not to while the node or some of its slots are being handed
@@ -366,7 +366,8 @@ impl Core {
         };
         let view = parked.view.get_or_insert(old);
         let is_lost = |slot: &Slot| {
-            matches!(self.cluster.serving(*slot), Serving::Elsewhere { .. }) && self.cluster.open(*slot).is_none()
+            matches!(self.view.cluster.serving(*slot), Serving::Elsewhere { .. })
+                && self.view.cluster.open(*slot).is_none()
         };
         Slot::all().filter(is_lost).for_each(|slot| view.release(slot));
     }
@@ -397,9 +398,9 @@ impl Core {
         self.set_time_of_keys(parked.time_of_keys);
         self.keyspace.expire_as_of(parked.expiry_time);
         let was_held = self.journal.hold();
-        let present_view = parked.view.take().map(|view| std::mem::replace(&mut self.cluster, view));
+        let present_view = parked.view.take().map(|view| self.view.replace_cluster(view));
         let came = parked.script.go_on(self, supply, until_us);
-        parked.view = present_view.map(|view| std::mem::replace(&mut self.cluster, view));
+        parked.view = present_view.map(|view| self.view.replace_cluster(view));
         if matches!(came, Came::ToAnEnd(_)) {
             self.journal.bring_unit_back();
         }
@@ -415,7 +416,8 @@ impl Core {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
                 let Script { machine, run, .. } = script;
                 // A script that has changed nothing can be sent again when the new data are there.
-                let can_retry = !run.is_half_done() && (self.disk.loading || self.replication.role.is_replica());
+                let can_retry =
+                    !run.is_half_done() && (self.view.disk.loading || self.view.replication.role.is_replica());
                 self.scripting.put_back(machine);
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
                 count(self, caller, run.slot(), &running, failed);

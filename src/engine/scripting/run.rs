@@ -59,7 +59,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     let mut begun_us = None;
     let mut is_late = || now_us().saturating_sub(*begun_us.get_or_insert_with(now_us)) > limit_us;
     // The libraries of a snapshot are compiled outside of any command.
-    let has_limit = core.running.origin.applies(Check::WorkLimits) && !core.hides_data();
+    let has_limit = core.running.origin.applies(Check::WorkLimits) && !core.view.hides_data();
     let mut supply = Supply::Start(Box::new(job));
     let outcome = loop {
         supply = match machine.engine.resume(supply) {
@@ -222,8 +222,9 @@ impl Script {
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
     // A habit must fade while all slots are on one core too, because it keeps them there.
     let profile = || cx.core.scripting.profile_by_name(order.name, order.is_function);
-    let has_habit = || cx.core.facts.cores_count > 1 && profile().is_some_and(|profile| profile.habit.needs_all_keys);
-    let may_lack_keys = cx.core.are_slots_spread() || cx.core.has_all_keys() && has_habit();
+    let has_habit =
+        || cx.core.view.facts.cores_count > 1 && profile().is_some_and(|profile| profile.habit.needs_all_keys);
+    let may_lack_keys = cx.core.view.are_slots_spread() || cx.core.has_all_keys() && has_habit();
     let unproven = match may_lack_keys && cx.caller.origin.applies(Check::ScriptReach) {
         true => unproven_slot(cx, args, &order)?,
         false => None,
@@ -239,9 +240,11 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     if is_own_attempt {
         attempt::begin(core, cx.caller.tracks);
     }
-    let may_park = core.scripting.may_park && core.config.busy_reply_threshold > 0 && !core.scripting.attempt.is_on();
+    let may_park =
+        core.scripting.may_park && core.view.config.busy_reply_threshold > 0 && !core.scripting.attempt.is_on();
     let begun_us = now_us();
-    let until_us = may_park.then(|| begun_us.saturating_add(core.config.busy_reply_threshold.saturating_mul(1000)));
+    let until_us =
+        may_park.then(|| begun_us.saturating_add(core.view.config.busy_reply_threshold.saturating_mul(1000)));
     let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
     if let Some((digest, _)) = unproven {
         habits::note_call(core, digest, ending_of(core, &script.run, begun_us));
@@ -276,7 +279,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
 fn unproven_slot(cx: &Context<'_>, args: &Args<'_>, order: &Order<'_>) -> Result<Option<(Digest, Slot)>, CommandError> {
     let core = &*cx.core;
     let profile = core.scripting.profile_by_name(order.name, order.is_function);
-    if !profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.cluster.enabled)) {
+    if !profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.view.cluster.enabled)) {
         return Ok(None);
     }
     let digest = Digest::named(order.name).filter(|_| !order.is_function);
@@ -293,7 +296,7 @@ fn unproven_slot(cx: &Context<'_>, args: &Args<'_>, order: &Order<'_>) -> Result
 
 /// What a script that has just ended or stopped shows of its habit. It began at `begun_us`.
 fn ending_of(core: &Core, run: &Run, begun_us: u64) -> Ending {
-    let is_slow = || now_us().saturating_sub(begun_us) >= attempt::duration_max_us(&core.config);
+    let is_slow = || now_us().saturating_sub(begun_us) >= attempt::duration_max_us(&core.view.config);
     match core.scripting.attempt.is_on() {
         true if !core.scripting.attempt.has_failed() => Ending::Committed,
         true if is_slow() || attempt::is_large(core) => Ending::Costly,

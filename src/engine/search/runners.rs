@@ -25,7 +25,7 @@ pub struct Runners {
 
 /// Until when core 0 may try a scan, by `Core::nanos` and at most until `end_ns`. `None` if it should not.
 pub fn try_until(core: &mut FirstCore<'_>, task: &Task, client: ClientRef, end_ns: u64) -> Option<u64> {
-    let (turn_ns, has_others) = (core.stats.turn_begun_ns, core.active_cores > 1);
+    let (turn_ns, has_others) = (core.stats.turn_begun_ns, core.view.active_cores > 1);
     let runners = &mut core.node_mut().search.runners;
     let follows_other = runners.last_try.0 == turn_ns && runners.last_try.1 != client.id;
     if has_others && (follows_other || !runners.by_job.is_empty()) {

@@ -36,7 +36,7 @@ pub fn pinned_bytes_max(core: &Core) -> usize {
 
 /// Gives new definitions to the deltas at hand, and on core 0 to the indexes.
 pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
-    let cores_count = core.owners.cores_count();
+    let cores_count = core.view.owners.cores_count();
     for owner in loans::here(core) {
         with_delta(core.keyspace.keyspace_of(owner), |delta, _| {
             delta.cores_count = cores_count;
@@ -48,8 +48,8 @@ pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
 
 /// Notes that slots have changed their cores.
 pub fn follow_owners(core: &mut Core) {
-    let cores = core.slot_cores();
-    delta_mut(&mut core.keyspace).into_iter().for_each(|delta| delta.cores_count = core.owners.cores_count());
+    let cores = core.view.slot_cores();
+    delta_mut(&mut core.keyspace).into_iter().for_each(|delta| delta.cores_count = core.view.owners.cores_count());
     if let Some(core) = &mut core.first() {
         core.node_mut().search.layouts_count += 1;
         with_indexes(core, |indexes| indexes.set_cores(cores));
@@ -75,7 +75,7 @@ pub fn has_work(core: &Core) -> bool {
 /// Whether [`deliver`] has anything to do for this core's own keys.
 #[inline]
 pub fn can_deliver(core: &Core) -> bool {
-    delta(&core.keyspace).is_some_and(|delta| delta.can_deliver()) && core.slot_cores().contains(core.id)
+    delta(&core.keyspace).is_some_and(|delta| delta.can_deliver()) && core.view.slot_cores().contains(core.id)
 }
 
 /// As `Delta::deliver`, for this core or a lender.
@@ -92,7 +92,7 @@ pub fn index_some(core: &mut FirstCore<'_>) -> bool {
 
 /// Notes the arrival of a wish.
 pub fn claim(core: &mut FirstCore<'_>, wish: Wish) -> Claim {
-    let slots = core.cluster.enabled.then(|| Box::new(slot_view(core, None)));
+    let slots = core.view.cluster.enabled.then(|| Box::new(slot_view(core, None)));
     core.node().search.indexes.claim(wish, core.keyspace.expiry_time(), slots)
 }
 
@@ -124,10 +124,10 @@ pub fn try_view(core: &mut FirstCore<'_>, claim: &Claim) -> Result<View, Lack> {
 
 /// As `Indexes::begin_cut`.
 pub fn begin_cut(core: &mut FirstCore<'_>) -> Vec<(CoreId, Cut)> {
-    let bytes_max = pinned_bytes_max(core) / core.owners.cores_count();
+    let bytes_max = pinned_bytes_max(core) / core.view.owners.cores_count();
     let time = core.keyspace.expiry_time();
     let stale = core.node_mut().search.indexes.take_stale();
-    let stale = stale.into_iter().map(|(key, slot)| (core.owners.owner(slot), key, slot)).collect();
+    let stale = stale.into_iter().map(|(key, slot)| (core.view.owners.owner(slot), key, slot)).collect();
     core.node_mut().search.indexes.begin_cut(time, bytes_max, stale)
 }
 
@@ -197,7 +197,7 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
 /// Has a delta at hand deliver some changes, or else applies one. Returns false if neither is possible. In this order, the
 /// deliveries of all these deltas are merged.
 fn apply_some(core: &mut FirstCore<'_>) -> bool {
-    let here = loans::here(core).common(core.slot_cores());
+    let here = loans::here(core).common(core.view.slot_cores());
     let is_ready = |(owner, keyspace): &(CoreId, &Keyspace)| {
         here.contains(*owner) && delta(keyspace).is_some_and(|it| it.can_deliver())
     };

@@ -139,7 +139,7 @@ pub fn broadcast(core: &mut Core) {
 pub fn flushed(core: &mut Core, has_all_keys: bool) {
     let mut readers = core.keyspace.take_all_readers();
     core.keyspace.free_readers(FREED_AT_ONCE);
-    if has_all_keys || !core.config.cluster_enabled && !core.are_slots_spread() {
+    if has_all_keys || !core.view.config.cluster_enabled && !core.view.are_slots_spread() {
         core.effects.extend((core.keys_owner() == CoreId::FIRST).then_some(Effect::InvalidateAll));
         return;
     }
@@ -180,7 +180,7 @@ fn invalidate_all_here(core: &mut Core) {
 /// cores with more than an even share forget keys. This also tells the other cores the count.
 #[inline]
 fn excess(core: &Core) -> usize {
-    let (count, max) = (core.keyspace.readers().keys_count() as u64, core.config.tracking_table_max_keys);
+    let (count, max) = (core.keyspace.readers().keys_count() as u64, core.view.config.tracking_table_max_keys);
     core.ledger.enter_tracked_keys(core.keys_owner(), count);
     if count == 0 {
         return 0;
@@ -192,7 +192,7 @@ fn excess(core: &Core) -> usize {
 fn excess_over(core: &Core, max: u64) -> usize {
     let count = core.keyspace.readers().keys_count() as u64;
     // The shares of all cores add up to the limit.
-    let share = max.saturating_sub(core.keys_owner().index() as u64).div_ceil(core.owners.cores_count() as u64);
+    let share = max.saturating_sub(core.keys_owner().index() as u64).div_ceil(core.view.owners.cores_count() as u64);
     if count <= share { 0 } else { (count - share).min(core.ledger.tracked_keys().saturating_sub(max)) as usize }
 }
 
@@ -201,7 +201,7 @@ fn excess_over(core: &Core, max: u64) -> usize {
 fn unfit_count(core: &Core) -> usize {
     let readers = core.keyspace.readers();
     let pairs_max = core.memory.work.limit_bytes() / 2 / PAIR_BYTES;
-    if readers.pairs_count() <= pairs_max / core.owners.cores_count() {
+    if readers.pairs_count() <= pairs_max / core.view.owners.cores_count() {
         return 0;
     }
     excess_over(core, (pairs_max as u128 * readers.keys_count() as u128 / readers.pairs_count() as u128) as u64)

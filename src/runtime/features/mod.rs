@@ -179,7 +179,7 @@ pub trait Driver: Feature {
 
     /// Like [`Driver::send`], for a message that must follow what this core has recorded.
     fn send_in_order(host: &mut impl Host, to: CoreId, message: Self::Message) {
-        match to == host.core().id && !host.core().are_slots_spread() {
+        match to == host.core().id && !host.core().view.are_slots_spread() {
             true => Self::receive(host, to, message),
             false => host.send_in_order(to, Self::wrap(message)),
         }
@@ -187,15 +187,15 @@ pub trait Driver: Feature {
 
     /// Sends a message to all cores, behind the requests that this core has sent to each of them.
     fn send_behind_requests(host: &mut impl Host, message: impl Fn() -> Self::Message) {
-        if !host.core().are_slots_spread() {
+        if !host.core().view.are_slots_spread() {
             return Self::send_to_all(host, message);
         }
-        let cores = (0..host.core().facts.cores_count).map(CoreId::new);
+        let cores = (0..host.core().view.facts.cores_count).map(CoreId::new);
         host.multicast(cores.map(|to| (to, Self::wrap(message()))).collect());
     }
 
     fn send_to_others(host: &mut impl Host, message: impl Fn() -> Self::Message) {
-        let (own, cores_count) = (host.core().id, host.core().facts.cores_count);
+        let (own, cores_count) = (host.core().id, host.core().view.facts.cores_count);
         for to in (0..cores_count).map(CoreId::new).filter(|core| *core != own) {
             host.send(to, Self::wrap(message()));
         }

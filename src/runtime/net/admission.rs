@@ -11,7 +11,7 @@ pub const PROTECTED: &str = "-DENIED Redis is running in protected mode because 
 
 /// Why this connection is turned away, as a whole error line; None when it is welcome.
 pub fn refusal(core: &Core, accepted: &Accepted, clients_count: u32) -> Option<&'static str> {
-    if clients_count >= core.config.maxclients {
+    if clients_count >= core.view.config.maxclients {
         return Some(TOO_MANY);
     }
     let Endpoint::Tcp(peer) = &accepted.peer else { return None };
@@ -20,7 +20,7 @@ pub fn refusal(core: &Core, accepted: &Accepted, clients_count: u32) -> Option<&
 
 /// Whether protected mode lets only local clients in.
 pub fn is_protected(core: &Core) -> bool {
-    core.config.protected_mode && core.accounts.default_user().passwords.is_none()
+    core.view.config.protected_mode && core.accounts.default_user().passwords.is_none()
 }
 
 /// Whether a client has a loopback address.

@@ -53,9 +53,9 @@ impl Dialer {
     /// Takes the settings from the core's configuration.
     pub fn new(core: &Core, is_tls: bool) -> Dialer {
         Dialer {
-            source: core.config.bind_source_addr.clone(),
-            keepalive_s: core.config.tcp_keepalive,
-            tls: is_tls.then(|| core.credentials().clone()),
+            source: core.view.config.bind_source_addr.clone(),
+            keepalive_s: core.view.config.tcp_keepalive,
+            tls: is_tls.then(|| core.view.credentials().clone()),
             login: None,
         }
     }

@@ -58,7 +58,7 @@ impl StandbyAcceptor {
             backend.start_timer(Timer::Standby, CHECK_INTERVAL);
             return Vec::new();
         };
-        let batch = listeners.accept(&mut || census.next_id(), core.config.tcp_keepalive);
+        let batch = listeners.accept(&mut || census.next_id(), core.view.config.tcp_keepalive);
         if batch.is_stuck || batch.accepted.is_empty() {
             backend.start_timer(Timer::Standby, RETRY_AFTER);
         } else {
@@ -116,11 +116,11 @@ impl CoreServer {
             let connections_count = self.census.clients_count() + self.census.links_count();
             if let Some(refusal) = admission::refusal(&self.core, &accepted, connections_count) {
                 self.core.stats.connections_rejected += 1;
-                let has_room = connections_count < self.core.config.maxclients / 2;
+                let has_room = connections_count < self.core.view.config.maxclients / 2;
                 let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
                 accepted = with_tls;
             }
-            let cores = self.core.layout().client_cores(self.core.has_central_writes());
+            let cores = self.core.layout().client_cores(self.core.view.has_central_writes());
             let cores =
                 if is_first { cores } else { CoreId::STANDBY.index()..cores.end.max(1 + CoreId::STANDBY.index()) };
             let core = accepted.port_of.unwrap_or_else(|| self.census.emptiest(cores));

@@ -164,7 +164,7 @@ impl CoreServer {
         self.core.read_clock();
         self.at_barrier.has_called_all = needs_all_cores(self);
         let cores_count = match self.at_barrier.has_called_all {
-            true => self.core.facts.cores_count,
+            true => self.core.view.facts.cores_count,
             false => self.mesh.working_count().max(self.core.id.index() + 1),
         };
         self.mesh.barrier.arrive(report, cores_count, self.core.clock.monotonic_us());
@@ -225,7 +225,7 @@ impl CoreServer {
         features::begin_turn(self);
         let Some(client) = self.waits.first(Until::Barrier) else {
             // A standalone replica applies its units in a loan.
-            if self.core.cluster.enabled {
+            if self.core.view.cluster.enabled {
                 replication::stream::apply_held_units(self);
             }
             return;
@@ -257,7 +257,7 @@ impl CoreServer {
 #[inline]
 fn has_step_of_node(server: &CoreServer) -> bool {
     server.at_barrier.suspended.is_some() && !server.core.is_any_script_parked()
-        || replication::stream::wants_barrier(server) && server.core.cluster.enabled
+        || replication::stream::wants_barrier(server) && server.core.view.cluster.enabled
         || relocation::wants_barrier(server)
         || snapshots::wants_barrier(server)
 }
@@ -267,7 +267,7 @@ fn needs_all_cores(server: &CoreServer) -> bool {
     let core = &server.core;
     // What resting cores report must not take effect between two pieces, such as the end of a load or of a handover.
     let is_piece_for_all = |spec: &CommandSpec| {
-        spec.may_write() || spec.run.is_for_first_core() || core.disk.loading || concerns_resting_cores(core, spec)
+        spec.may_write() || spec.run.is_for_first_core() || core.view.disk.loading || concerns_resting_cores(core, spec)
     };
     let is_for_all = |client: ClientRef| {
         if let Some(transaction) = &core.clients.get(client.index as usize)?.transaction {

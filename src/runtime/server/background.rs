@@ -112,7 +112,7 @@ fn report_urgencies(server: &mut CoreServer) -> bool {
         now_ns,
         turn_ns: now_ns.saturating_sub(core.stats.turn_begun_ns + std::mem::take(&mut background.in_turn_ns)),
         requests_count: core.stats.commands_processed,
-        cores_count: core.owners.cores_count(),
+        cores_count: core.view.owners.cores_count(),
     };
     background.scheduler.end_turn(urgencies, turn)
 }

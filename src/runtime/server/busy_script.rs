@@ -57,7 +57,7 @@ impl BusyScript {
     /// Keeps the pushes that the script has made so far. If it is slow, they are shown once all cores can know that.
     fn hide_pushes(&mut self, core: &mut Core, mesh: &mut Mesh<Message>) {
         self.unshown.get_or_insert_default().extend(core.effects.extract_if(.., |effect| is_push(effect)));
-        if core.facts.cores_count > 1 && core.scripting.slow_script().is_some() {
+        if core.view.facts.cores_count > 1 && core.scripting.slow_script().is_some() {
             mesh.send(core.id, Message::Busy(self.news(core)));
         }
     }
@@ -93,7 +93,7 @@ impl CoreServer {
         self.replies().report(target, Progress::Delayed);
         self.busy_script.unbegun = Some(target);
         self.busy_script.hide_pushes(&mut self.core, &mut self.mesh);
-        if self.core.facts.cores_count == 1 {
+        if self.core.view.facts.cores_count == 1 {
             self.show_script_begun();
         }
     }

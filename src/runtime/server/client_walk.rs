@@ -80,7 +80,7 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
     let range = walk.advance(connections.indexes_end(), elapsed_ms);
     range.clone().for_each(|index| connections.watch(index as u32));
     let mut visited = Visited { indexes: connections.take_watched(), idle: Vec::new() };
-    let timeout_ms = i64::from(core.config.timeout) * 1000;
+    let timeout_ms = i64::from(core.view.config.timeout) * 1000;
     let has_timeout = timeout_ms > 0 && !connections.is_output_held;
     for &index in &visited.indexes {
         let Some(client) = core.clients.get_mut(index as usize) else { continue };

@@ -27,12 +27,12 @@ impl CoreServer {
         let (now, is_open) = (self.core.clock.monotonic(), self.core.accounts.is_open());
         let port = match &accepted.local {
             _ if accepted.port_of.is_some() => ClientPort::Core,
-            Endpoint::Tcp(local) if local.port() == self.core.config.group_port => ClientPort::Group,
+            Endpoint::Tcp(local) if local.port() == self.core.view.config.group_port => ClientPort::Group,
             _ => ClientPort::Node,
         };
         let mut connection = match accepted.is_tls {
             true => {
-                let session = self.core.credentials().accept(Peer::Client);
+                let session = self.core.view.credentials().accept(Peer::Client);
                 Connection::encrypted(accepted.descriptor, Encryption::new(session, Vec::new()))
             }
             false => Connection::new(accepted.descriptor),

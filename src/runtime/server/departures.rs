@@ -50,7 +50,7 @@ impl Departures<'_> {
         }
         if own.may_be_blocked() {
             // From now on no core takes an element for it (`NodeFacts::has_gone`).
-            (self.core.facts.end_input)(own.descriptor);
+            (self.core.view.facts.end_input)(own.descriptor);
         }
         // What another node has sent counts as received, so it must run.
         if reason != CloseReason::Peer && !own.is_node() {
@@ -65,7 +65,7 @@ impl Departures<'_> {
     /// Tells all cores that a client of this core is leaving.
     pub fn announce(&mut self, client: ClientRef, departure: Departure) {
         self.mesh.announce(|| Message::Departure(client, departure));
-        if self.core.are_slots_spread() && departure != Departure::Reset {
+        if self.core.view.are_slots_spread() && departure != Departure::Reset {
             // Behind the requests that this core has sent to itself.
             self.mesh.send(self.core.id, Message::Departure(client, departure));
         }
@@ -140,11 +140,12 @@ impl Departures<'_> {
     pub fn close_clients_of_primary(&mut self) {
         let must_leave = |client: &Client| {
             let is_operator = client.monitor || client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
-            let wants_primary = matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.config.group_port);
+            let wants_primary =
+                matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.view.config.group_port);
             !client.is_node() && (wants_primary || !is_operator)
         };
         // What still runs on a node that was replaced without a handover is lost, and may be refused on some cores only.
-        let is_replaced = self.core.cluster.group == GroupRole::Replica && !self.core.stalls.has(Guard::Handover);
+        let is_replaced = self.core.view.cluster.group == GroupRole::Replica && !self.core.stalls.has(Guard::Handover);
         let is_running =
             |client: &Client| self.connections.get(client.index).is_some_and(|own| own.pending.has_running());
         let reason = |client: &Client| match client.may_be_blocked() || is_replaced && is_running(client) {

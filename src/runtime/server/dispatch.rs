@@ -162,7 +162,7 @@ impl CoreServer {
             && let Some(own) = span::slot_of_series(&self.core, command.spec(), args)
             && self.mesh.order.linked_slots().stays_unlinked(own)
         {
-            *place = RunsOn::Core(self.core.owners.owner(own));
+            *place = RunsOn::Core(self.core.view.owners.owner(own));
             *slot = Some(own);
         }
         verdict
@@ -237,7 +237,7 @@ impl CoreServer {
         let order =
             PipelineOrder::of(&self.core, &self.core.clients[client.index as usize], call.command.spec(), &call.args);
         let is_in_series =
-            matches!(way, Way::WithLoan(_)) && self.core.are_slots_spread() && order != PipelineOrder::Unordered;
+            matches!(way, Way::WithLoan(_)) && self.core.view.are_slots_spread() && order != PipelineOrder::Unordered;
         let own = &mut self.core.clients[client.index as usize];
         note_request(own, call, place, way);
         if order != PipelineOrder::Unordered {

@@ -149,7 +149,7 @@ pub fn log_refusal(
     line: Option<Vec<u8>>,
 ) {
     let line = line.or_else(|| (client.core == core.id).then(|| client_line(core, client)));
-    let (now, length_max) = (core.clock.unix(), core.config.acllog_max_len as usize);
+    let (now, length_max) = (core.clock.unix(), core.view.config.acllog_max_len as usize);
     match (line, &mut core.node) {
         (Some(line), Some(node)) => node.refusals.add(*refusal, line, now, length_max),
         (client_line, _) => {

@@ -69,7 +69,7 @@ impl CoreServer {
     pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32, runner: Runner) {
         let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
         let client = &core.clients[target.client.index as usize];
-        let can_be_split = core.facts.cores_count > 1
+        let can_be_split = core.view.facts.cores_count > 1
             && client.transaction.as_ref().is_some_and(|own| split::can_split_transaction(core, client, &own.queue));
         let client = &mut core.clients[target.client.index as usize];
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
@@ -152,7 +152,7 @@ impl CoreServer {
             Err(_) => KeyScope::None,
         };
         let promotes = |one: &Queued| upstream::is_promotion(&self.core, one.command.spec(), &one.args.as_args());
-        if verdict.is_ok() && self.core.replication.role.is_replica() && exec.queue.iter().any(promotes) {
+        if verdict.is_ok() && self.core.view.replication.role.is_replica() && exec.queue.iter().any(promotes) {
             replication::stream::apply_before_leading(self);
         }
         let scope = ReplyScope::new(&self.core, keys);
@@ -289,7 +289,7 @@ pub(super) fn divide_unit(server: &mut CoreServer) {
 
 /// Whether a transaction may write keys that belong in the files of several cores.
 fn spans_files(core: &Core, exec: &Exec) -> bool {
-    exec.caller.needs_all_keys && core.are_slots_spread() && spanning_units::has_file_per_core(core)
+    exec.caller.needs_all_keys && core.view.are_slots_spread() && spanning_units::has_file_per_core(core)
 }
 
 /// Decides where a transaction runs. Afterwards, an objection that is left means that a watched key has changed.
@@ -327,7 +327,7 @@ fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> RunsOn {
     match piece.slot.filter(|_| run.is_for_owner()) {
         _ if is_flush && spans_files(core, exec) => RunsOn::AllKeys,
         _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => RunsOn::AllKeys,
-        Some(slot) => RunsOn::Core(core.owners.owner(slot)),
+        Some(slot) => RunsOn::Core(core.view.owners.owner(slot)),
         None => gate::place_without_keys(run),
     }
 }

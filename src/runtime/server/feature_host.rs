@@ -55,7 +55,7 @@ impl Host for CoreServer {
 
 impl Cores for CoreServer {
     fn send(&mut self, to: CoreId, message: FeatureMessage) {
-        if to.index() >= self.core.active_cores {
+        if to.index() >= self.core.view.active_cores {
             self.share_settings();
         }
         self.mesh.send(to, Message::Feature(Box::new(message)));

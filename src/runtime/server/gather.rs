@@ -38,7 +38,7 @@ pub struct Gather {
 /// Whether even the resting cores have a part in a command. A flush replaces the append-only file of each core.
 pub(super) fn concerns_resting_cores(core: &Core, spec: &CommandSpec) -> bool {
     spec.flags.has(Flags::ALL_CORES)
-        || flush::drops_all_keys(spec) && flush::is_flush_shared(core) && core.config.appendonly
+        || flush::drops_all_keys(spec) && flush::is_flush_shared(core) && core.view.config.appendonly
 }
 
 impl CoreServer {
@@ -51,11 +51,11 @@ impl CoreServer {
             self.core.subscriptions.expect(preview);
         }
         let cores_count = match () {
-            () if reads_keys => self.core.owners.cores_count(),
-            () if concerns_resting_cores(&self.core, spec) => self.core.facts.cores_count,
+            () if reads_keys => self.core.view.owners.cores_count(),
+            () if concerns_resting_cores(&self.core, spec) => self.core.view.facts.cores_count,
             () => self.mesh.working_count(),
         };
-        let skipped = CoreSet::first(self.core.facts.cores_count).without(CoreSet::first(cores_count));
+        let skipped = CoreSet::first(self.core.view.facts.cores_count).without(CoreSet::first(cores_count));
         if skipped.contains(CoreId::STANDBY) && (spec.flags.has(Flags::ANNOUNCED) || spec.is_subscription()) {
             self.mesh.send(CoreId::STANDBY, Message::Missed(Box::new(OwnedCall::new(call)), self.core.clock));
         }
@@ -114,12 +114,12 @@ impl CoreServer {
         }
         let scope = scope_of_call(&self.core, call);
         match call.command.spec().run {
-            Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
+            Run::OnFirstCoreAfterAll { prepare, .. } if self.core.view.facts.cores_count > 1 => {
                 self.core.require_first().iter_mut().for_each(|core| prepare(core, &call.args));
                 let updates = take_state_updates(&mut self.core);
                 self.publish(updates, None);
                 let own = self.run_share(call);
-                self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
+                self.ask_for_shares(call, target, self.core.view.facts.cores_count, Some((scope, own)));
             }
             Run::OnFirstCoreAfterAll { .. } => {
                 let own = self.run_share(call);
@@ -142,7 +142,7 @@ impl CoreServer {
         let cores = CoreSet::first(count);
         // The reply to a subscription has only the own share, which is found by its position.
         let awaited = match call.command.spec().is_subscription() {
-            true => self.core.slot_cores().iter().chain([to]).collect(),
+            true => self.core.view.slot_cores().iter().chain([to]).collect(),
             false => cores,
         };
         let empty = || PartialResult { part: Ok(Part::done()), duration_ns: 0, counted_bytes: 0 };

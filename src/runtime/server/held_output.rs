@@ -103,7 +103,9 @@ impl HeldOutput<'_> {
             for place in 0..self.connections.dirty.len() {
                 self.hold_new_output(self.connections.dirty[place], point);
             }
-        } else if self.core.config.appendfsync != AppendFsync::Always && !self.core.replication.role.is_replica() {
+        } else if self.core.view.config.appendfsync != AppendFsync::Always
+            && !self.core.view.replication.role.is_replica()
+        {
             self.make_pushes_await_files();
         }
         for place in 0..self.core.stamps.file_waiters.len() {
@@ -120,7 +122,7 @@ impl HeldOutput<'_> {
 
     /// Makes the new output of listeners wait as a read of all keys would. Pushes do not wait for an fsync.
     fn make_pushes_await_files(&mut self) {
-        let (cores, mut unwritten) = (self.core.slot_cores(), None);
+        let (cores, mut unwritten) = (self.core.view.slot_cores(), None);
         let stamps = &mut self.core.stamps;
         for &index in &self.connections.dirty {
             let listener =
@@ -216,7 +218,7 @@ impl HeldOutput<'_> {
         } else {
             held.counted_until_us = None;
         }
-        let is_cut_off = !self.core.cluster.ok && waited_us / 1000 > self.core.config.cluster_node_timeout;
+        let is_cut_off = !self.core.view.cluster.ok && waited_us / 1000 > self.core.view.config.cluster_node_timeout;
         if held.awaits_commit() && (is_cut_off || point.lacks_copies && client.writes.has_unanswered_write()) {
             self.close_uncommitted(index, Guard::UnknownOutcome);
             return false;
@@ -251,7 +253,7 @@ impl HeldOutput<'_> {
     pub(super) fn on_set_left(&mut self) {
         let board = &self.core.stamps.board;
         let point = board.commit_point();
-        if self.core.cluster.sync == SyncRole::Off && self.committed(point) > 0 {
+        if self.core.view.cluster.sync == SyncRole::Off && self.committed(point) > 0 {
             return;
         }
         // After a handover, all that has run is committed, and later requests wait at the gate.
@@ -273,11 +275,11 @@ impl HeldOutput<'_> {
     /// While the disk stalls, closes the clients that wait for it in vain: those that have gone, and on a hung disk those whose
     /// output is held.
     pub(super) fn close_stalled_clients(&mut self) {
-        if stalls::disk_behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
+        if stalls::disk_behind_us(self.core) < STALL_US && !self.core.view.disk.is_hung {
             return;
         }
         let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());
-        let has_gone = |index: u32| (core.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
+        let has_gone = |index: u32| (core.view.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
         let at_gate = self.waits.line(Until::WritesHaveRoom).filter(|wait| wait.client.core == core.id);
         let mut stalled: Vec<u32> = at_gate.map(|wait| wait.client.index).filter(|index| has_gone(*index)).collect();
         for &index in &self.awaiting.indexes {
@@ -285,7 +287,7 @@ impl HeldOutput<'_> {
             if let Some(mark) = self.connections.get_mut(index).and_then(|own| own.held.as_mut()?.oldest())
                 && now_us.saturating_sub(mark.since_us) >= STALL_US
                 && !core.clients[index as usize].is_node()
-                && (core.disk.is_hung || has_gone(index))
+                && (core.view.disk.is_hung || has_gone(index))
             {
                 stalled.push(index);
             }

@@ -136,7 +136,7 @@ impl CoreServer {
         self.waiting().charge_for_input(client);
         if input_bytes > 0 {
             if input_bytes as u64
-                > request_limit(&self.core.clients[index as usize], self.core.config.client_query_buffer_limit)
+                > request_limit(&self.core.clients[index as usize], self.core.view.config.client_query_buffer_limit)
                     .min(REQUEST_BYTES_MAX)
             {
                 self.core.stats.client_query_buffer_limit_disconnections += 1;
@@ -197,7 +197,7 @@ impl CoreServer {
             // The limits for requests depend on AUTH. Before it, requests are parsed one at a time.
             let count = if authenticated { LOOKAHEAD_MAX } else { 1 };
             let limits = RequestLimits {
-                bulk_bytes_max: request_limit(client, self.core.config.proto_max_bulk_len),
+                bulk_bytes_max: request_limit(client, self.core.view.config.proto_max_bulk_len),
                 authenticated,
             };
             let batch_start = at;

@@ -88,7 +88,7 @@ impl Lending {
     fn timely_needs(&self, core: &Core, late: CoreSet) -> impl Iterator<Item = CoreSet> {
         let mut delayed = HashSet::default();
         let of_work = self.queue.iter().filter_map(move |work| {
-            let (cores, id) = (work.owners(core).unwrap_or(core.slot_cores()), work.client().id);
+            let (cores, id) = (work.owners(core).unwrap_or(core.view.slot_cores()), work.client().id);
             if !cores.common(late).is_empty() {
                 delayed.insert(id);
             }
@@ -126,7 +126,7 @@ impl CoreServer {
         let (core, lending, late) = (&self.core, &self.lending, self.mesh.loans.late_cores());
         let is_for_stream = replication::stream::wants_loan(self);
         let others = (lending.is_slice_due.then(|| core.lenders_of_parked_script()).into_iter())
-            .chain(is_for_stream.then(|| core.slot_cores()));
+            .chain(is_for_stream.then(|| core.view.slot_cores()));
         let mut timely =
             lending.timely_needs(core, late).chain(others.filter(|cores| cores.common(late).is_empty())).peekable();
         if timely.peek().is_none() {
@@ -135,7 +135,7 @@ impl CoreServer {
         let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
         self.lending.is_for_stream = is_for_stream;
         self.lending.is_for_slice = self.lending.is_slice_due;
-        self.mesh.ask_for_loan(cores.common(self.core.slot_cores()).without(CoreSet::of(self.core.id)));
+        self.mesh.ask_for_loan(cores.common(self.core.view.slot_cores()).without(CoreSet::of(self.core.id)));
     }
 
     /// Takes this core's next step in the loan that is next in the order. Returns true if that has ended for this core.
@@ -148,7 +148,7 @@ impl CoreServer {
             self.enter_place(stamp, false);
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();
-            if self.core.config.cluster_enabled {
+            if self.core.view.config.cluster_enabled {
                 // For what the borrower adds to this core's file. Its replies wait for this batch.
                 self.core.open_file_batch();
             }

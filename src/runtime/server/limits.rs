@@ -154,7 +154,7 @@ impl Limits {
 
     #[inline]
     fn follow_settings(&mut self, core: &mut Core, connections: &Connections) {
-        let settings = (memory_limit::clients_limit_bytes(&core.config), core.memory.work.is_on());
+        let settings = (memory_limit::clients_limit_bytes(&core.view.config), core.memory.work.is_on());
         if settings != (self.clients_limit_bytes, self.has_budget) {
             (self.clients_limit_bytes, self.has_budget) = settings;
             self.is_charging = settings != (None, false);
@@ -181,13 +181,13 @@ impl CoreServer {
                 evict_client(self, client);
             }
         }
-        let releases_pages = self.core.memory.work.releases_pages(self.core.active_cores);
+        let releases_pages = self.core.memory.work.releases_pages(self.core.view.active_cores);
         self.limits.release.follow(releases_pages, self.core.memory.work.is_short(), self.core.clock.monotonic_us());
         self.core.note_guard(Guard::LargeAllocation, self.core.memory.take_refused_count());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Guard::Compression, false);
         // What is being loaded is all loaded.
-        if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
+        if self.core.view.config.maxmemory.bytes != 0 && !self.core.view.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
             self.core.settle();
             if self.core.has_effects() || self.core.caching.prefixes.has_news() {

@@ -65,7 +65,7 @@ impl Listeners {
 /// own in order.
 #[inline]
 pub fn merges_pushes(core: &Core, to: CoreId) -> bool {
-    core.active_cores > 1 || to != CoreId::FIRST
+    core.view.active_cores > 1 || to != CoreId::FIRST
 }
 
 /// Whether a client gets pushes.
@@ -108,7 +108,8 @@ impl CoreServer {
         // A client that has come from another core is still known as a listener, but its replies are not merged.
         let is_known = self.listeners.contains(client);
         // More cores may become active while a command blocks.
-        let may_merge = |core| merges_pushes(core, client.core) || core.facts.cores_count > 1 && order::may_block(args);
+        let may_merge =
+            |core| merges_pushes(core, client.core) || core.view.facts.cores_count > 1 && order::may_block(args);
         let is_wanted = listens(&self.core.clients[client.index as usize]) && may_merge(&self.core);
         if !(is_wanted || is_known) {
             return None;
@@ -144,7 +145,8 @@ impl CoreServer {
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
         let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
         let mut pin = || {
-            core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, is_throttled)
+            core.view.are_slots_spread()
+                && enter_lane(core, &mut self.mesh.order, (client, connection), None, is_throttled)
         };
         (must_pin && !pin()).then_some(Until::RequestsHaveRun)
     }

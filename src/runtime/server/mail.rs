@@ -118,7 +118,7 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
-        if self.core.active_cores > 1 && !self.core.is_at_barrier {
+        if self.core.view.active_cores > 1 && !self.core.is_at_barrier {
             // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
             self.send_collected_invalidations();
         }
@@ -223,7 +223,7 @@ impl CoreServer {
                 self.mesh.drop_from(from, (channel, message));
             }
             Message::Publish { ticket, update, .. } => {
-                let role = self.core.replication.role.is_replica();
+                let role = self.core.view.replication.role.is_replica();
                 let changes_role = matches!(&update, StateUpdate::Replication(view) if view.role.is_replica() != role);
                 self.apply_state_update(update);
                 let Some(ticket) = ticket else { return };

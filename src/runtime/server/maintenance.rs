@@ -76,13 +76,14 @@ fn continue_expiry(server: &mut CoreServer, slice: TimeSlice) {
 /// Removes expired keys, unless they are being loaded or CLIENT PAUSE keeps them. A replica removes only its own ones.
 /// Returns true if there is more to do before the next tick.
 fn remove_expired(core: &mut Core, round: &mut ExpireRound, slice: TimeSlice) -> bool {
-    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix()) {
+    if core.view.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix())
+    {
         return false;
     }
-    if core.replication.role.is_replica() {
+    if core.view.replication.role.is_replica() {
         return own_expiries::expire(core, slice);
     }
-    if core.config.import_mode {
+    if core.view.config.import_mode {
         return false;
     }
     if !core.own_expiries.is_empty() && slice.repeat(&core.nanos, || core.own_expiries.forget_some()) {

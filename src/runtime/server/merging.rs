@@ -50,14 +50,14 @@ impl Merging {
             !self.messages.is_empty()
                 || core.journal.ordering.unmerged_bytes() > SECTION_BYTES
                 || core.commits.is_on
-                || core.journal.has_file() && !core.config.cluster_enabled
+                || core.journal.has_file() && !core.view.config.cluster_enabled
                 || core.node.as_ref().is_some_and(|node| node.replication.replicas.is_awaited())
         })
     }
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub fn confirm_envelopes(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
-        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.config) {
+        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.view.config) {
             mesh.confirm();
         }
     }

@@ -156,20 +156,20 @@ impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
         core.memory.end_startup();
         if core.id == CoreId::FIRST {
-            mesh.barrier.set_working_count(core.active_cores.max(core.owners.cores_count()));
+            mesh.barrier.set_working_count(core.view.active_cores.max(core.view.owners.cores_count()));
         } else {
             census.show_figures(core.id, |_| Share::at_rest(&core, None));
         }
         CoreServer {
-            publishing: Publishing::new(&core.config),
+            publishing: Publishing::new(&core.view.config),
             waits: Waits::new(core.id),
             awaiting: Awaiting::default(),
             backlog: Backlog::default(),
             precautions: Precautions::default(),
             listeners: Listeners::default(),
             offers: Default::default(),
-            merging: Merging::new(core.facts.cores_count),
-            tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
+            merging: Merging::new(core.view.facts.cores_count),
+            tallies: (0..core.view.facts.cores_count).map(|_| Tally::default()).collect(),
             core,
             mesh,
             features: Features::default(),

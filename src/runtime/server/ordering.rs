@@ -35,7 +35,7 @@ impl CoreServer {
     /// Lets keys expire by the time of this number, if the slots are spread.
     #[inline]
     pub(super) fn enter_time(&mut self, ns: u64, is_pinned: bool) {
-        if self.core.are_slots_spread() {
+        if self.core.view.are_slots_spread() {
             self.core.set_order_time(self.mesh.order.time_at(ns), is_pinned);
         }
     }
@@ -45,7 +45,9 @@ impl CoreServer {
     /// must follow then. Returns true if there was anything to do.
     #[inline]
     pub(super) fn catch_up(&mut self) -> bool {
-        if !(self.core.active_cores > 1 || self.merging.has_waiting(&self.core, &self.mesh) || self.mesh.has_mail())
+        if !(self.core.view.active_cores > 1
+            || self.merging.has_waiting(&self.core, &self.mesh)
+            || self.mesh.has_mail())
             && self.core.monitors.is_empty()
         {
             return false;
@@ -78,7 +80,7 @@ impl CoreServer {
 
     /// Sends a message that must follow what all cores have done up to this core's place in the order.
     pub(super) fn send_in_order(&mut self, to: CoreId, message: Message) {
-        match self.core.are_slots_spread() {
+        match self.core.view.are_slots_spread() {
             true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),
@@ -99,7 +101,8 @@ impl CoreServer {
             self.mesh.publish_records(self.core.journal.take_records());
         }
         self.mesh.to_wake.extend(std::mem::take(&mut self.core.stamps.to_wake));
-        let next_ns = if self.core.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
+        let next_ns =
+            if self.core.view.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
         self.mesh.flush(next_ns);
     }
@@ -137,7 +140,7 @@ impl CoreServer {
             }
         }
         if self.core.id == CoreId::FIRST {
-            limit_writers(&mut self.core.stalls, &self.core.journal, &self.core.config, &mut self.mesh, watermark);
+            limit_writers(&mut self.core.stalls, &self.core.journal, &self.core.view.config, &mut self.mesh, watermark);
         }
         while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;

@@ -17,7 +17,7 @@ impl CoreServer {
             return false;
         }
         let waiting = connection.output_bytes() as u64;
-        let limits = &self.core.config.client_output_buffer_limit;
+        let limits = &self.core.view.config.client_output_buffer_limit;
         let limit = if client.is_listening() { &limits.pubsub } else { &limits.normal };
         let now = self.core.clock.monotonic();
         let is_stranger = !client.authenticated && !client.was_authenticated && !self.core.accounts.is_open();

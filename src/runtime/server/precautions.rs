@@ -72,7 +72,7 @@ impl Precautions {
     fn announce_ties(&mut self, core: &Core, mesh: &mut Mesh<Message>, client: ClientRef, span: Span) -> Option<Until> {
         let last = self.waiters.insert(client.id, (client, span.awaited.clone())).map_or_else(Vec::new, |last| last.1);
         // A client that comes with the same slots again has waited for them.
-        let has_waited = last == span.awaited || !core.are_slots_spread();
+        let has_waited = last == span.awaited || !core.view.are_slots_spread();
         let mut is_known = true;
         for slot in &span.awaited {
             let announcement = self.announced.entry(*slot).or_insert_with(|| {
@@ -96,7 +96,7 @@ impl Precautions {
         client: ClientRef,
         is_stalled: bool,
     ) -> Option<Until> {
-        let is_needed = core.are_slots_spread() && !core.is_at_barrier;
+        let is_needed = core.view.are_slots_spread() && !core.is_at_barrier;
         if !is_needed || self.lockers.contains(&client) {
             return None;
         }
@@ -149,7 +149,7 @@ impl CoreServer {
         if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
             return Some(Until::KeysAreListed);
         }
-        if (self.core.replication.has_large_buffer || !self.precautions.promoters.is_empty())
+        if (self.core.view.replication.has_large_buffer || !self.precautions.promoters.is_empty())
             && self.holds_promotion(client, spec, args)
         {
             return Some(Until::NextTick);
@@ -175,7 +175,7 @@ impl CoreServer {
         if !may_promote(spec, args) && !queue.iter().any(|one| may_promote(one.command.spec(), &one.args.as_args())) {
             return false;
         }
-        let view = self.core.replication;
+        let view = self.core.view.replication;
         let orders_count = self.precautions.promoters.remove(&client.id).map_or(view.orders_count, |(_, count)| count);
         if orders_count != view.orders_count && view.role.is_replica() {
             tracing::warn!(
@@ -196,11 +196,11 @@ impl CoreServer {
     /// offset with a replica's to learn whether it has their writes.
     #[cold]
     fn await_log(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> Option<Until> {
-        let view = &self.core.replication;
+        let view = &self.core.view.replication;
         if !view.feeds || view.role.is_replica() || self.core.is_at_barrier || !commands::shows_offset(spec, args) {
             return None;
         }
-        if !self.core.are_slots_spread() {
+        if !self.core.view.are_slots_spread() {
             replication::feed::flush_journal(self);
             return None;
         }

@@ -49,7 +49,7 @@ impl Pushes<'_> {
         if !is_merged && to.core == self.core.id {
             return self.monitor_line_here(to, &line);
         }
-        let limit_bytes = self.core.config.client_output_buffer_limit.normal.hard_bytes;
+        let limit_bytes = self.core.view.config.client_output_buffer_limit.normal.hard_bytes;
         if !self.within_limit(to.core, vec![to], line.len(), limit_bytes).is_empty() {
             self.send(to.core, Message::MonitorLine { to, line });
         }
@@ -92,7 +92,7 @@ impl Pushes<'_> {
 
     /// Sends a message or an invalidation to clients of this core and of others.
     pub fn deliver(&mut self, to: &[ClientRef], delivery: &Delivery) {
-        let limits = &self.core.config.client_output_buffer_limit;
+        let limits = &self.core.view.config.client_output_buffer_limit;
         let limit_bytes = if delivery.is_about_copies() { limits.normal.hard_bytes } else { limits.pubsub.hard_bytes };
         let mut to = Cow::Borrowed(to);
         if delivery.is_about_copies() && !self.core.caching.moved_clients.is_empty() {

@@ -61,7 +61,7 @@ impl Replies<'_> {
             core.depend_on_files_of(target.client, written, false);
             // The reply may also show earlier changes of the other lenders.
             let others = loans::lenders(core).filter(|lender| !written.contains(*lender)).collect();
-            core.depend_on_files_of(target.client, others, !core.reads_await_disk());
+            core.depend_on_files_of(target.client, others, !core.view.reads_await_disk());
         }
         self.answer(target, reply);
     }
@@ -140,7 +140,7 @@ impl Replies<'_> {
             && !exec.watch_cores.is_empty()
         {
             // The watched keys may move to any core meanwhile.
-            exec.watch_cores = CoreSet::first(self.core.facts.cores_count);
+            exec.watch_cores = CoreSet::first(self.core.view.facts.cores_count);
         }
         if self.waits.get(client.id).is_some_and(|wait| wait.until.is_own() && wait.work.is_empty()) {
             // The client has waited for this very work, which was queued for a loan.

@@ -122,7 +122,7 @@ impl Records {
     }
 
     pub(super) fn add_to(self, core: &mut Core) {
-        core.observed.command_logs.merge(self.logged, &core.config);
+        core.observed.command_logs.merge(self.logged, &core.view.config);
         core.observed.latency.merge(self.latency);
         self.hot_keys.into_iter().for_each(|counted| hot_keys::add_counts(core, counted));
         self.slot_costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
@@ -138,7 +138,7 @@ fn blank_session(core: &Core) -> Option<Session> {
 
 /// How many of the first cores must go on working.
 pub(super) fn needed_count(CoreServer { core, mesh, census, .. }: &CoreServer) -> usize {
-    let least_count = core.active_cores.max(core.owners.cores_count());
+    let least_count = core.view.active_cores.max(core.view.owners.cores_count());
     // A slow script may have outlived its client.
     let is_needed = |index: &usize| core.is_busy() || census.has_clients(CoreId::new(*index));
     (least_count..mesh.working_count()).rfind(is_needed).map_or(least_count, |last| last + 1)
@@ -170,7 +170,7 @@ pub(super) fn begin(server: &mut CoreServer) {
 /// Whether this core rests.
 #[inline]
 fn rests(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
-    core.id.index() >= core.active_cores && core.id.index() >= mesh.working_count()
+    core.id.index() >= core.view.active_cores && core.id.index() >= mesh.working_count()
 }
 
 /// Whether this core rests, has got no message since its last tick, and has no work that needs another one.
@@ -189,7 +189,7 @@ pub(super) fn count_tick(server: &mut CoreServer) -> bool {
 }
 
 fn last_ticks_count(server: &CoreServer) -> u32 {
-    LAST_TICKS_S * server.core.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
+    LAST_TICKS_S * server.core.view.config.hz.clamp(1, 500) + LAST_TICKS_COUNT
 }
 
 /// Counts a tick in `rested_count`, which is how many the core has had since it began to rest. Returns true if the core must

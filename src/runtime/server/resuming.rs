@@ -25,7 +25,7 @@ impl CoreServer {
                 Until::PauseEnds => {
                     has_pause_changed
                         || !(stalls::has_pause_or_migration(core)
-                            || core.disk.is_load_awaited(core.clock.monotonic_us()))
+                            || core.view.disk.is_load_awaited(core.clock.monotonic_us()))
                 }
                 Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
                 Until::SlotsHaveMoved => !has_orders,

@@ -70,7 +70,7 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
 pub fn awaits_script(core: &Core, index: u32, args: &Args<'_>) -> bool {
     // Scripts do not wait for a core without slots, so its clients might never find a gap. They queue up at the owner.
     let goes_ahead = |spec: &CommandSpec| {
-        !core.slot_cores().contains(core.id)
+        !core.view.slot_cores().contains(core.id)
             && (spec.run.is_for_owner() || spec.flags.has(Flags::UNORDERED))
             && !spec.is_publish()
     };
@@ -108,7 +108,7 @@ pub struct FastRouter {
 impl FastRouter {
     #[inline(always)]
     pub fn new(core: &Core, mesh: &Mesh<Message>, client: ClientRef, is_throttled: bool) -> FastRouter {
-        let is_spread = core.are_slots_spread();
+        let is_spread = core.view.are_slots_spread();
         FastRouter { client, is_spread, has_ties: is_spread && !mesh.tied_slots.is_empty(), is_throttled }
     }
 
@@ -159,7 +159,7 @@ pub fn need_at(place: RunsOn) -> Need {
 /// Whether the requests of a connection must go through the batch, because its replies go through the merge.
 #[inline]
 pub fn follows_merge(core: &Core, connection: &Connection) -> bool {
-    core.are_slots_spread() && connection.pending.is_merged()
+    core.view.are_slots_spread() && connection.pending.is_merged()
 }
 
 /// Adds a request of the fast path for `owner` to its connection's lane. Without an owner, it pins the connection. Returns
@@ -202,7 +202,7 @@ impl Request<'_> {
             }
             _ => Earlier::InLane,
         };
-        let pinning = match core.are_slots_spread() && !own.is_node() {
+        let pinning = match core.view.are_slots_spread() && !own.is_node() {
             true => self.pinning(core, mesh, need, earlier),
             false => Pinning::Needless,
         };
@@ -225,9 +225,11 @@ impl Request<'_> {
                 let is_split = may_split() && split::can_split_transaction(core, own, queue_of(own));
                 Need::Keys(is_split.then_some(Join::Transaction))
             }
-            RunsOn::Transaction => {
-                Need::Core(transactions::running_core(core, queue_of(own), own.watch_cores.common(core.slot_cores())))
-            }
+            RunsOn::Transaction => Need::Core(transactions::running_core(
+                core,
+                queue_of(own),
+                own.watch_cores.common(core.view.slot_cores()),
+            )),
             place => need_at(place),
         }
     }
@@ -293,8 +295,8 @@ impl Request<'_> {
     fn owners(&self, core: &Core) -> Option<CoreSet> {
         let slots = self.slots(core).filter(|_| !self.spec.flags.has(Flags::LATE))?;
         if slots.is_empty() && self.place == RunsOn::Transaction {
-            return Some(self.own(core).watch_cores.common(core.slot_cores()));
+            return Some(self.own(core).watch_cores.common(core.view.slot_cores()));
         }
-        Some(slots.iter().map(|slot| core.owners.owner(*slot)).collect())
+        Some(slots.iter().map(|slot| core.view.owners.owner(*slot)).collect())
     }
 }

@@ -40,7 +40,7 @@ pub fn send_parts(core: &mut Core, mesh: &mut Mesh<Message>, connection: &mut Co
     for (queued, step) in transaction.queue.iter().zip(0..) {
         client.writes.note_command(queued.command.spec().flags);
         let part = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-        let owner = queued.slot.map_or(core.id, |slot| core.owners.owner(slot));
+        let owner = queued.slot.map_or(core.id, |slot| core.view.owners.owner(slot));
         mesh.forward_part(owner, &part, 1..part.args.len(), position(step, PartOf::Transaction));
     }
     client.end_caching();

@@ -76,7 +76,7 @@ impl CoreServer {
         if updates.is_empty() {
             return self.replies().finish(scope, target, reply);
         }
-        if self.listeners.contains(target.client) && self.core.facts.cores_count > 1 {
+        if self.listeners.contains(target.client) && self.core.view.facts.cores_count > 1 {
             // The pushes that the request has caused follow its reply.
             self.replies().report_in_order(target, Progress::HasRun);
         }
@@ -95,7 +95,7 @@ impl CoreServer {
             } else if is_for_all {
                 self.share_settings();
             }
-            let awaited_count = if is_for_all { self.core.facts.cores_count } else { self.mesh.working_count() };
+            let awaited_count = if is_for_all { self.core.view.facts.cores_count } else { self.mesh.working_count() };
             self.publishing.open[ticket].missing += awaited_count - 1;
             for core in self.mesh.others().take_while(|core| core.index() < awaited_count || *core == CoreId::STANDBY) {
                 self.mesh.send(core, message_of(&update, (core.index() < awaited_count).then_some(ticket as u32)));
@@ -108,8 +108,8 @@ impl CoreServer {
     /// Sends the resting cores the settings if they lack some. They are woken, because they may have no tick to read them at.
     pub(super) fn share_settings(&mut self) {
         if std::mem::take(&mut self.publishing.owes_settings) {
-            let update = StateUpdate::Config(self.core.config.clone());
-            let resting = CoreSet::first(self.core.facts.cores_count).without(self.mesh.informed_cores());
+            let update = StateUpdate::Config(self.core.view.config.clone());
+            let resting = CoreSet::first(self.core.view.facts.cores_count).without(self.mesh.informed_cores());
             self.mesh.multicast(resting.iter().map(|core| (core, message_of(&update, None))));
             self.mesh.to_wake.extend(resting);
         }
@@ -136,9 +136,9 @@ impl CoreServer {
             if self.core.id == CoreId::FIRST {
                 log::set_role(view.role.is_replica());
             }
-            if view.role.is_replica() != self.core.replication.role.is_replica() {
+            if view.role.is_replica() != self.core.view.replication.role.is_replica() {
                 if view.role.is_replica() {
-                    if !self.core.cluster.enabled && self.core.id != CoreId::FIRST {
+                    if !self.core.view.cluster.enabled && self.core.id != CoreId::FIRST {
                         // After FAILOVER FORCE, the new primary still reads the log. It must not get half of a script.
                         self.complete_script();
                     }
@@ -149,19 +149,20 @@ impl CoreServer {
             // What this core has recorded in its old role belongs in the log, which may end for this core now.
             replication::feed::flush_journal(self);
         }
-        let was_failing_over = self.core.replication.is_failing_over;
+        let was_failing_over = self.core.view.replication.is_failing_over;
         let led_set = self.core.commits.is_on;
-        let group_role = self.core.cluster.group;
-        let old_view = self.core.cluster.shared_part();
+        let group_role = self.core.view.cluster.group;
+        let old_view = self.core.view.cluster.shared_part();
         self.core.apply(update);
         self.mesh.drop_from(CoreId::FIRST, old_view);
         if led_set && !self.core.commits.is_on {
             self.with_held_output(|held| held.on_set_left());
         }
-        if group_role != GroupRole::Replica && ![group_role, GroupRole::Serving].contains(&self.core.cluster.group) {
+        if group_role != GroupRole::Replica && ![group_role, GroupRole::Serving].contains(&self.core.view.cluster.group)
+        {
             self.departures().close_clients_of_primary();
         }
-        if was_failing_over && self.core.replication.role.is_replica() {
+        if was_failing_over && self.core.view.replication.role.is_replica() {
             blocking::on_demotion(&mut self.core);
         }
         // The gate may redirect or refuse these writes now.

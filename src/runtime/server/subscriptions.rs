@@ -25,7 +25,7 @@ const PREVIEW_NAMES_MIN: usize = 1000;
 
 /// If this request subscribes to many names, sends a preview to the other working cores, and returns it for this one.
 pub fn send_preview(core: &Core, mesh: &mut Mesh<Message>, call: &Call<'_>) -> Option<Immutable<Subscriptions>> {
-    if call.args.len() <= PREVIEW_NAMES_MIN || core.active_cores == 1 {
+    if call.args.len() <= PREVIEW_NAMES_MIN || core.view.active_cores == 1 {
         return None;
     }
     let preview = core.subscriptions.preview(subscribed_kind(call.command.spec())?, &call.args, call.caller.client);
@@ -48,7 +48,7 @@ impl Offers {
     /// Makes an offer if this is core 0, and its subscriptions have changed much.
     pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
         // The changes after an offer must copy their nodes again. The copy of the standby core alone is not worth that.
-        if core.active_cores > 1 {
+        if core.view.active_cores > 1 {
             let names_count: usize = [Kind::Channel, Kind::Pattern, Kind::Shard]
                 .map(|kind| core.subscriptions.names_count(kind))
                 .iter()
@@ -83,7 +83,7 @@ impl Offers {
         self.made.drain(..unused_count);
         let changed_bytes = core.subscriptions.changed_bytes();
         let is_due = changed_bytes >= self.shared_at_bytes + changed_bytes_min;
-        if is_due && core.id == CoreId::FIRST && core.facts.cores_count > 1 {
+        if is_due && core.id == CoreId::FIRST && core.view.facts.cores_count > 1 {
             self.shared_at_bytes = changed_bytes;
             let offer = Immutable::new(core.subscriptions.clone());
             mesh.announce(|| Message::Subscriptions(offer.clone()));

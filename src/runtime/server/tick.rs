@@ -27,7 +27,7 @@ impl CoreServer {
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
         self.core.ledger.offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
         self.core.ledger.offer_module_kinds(self.core.keyspace.module_kinds());
-        if self.core.config.has_cluster_databases() {
+        if self.core.view.config.has_cluster_databases() {
             self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
         }
         features::begin_tick(self);
@@ -53,8 +53,8 @@ impl CoreServer {
         }
         resting::tick(self);
         self.mesh.release_spares();
-        self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
-        self.mesh.limit_queues(transit_bytes_max(&self.core.config, self.core.active_cores));
+        self.core.journal.trim(self.core.view.config.hz.clamp(1, 500) as usize);
+        self.mesh.limit_queues(transit_bytes_max(&self.core.view.config, self.core.view.active_cores));
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
         self.with_held_output(|held| held.close_stalled_clients());
@@ -79,7 +79,7 @@ impl CoreServer {
 
 /// Applies `oom-score-adj` at the start, and after each change of the node's role.
 fn follow_role_with_oom_score(core: &Core) {
-    let is_replica = core.replication.role.is_replica();
+    let is_replica = core.view.replication.role.is_replica();
     if let Some(Err(error)) = core.node.as_ref().map(|node| node.host.adjust_oom_score(&node.config, is_replica)) {
         tracing::warn!("Unable to write oom_score_adj: {error}");
     }

@@ -107,7 +107,7 @@ impl Work {
         let is_among = |slot: Option<Slot>| slot.is_some_and(|slot| slots.contains(slot));
         match self {
             // The gate has let later requests follow it, which would not wait for its loan.
-            _ if self.caller().needs_all_keys && !core.are_slots_spread() => !slots.is_empty(),
+            _ if self.caller().needs_all_keys && !core.view.are_slots_spread() => !slots.is_empty(),
             // Only core 0 is sure to keep slots, and to borrow for its work.
             _ if self.caller().needs_all_keys && core.id != CoreId::FIRST => true,
             Work::Call { call, .. } if call.caller.needs_all_keys => false,
@@ -238,7 +238,8 @@ impl Work {
         let reads = |spec: &CommandSpec| spec.flags.has(Flags::READONLY) || spec.runs_script();
         // With an in-sync set, a read must not show old values of slots that their target already serves.
         let may_be_stale = core.commits.is_on && self.commands().any(|(spec, _)| reads(spec));
-        core.stalls.pauses_late(writes, core.clock.unix()) || (writes || may_be_stale) && core.migration.held.is_some()
+        core.stalls.pauses_late(writes, core.clock.unix())
+            || (writes || may_be_stale) && core.view.migration.held.is_some()
     }
 
     /// Whether MIGRATE or RESTORE has locked keys that the work needs.
@@ -277,14 +278,14 @@ impl Work {
             Work::Exec { exec, .. } => (transactions::slots_of(core, &exec.queue)?, exec.watch_cores),
             Work::Share { .. } => return None,
         };
-        slots.iter().for_each(|slot| owners.insert(core.owners.owner(*slot)));
+        slots.iter().for_each(|slot| owners.insert(core.view.owners.owner(*slot)));
         if self.caller().needs_all_keys {
             self.commands().for_each(|(spec, args)| owners.extend(loans::linked_owners(core, spec, &args)));
         }
         if self.may_write() && loans::has_ties(core) {
             owners.extend(blocking::partners(core, &slots));
         }
-        Some(owners.common(core.slot_cores()))
+        Some(owners.common(core.view.slot_cores()))
     }
 
     /// Whether the work may begin a compaction rule between two slots (`cores::linked_slots`).
@@ -293,7 +294,7 @@ impl Work {
             true => loans::may_link(core, spec, &args),
             false => loans::restores_series(core, spec, &args),
         };
-        core.are_slots_spread() && !matches!(self, Work::Share { .. }) && self.commands().any(may_link)
+        core.view.are_slots_spread() && !matches!(self, Work::Share { .. }) && self.commands().any(may_link)
     }
 
     /// Whether this is a command on a time series that has got a rule to another slot while the command has waited.
@@ -313,7 +314,7 @@ impl Work {
                 loans::has_ties(core) && self.is_for_keys() && self.may_write() && !self.caller().must_not_wait;
             return (may_serve && !self.owners(core).is_none_or(are_here)).then_some(Lack::Loan);
         }
-        if !core.are_slots_spread() {
+        if !core.view.are_slots_spread() {
             return None;
         }
         if let Work::Call { call, .. } = self
@@ -321,9 +322,9 @@ impl Work {
         {
             // A request with wrong keys fails by itself.
             let slots: Vec<Slot> = keys::named(call.command.spec(), &call.args.as_args()).map(key_slot).collect();
-            return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
+            return slots.iter().any(|slot| core.view.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
         }
-        (!are_here(self.owners(core).unwrap_or(core.slot_cores()))).then_some(Lack::Loan)
+        (!are_here(self.owners(core).unwrap_or(core.view.slot_cores()))).then_some(Lack::Loan)
     }
 
     /// Applies the gate's rules again. Returns whether the slot is moving between nodes.
@@ -340,8 +341,8 @@ impl Work {
 /// those that a snapshot has to save first.
 #[inline]
 fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
-    call.caller.needs_all_keys && core.are_slots_spread()
-        || core.are_slots_spread() && loans::restores_series(core, call.command.spec(), &call.args)
+    call.caller.needs_all_keys && core.view.are_slots_spread()
+        || core.view.are_slots_spread() && loans::restores_series(core, call.command.spec(), &call.args)
         || loans::has_ties(core) && call.command.spec().may_write()
         || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
@@ -401,7 +402,7 @@ impl CoreServer {
         }
         let verdict = work.judge(&self.core);
         if matches!(verdict, Err(CommandError::Loading))
-            && self.core.disk.is_load_awaited(self.core.clock.monotonic_us())
+            && self.core.view.disk.is_load_awaited(self.core.clock.monotonic_us())
             && work.is_for_keys()
             && !caller.must_not_wait
         {

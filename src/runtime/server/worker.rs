@@ -397,7 +397,8 @@ impl<B: Backend> Worker<B> {
                 return true;
             }
             self.handle(completion);
-            takes_input &= !self.server.turn_progress().ends_input(for_others, self.server.core.owners.cores_count());
+            takes_input &=
+                !self.server.turn_progress().ends_input(for_others, self.server.core.view.owners.cores_count());
             false
         });
         completions.append(&mut self.deferred);
@@ -465,7 +466,7 @@ impl<B: Backend> Worker<B> {
 
     fn start_tick_timer(&mut self) {
         self.timers.is_ticking = true;
-        let hz = self.server.core.config.hz.clamp(1, 500);
+        let hz = self.server.core.view.config.hz.clamp(1, 500);
         self.backend.start_timer(Timer::Tick, Duration::from_millis(1000 / u64::from(hz)));
     }
 
@@ -509,7 +510,7 @@ impl<B: Backend> Worker<B> {
             return self.server.admit_clients(clients);
         };
         let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);
-        let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
+        let batch = acceptor.accept(&mut || server.census.next_id(), server.core.view.config.tcp_keepalive);
         server.admit_clients(batch.accepted);
         self.accept_is_stuck = batch.is_stuck;
         if !batch.is_stuck {

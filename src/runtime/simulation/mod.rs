@@ -157,7 +157,7 @@ impl Node {
     fn await_cluster(&mut self) -> Result<(), String> {
         for _ in 0..START_MAX_S {
             self.settle();
-            let cluster = &self.cores[0].worker.server.core.cluster;
+            let cluster = &self.cores[0].worker.server.core.view.cluster;
             if !cluster.enabled || cluster.ok {
                 return Ok(());
             }
@@ -178,7 +178,7 @@ impl Node {
         let core = if is_calm { core } else { core.min(count - 1) };
         let client = self.new_client(false);
         let SimulatedCore { worker, balance, .. } = &mut self.cores[0];
-        let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
+        let accepted = MemoryListener { port: worker.server.core.view.config.port }.accepted(client, None);
         worker.server.census.place(CoreId::new(core));
         counted_in(balance, || {
             if core >= count {

@@ -35,7 +35,7 @@ pub struct CommonFigures {
 
 impl CommonFigures {
     pub fn of(core: &Core) -> CommonFigures {
-        let credentials = core.tls.as_ref().filter(|_| tls::is_wanted(&core.config));
+        let credentials = core.view.tls.as_ref().filter(|_| tls::is_wanted(&core.view.config));
         let certificates = [("server", Which::Server), ("client", Which::Client), ("ca", Which::Ca)]
             .into_iter()
             .filter_map(|(name, which)| Some((name, credentials?.facts(which)?)));
@@ -52,7 +52,7 @@ impl CommonFigures {
             work_budget_bytes: core.memory.work.shown_bytes(),
             room_bytes: memory_limit::room_bytes(core),
             layout: core.layout(),
-            active_cores_reason: core.active_cores_reason,
+            active_cores_reason: core.view.active_cores_reason,
             certificates: certificates.collect(),
             slots_by_core: Vec::new(),
         }
@@ -60,6 +60,6 @@ impl CommonFigures {
 
     /// Fills `slots_by_core`. This visits every slot.
     pub fn count_slots(&mut self, core: &Core) {
-        self.slots_by_core = core.cluster.count_own_slots(&core.owners, core.facts.cores_count);
+        self.slots_by_core = core.view.cluster.count_own_slots(&core.view.owners, core.view.facts.cores_count);
     }
 }

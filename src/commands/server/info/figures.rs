@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
 use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
-use crate::engine::core::{Core, NodeFacts};
+use crate::engine::core::Core;
 use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::memory_limit::{self, HeldMemory};
 use crate::engine::readiness::{self, ProbeFailure};
@@ -25,6 +25,7 @@ use crate::engine::stalls;
 use crate::engine::stats::{CommandStats, CoreStats};
 use crate::engine::table::table;
 use crate::engine::verdict;
+use crate::engine::view::NodeFacts;
 use crate::keyspace::packing::PackStats;
 use crate::keyspace::retained_bytes;
 use crate::keyspace::{Keyspace, KeyspaceStats};
@@ -216,7 +217,7 @@ impl Share {
         }
         let clients = if wanted.clients { ClientFigures::of(cx.core) } else { ClientFigures::default() };
         let mut share = Share::with_clients(cx.core, wanted, clients);
-        if cx.caller.needs_all_keys && cx.core.facts.cores_count > 1 {
+        if cx.caller.needs_all_keys && cx.core.view.facts.cores_count > 1 {
             // A script gets no other share.
             share.memory.allocated_bytes = cx.core.ledger.settle(cx.core.allocated_bytes());
             // The ledger does not tell the data of other cores from what they had at their start.
@@ -389,12 +390,12 @@ impl<'a> Figures<'a> {
         let working: Vec<Share> = parts.into_iter().map(Part::take).collect();
         let resting = of_resting.map_or_else(Vec::new, |_| resting_shares(core, working.len()));
         let shares = working.iter().chain(resting.iter().map(|share| &**share));
-        let mut figures = Figures::of(&core.config, &core.facts, core.clock, CommonFigures::of(core), shares);
+        let mut figures = Figures::of(&core.view.config, &core.view.facts, core.clock, CommonFigures::of(core), shares);
         if of_resting.is_some_and(|wanted| wanted.commands || wanted.latencies) {
             add_resting_calls(core, working.len(), &mut figures.stats);
         }
         // The peak must not fall below what is shown now. Cores free each other's memory, so only the whole sum is right.
-        if figures.cores.len() == core.facts.cores_count {
+        if figures.cores.len() == core.view.facts.cores_count {
             core.ledger.raise_peak(figures.allocated_bytes);
         }
         figures

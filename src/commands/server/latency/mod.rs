@@ -149,7 +149,7 @@ fn graph(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResu
 /// LATENCY DOCTOR.
 fn doctor(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let events = merged(parts);
-    let text = doctor::report(&events, &cx.core.config, cx.core.clock.unix().seconds());
+    let text = doctor::report(&events, &cx.core.view.config, cx.core.clock.unix().seconds());
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

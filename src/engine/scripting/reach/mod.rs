@@ -90,14 +90,14 @@ impl Core {
     /// Whether this is a script that gets all keys, whichever it declares. An unknown one gets none: it only fails.
     #[inline]
     pub fn is_roaming_script(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
-        spec.runs_script() && self.facts.cores_count > 1 && self.does_script_roam(spec, args) == Some(true)
+        spec.runs_script() && self.view.facts.cores_count > 1 && self.does_script_roam(spec, args) == Some(true)
     }
 
     /// Whether the script of a request needs all keys. `None` if this core does not know the script.
     pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
         let profile = self.scripting.profile_of(spec, args)?;
         let is_attempted = || !profile.habit.needs_all_keys && !is_function(spec) && declared_slot(args).is_some();
-        Some(profile.leaves_declared_slots(args, self.cluster.enabled) && !is_attempted())
+        Some(profile.leaves_declared_slots(args, self.view.cluster.enabled) && !is_attempted())
     }
 }
 
@@ -105,7 +105,7 @@ impl Core {
 /// may arrive before the request runs.
 #[inline]
 pub fn may_be_undone(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let is_unproven = |profile: Profile| profile.leaves_declared_slots(args, core.cluster.enabled);
+    let is_unproven = |profile: Profile| profile.leaves_declared_slots(args, core.view.cluster.enabled);
     spec.runs_script() && !is_function(spec) && core.scripting.profile_of(spec, args).is_none_or(is_unproven)
 }
 

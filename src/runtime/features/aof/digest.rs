@@ -32,7 +32,8 @@ pub fn of(folder: &Folder) -> io::Result<u64> {
 pub fn at_end(core: &Core, folder: &Folder) -> Option<u64> {
     let last_batch = core.stamps.board.last_for_file();
     let has_written_it = |index| core.stamps.board.last_safe(CoreId::new(index)) >= last_batch;
-    let is_written = last_batch == Stamp::UNRECORDED || (0..core.facts.cores_count).any(has_written_it);
-    let are_complete = is_written && core.records_in_files() && !core.awaits_base() && core.disk.refusal.is_none();
+    let is_written = last_batch == Stamp::UNRECORDED || (0..core.view.facts.cores_count).any(has_written_it);
+    let are_complete =
+        is_written && core.view.records_in_files() && !core.awaits_base() && core.view.disk.refusal.is_none();
     are_complete.then(|| of(folder).ok())?
 }

@@ -59,7 +59,7 @@ impl Feature for ManagerDriver {
 
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first() else { return };
-        if host.core().disk.loading {
+        if host.core().view.disk.loading {
             // A flush waits for its files, and the reload waits for the flush.
             if Condition::PreparingReload.holds(host) && are_pending(host) {
                 advance(host);
@@ -88,7 +88,7 @@ impl Feature for ManagerDriver {
         state_mut(host).marking.take_if(|task| task.poll().is_some());
         let done = state(host).job.as_ref().and_then(Task::poll);
         let has_ended = done.map(|done| end_job(host, done)).is_some();
-        let needs_attention = files(host).needs_attention(host.core().records_in_files());
+        let needs_attention = files(host).needs_attention(host.core().view.records_in_files());
         has_ended | (needs_attention && step(host, Files::attend))
     }
 
@@ -100,7 +100,7 @@ impl Feature for ManagerDriver {
     /// Notes the clean stop, once all cores have their writes on the disk. Keeps the lock on the folder until the process has
     /// ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
-        let is_needed = host.core().config.has_bus() && files(host).are_on() && !are_pending(host);
+        let is_needed = host.core().view.config.has_bus() && files(host).are_on() && !are_pending(host);
         let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
         let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
         if let Some(folder) = state_mut(host).folder.take().map(ManuallyDrop::new).filter(|_| is_needed) {
@@ -154,7 +154,7 @@ pub fn report(host: &mut impl Host, report: FileReport) {
 /// Ends the files if changes must not be recorded any more. A turn ends, so no core has begun with what comes next.
 #[inline]
 pub fn end_unwanted(host: &mut impl Host) {
-    if files(host).is_recording() && !host.core().records_in_files() {
+    if files(host).is_recording() && !host.core().view.records_in_files() {
         host.on_first(|host| step(host, Files::end_unwanted));
     }
 }
@@ -255,9 +255,9 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Files, &mut Contex
     let facts = Facts {
         now_ms: host.now_ms(),
         now_s: core.clock.unix().seconds(),
-        writers_count: core.writers_count(),
-        is_loading: core.disk.loading,
-        are_files_replaced: core.disk.replaces_files,
+        writers_count: core.view.writers_count(),
+        is_loading: core.view.disk.loading,
+        are_files_replaced: core.view.disk.replaces_files,
         is_cut_beginning: snapshots::is_cut_beginning(host),
         is_writing_base: snapshots::current(host) == Some(SaveFor::Rewrite),
         may_save: snapshots::is_idle(host)
@@ -290,7 +290,10 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::MarkIncomplete => mark_incomplete(host),
         Action::Delete(path) => state_mut(host).needless.push(path),
         Action::BeginSnapshot => {
-            tracing::info!("Background append only file rewriting started by pid {}", host.core().facts.process_id);
+            tracing::info!(
+                "Background append only file rewriting started by pid {}",
+                host.core().view.facts.process_id
+            );
             snapshots::ask(host, SaveFor::Rewrite, None);
         }
         Action::GiveUpSnapshot => snapshots::cancel(host, Outcome::GivenUp),
@@ -305,7 +308,7 @@ fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
         let opened = (facts_of(folder), place_of_rewrite(folder, number));
         return step(host, |files, cx| files.folder_opened(cx, Ok(opened)));
     }
-    let config = host.core().config.clone();
+    let config = host.core().view.config.clone();
     let open = move || {
         let folder = Folder::open(&config);
         // The folder may be new, and nothing is appended to its files yet.
@@ -324,17 +327,17 @@ fn place_of_rewrite(folder: &Folder, number: u64) -> RewritePlace {
 fn adopt(host: &mut impl Host, folder: Folder) -> FolderFacts {
     let (core, own) = host.split::<ManagerDriver>();
     own.path = folder.path().to_owned();
-    own.may_be_marked = core.config.has_bus();
+    own.may_be_marked = core.view.config.has_bus();
     facts_of(own.folder.insert(folder))
 }
 
 fn mark_incomplete(host: &mut impl FirstHost) {
-    if !host.core().config.has_bus() {
+    if !host.core().view.config.has_bus() {
         return;
     }
     // After `CONFIG SET appendonly no`, the next turn answers writes that the files lack. That command has waited for the marker,
     // which is missing only if the files have become complete just then, or `dir` has changed.
-    let (config, own) = (&host.core().config, state(host));
+    let (config, own) = (&host.core().view.config, state(host));
     let is_marked = || own.marking.is_none() && own.path.join(marker::name_of(&config.appendfilename)).exists();
     let must_wait = !(config.appendonly || is_marked());
     state_mut(host).may_be_marked = true;
@@ -350,9 +353,9 @@ fn clear_marker_if_complete(host: &mut impl FirstHost) {
     // A `CONFIG SET appendonly no` may have set the marker, and then have been refused.
     if host.node().disk_waits.has_used_data && !host.has_pending(Pending::DiskWaits) {
         host.node_mut().disk_waits.has_used_data = false;
-        state_mut(host).may_be_marked |= host.core().config.has_bus();
+        state_mut(host).may_be_marked |= host.core().view.config.has_bus();
     }
-    let is_recording = || host.core().config.appendonly && !host.core().disk.loading && files(host).are_on();
+    let is_recording = || host.core().view.config.appendonly && !host.core().view.disk.loading && files(host).are_on();
     if state(host).may_be_marked && is_recording() && bus::has_data_of_shard(host) {
         state_mut(host).may_be_marked = false;
         change_marker(host, Marker::clear);
@@ -361,7 +364,7 @@ fn clear_marker_if_complete(host: &mut impl FirstHost) {
 
 fn change_marker(host: &mut impl FirstHost, change: fn(&mut Marker)) {
     let path = state(host).path.clone();
-    let file_name = host.core().config.appendfilename.clone();
+    let file_name = host.core().view.config.appendfilename.clone();
     state_mut(host).marking = Some(disk::run(host, Queue::Data, move || change(&mut Marker::read(path, &file_name))));
 }
 

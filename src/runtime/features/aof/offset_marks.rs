@@ -98,7 +98,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     mark_lower_end(host);
     mark_upper_end(host);
     let offset = stream_offset(host);
-    let role = host.core().cluster.sync;
+    let role = host.core().view.cluster.sync;
     let marks = writer::offset_marks(host);
     marks.tick_offset = offset;
     marks.exact_marks_left = if role == SyncRole::Primary { EXACT_MARKS_PER_TICK } else { 0 };
@@ -113,7 +113,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
 /// Writes the upper end, if the last one no longer holds.
 fn mark_upper_end(host: &mut impl FirstHost) {
     let present = present_mark(host);
-    let is_exact = host.core().cluster.sync == SyncRole::Primary;
+    let is_exact = host.core().view.cluster.sync == SyncRole::Primary;
     let batch = host.core().stamps.board.last_for_file();
     let replication = &host.node().replication;
     let stream_end = replication.place_of_all();
@@ -185,7 +185,7 @@ pub(super) fn on_files_synced(host: &mut impl FirstHost) {
 /// Whether all writes up to the replication offset are in core 0's journal.
 fn records_alone(host: &impl FirstHost) -> bool {
     let ordering = &host.core().journal.ordering;
-    ordering.route() == Route::Direct && !ordering.is_merging() && !host.core().are_slots_spread()
+    ordering.route() == Route::Direct && !ordering.is_merging() && !host.core().view.are_slots_spread()
 }
 
 /// The offset of the data that the cores have recorded. `None` if no mark may be written now.
@@ -200,8 +200,8 @@ fn present_mark(host: &impl FirstHost) -> Option<OffsetMark> {
         // The mark of an earlier history must stay the last one while this primary looks for newer data.
         None => (state.data.last_history == Some(HistoryMark::of(&id))).then(|| (id, replication.highest_offset())),
     }?;
-    let has_files = core.records_in_files() && core.has_whole_data() && !core.awaits_base();
+    let has_files = core.view.records_in_files() && core.has_whole_data() && !core.awaits_base();
     // A later mark would make the offset file void.
-    let may_write = core.disk.refusal.is_none() && !Condition::ShuttingDown.holds(host);
+    let may_write = core.view.disk.refusal.is_none() && !Condition::ShuttingDown.holds(host);
     (has_files && may_write).then_some(OffsetMark { id, offset })
 }

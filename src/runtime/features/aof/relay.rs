@@ -34,8 +34,9 @@ impl Feature for RelayDriver {
 /// Limits what a relaying core records in its next turn. The limits of the mesh and the merge see records only between turns.
 #[inline]
 fn renew_budget(core: &mut Core) {
-    if core.relays_records() {
-        let max_bytes = core.journal.recorded_bytes() + transit_bytes_max(&core.config, core.active_cores) as u64;
+    if core.view.relays_records() {
+        let max_bytes =
+            core.journal.recorded_bytes() + transit_bytes_max(&core.view.config, core.view.active_cores) as u64;
         core.stalls.set_disk_budget(core.journal.has_file().then_some(max_bytes));
         stalls::update(core);
     }
@@ -45,11 +46,11 @@ fn renew_budget(core: &mut Core) {
 #[inline]
 pub fn follow_setting(host: &mut impl Host) {
     let core = host.core_mut();
-    if core.relays_records()
-        && core.config.appendonly != core.journal.has_file()
+    if core.view.relays_records()
+        && core.view.config.appendonly != core.journal.has_file()
         && !core.journal.has_open_unit()
-        && (core.config.appendonly || !core.stamps.board.is_first_recording())
+        && (core.view.config.appendonly || !core.stamps.board.is_first_recording())
     {
-        core.set_journal(JournalReader::File, core.config.appendonly);
+        core.set_journal(JournalReader::File, core.view.config.appendonly);
     }
 }

@@ -99,7 +99,7 @@ impl Feature for WriterDriver {
         detect_hang(host);
         let (core, WriterDriver { tail, .. }) = host.split();
         tail.tick(core.clock.monotonic_us());
-        if !core.config.aof_tail {
+        if !core.view.config.aof_tail {
             tail.remove_if_written();
         }
         host.first().iter_mut().for_each(offset_marks::tick);
@@ -114,7 +114,7 @@ impl Feature for WriterDriver {
 
     fn needs_ticks(host: &impl Host) -> bool {
         let WriterDriver { recorder, receipts, tail, .. } = state(host);
-        let owes_fsync = !recorder.is_all_durable() && host.core().config.appendfsync != AppendFsync::No;
+        let owes_fsync = !recorder.is_all_durable() && host.core().view.config.appendfsync != AppendFsync::No;
         let waits = recorder.blocked_since_ms().or(receipts.waiting_since_ms()).is_some();
         recorder.is_recording() && (owes_fsync || waits || recorder.failure().is_some() || tail.needs_ticks())
     }
@@ -243,7 +243,7 @@ pub fn tell(host: &mut impl Host, core: CoreId, message: RecorderMessage) {
 
 /// Switches to another file, or begins to record, if the cut says so.
 pub fn on_cut(host: &mut impl Host, cut: Cut) {
-    if host.core().relays_records() {
+    if host.core().view.relays_records() {
         return;
     }
     if cut.plan.switches_files {
@@ -310,7 +310,7 @@ pub fn on_slots_left(host: &mut impl Host, relocation: u64) {
 #[inline]
 fn is_active(host: &impl Host) -> bool {
     let own = state(host);
-    host.core().journal.is_for(JournalReader::File) && !host.core().relays_records()
+    host.core().journal.is_for(JournalReader::File) && !host.core().view.relays_records()
         || host.core().append_figures.is_open
         || own.recorder.has_orders()
         || !own.faults.is_empty()
@@ -319,7 +319,7 @@ fn is_active(host: &impl Host) -> bool {
 
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
 pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
-    if !host.core().relays_records() {
+    if !host.core().view.relays_records() {
         state_mut(host).faults.push(fault);
     }
 }
@@ -339,13 +339,14 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
 
 /// Gives the recorder what the journal has recorded in this turn.
 fn record_turn(host: &mut impl Host) {
-    let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
+    let spares_disk = host.core().view.config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
     let (core, WriterDriver { recorder, taken_bytes, .. }) = host.split();
-    let budget = Budget::new(core.config.maxmemory.bytes, core.writers_count().min(core.owners.cores_count()));
+    let budget =
+        Budget::new(core.view.config.maxmemory.bytes, core.view.writers_count().min(core.view.owners.cores_count()));
     let node = Conditions { spares_disk, budget };
     *taken_bytes = core.journal.recorded_bytes();
-    recorder.is_member = core.cluster.sync != SyncRole::Off;
-    recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
+    recorder.is_member = core.view.cluster.sync != SyncRole::Off;
+    recorder.turn_ends(&mut core.journal, &core.clock, &core.view.config, node);
     take_batches(host);
 }
 
@@ -365,7 +366,7 @@ fn enter_receipts(host: &mut impl Host) {
     core.follow_safe_batches();
     let waited_ms = receipts.waiting_since_ms().map(|since_ms| now_ms.saturating_sub(since_ms));
     // On a replica, no reads wait but the acknowledgements. They must not pass a switch of files at once.
-    let is_delayed = recorder.is_delayed() && !core.replication.role.is_replica();
+    let is_delayed = recorder.is_delayed() && !core.view.replication.role.is_replica();
     let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || is_delayed);
     core.stamps.to_wake.extend(core.stamps.board.enter_slow(is_slow));
     core.append_figures = recorder.figures();
@@ -375,7 +376,7 @@ fn enter_receipts(host: &mut impl Host) {
         receipts.enter_synced(&*core.stamps.board, position);
     }
     if core.id == CoreId::FIRST {
-        let has_base = core.records_in_files() && !core.disk.loading && !core.awaits_base();
+        let has_base = core.view.records_in_files() && !core.view.disk.loading && !core.awaits_base();
         core.stamps.board.enter_has_files(has_base && recorder.is_recording());
     }
 }
@@ -386,7 +387,7 @@ fn enter_pressure(host: &mut impl Host) {
     let free_bytes = recorder.is_recording().then(|| recorder.free_bytes());
     core.stalls.set_disk_budget(free_bytes.map(|free_bytes| *taken_bytes + free_bytes));
     if core.stamps.board.enter_behind(free_bytes.is_some_and(|bytes| bytes == 0 || core.append_figures.is_stalled)) {
-        core.stamps.to_wake.extend(CoreSet::first(core.active_cores));
+        core.stamps.to_wake.extend(CoreSet::first(core.view.active_cores));
     }
     stalls::follow_board(core);
 }
@@ -397,7 +398,7 @@ fn detect_hang(host: &mut impl Host) {
     let (core, WriterDriver { recorder, receipts, hang, .. }) = host.split();
     let waits = recorder.blocked_since_ms().into_iter().chain(receipts.waiting_since_ms());
     let since_ms = waits.min().filter(|_| recorder.is_recording());
-    let Some(is_hung) = hang.on_tick(now_ms, since_ms, core.config.cluster_node_timeout) else { return };
+    let Some(is_hung) = hang.on_tick(now_ms, since_ms, core.view.config.cluster_node_timeout) else { return };
     match is_hung {
         true => tracing::warn!("The disk of the AOF file makes no progress. Writes are refused until it does."),
         false => tracing::warn!("The AOF file does not wait for its disk any more."),
@@ -417,7 +418,7 @@ pub fn awaits_disk(host: &impl Host) -> bool {
 
 /// Whether replies wait for an fsync of this core's file.
 pub fn awaits_fsync(host: &impl Host) -> bool {
-    host.core().config.appendfsync == AppendFsync::Always && awaits_disk(host)
+    host.core().view.config.appendfsync == AppendFsync::Always && awaits_disk(host)
 }
 
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
@@ -462,13 +463,13 @@ fn is_file_awaited(host: &impl Host) -> bool {
 /// Returns true if the tail has all that is not written.
 fn copy_to_tail(host: &mut impl Host) -> bool {
     let (core, WriterDriver { recorder, tail, .. }) = host.split();
-    core.config.aof_tail && recorder.copy_unwritten(|unwritten| tail.copy(unwritten, core.clock.monotonic_us()))
+    core.view.config.aof_tail && recorder.copy_unwritten(|unwritten| tail.copy(unwritten, core.clock.monotonic_us()))
 }
 
 /// The last batch that output may wait for. Core 0 of a read-only replica knows that, because it sends the acknowledgements.
 fn last_awaited_batch(core: &Core) -> u64 {
     let has_no_waiting_clients =
-        core.replication.role.is_replica() && core.config.replica_read_only && !core.reads_await_disk();
+        core.view.replication.role.is_replica() && core.view.config.replica_read_only && !core.view.reads_await_disk();
     if has_no_waiting_clients && core.id == CoreId::FIRST { core.stamps.files.acknowledged } else { u64::MAX }
 }
 
@@ -490,7 +491,7 @@ fn on_ended(host: &mut impl Host, ended: Ended) {
     let (core, WriterDriver { recorder, tail, sync_begun_ns, batching, .. }) = host.split();
     if let Ended::Sync(0) = ended {
         core.stats.fsyncs.record(core.nanos.now_ns().saturating_sub(*sync_begun_ns));
-        if core.config.appendfsync == AppendFsync::Always {
+        if core.view.config.appendfsync == AppendFsync::Always {
             batching.on_group_synced(core.clock.monotonic_us(), core.stamps.files.waits_count);
         }
     }
@@ -558,7 +559,7 @@ pub fn await_safe(host: &mut impl Host, waiter: Waiter) {
 fn tell_when_safe(host: &mut impl Host, asker: Asker) {
     if host.core().id == CoreId::FIRST && host.core().awaits_base() {
         tell_when_durable(host, asker, true);
-    } else if host.core().relays_records() && host.core().journal.has_file() {
+    } else if host.core().view.relays_records() && host.core().journal.has_file() {
         emit(host, Event::JournalBoundary);
         WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitSafe(asker));
     } else {
@@ -572,7 +573,7 @@ fn tell_when_safe(host: &mut impl Host, asker: Asker) {
 }
 
 fn new_asker(host: &mut impl Host, waiter: Waiter) -> Asker {
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     Asker { core: host.core().id, ticket: state_mut(host).waits.begin(waiter, cores_count) }
 }
 
@@ -592,7 +593,7 @@ fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
         // Core 0 has a file whenever there are any.
         return tell_durable(host, asker, !is_first);
     }
-    if host.core().relays_records() {
+    if host.core().view.relays_records() {
         // Core 0 gets this core's records, and then answers in its place.
         emit(host, Event::JournalBoundary);
         return WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitDurable { asker, is_urgent });

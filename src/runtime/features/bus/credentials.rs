@@ -12,12 +12,12 @@ pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
     let Some(cluster) = core.node().cluster.as_deref() else { return };
     let version = Some(core.accounts.changes_count());
     let config = &core.node().config;
-    if *users_version == version && cluster.credentials().are_of(config, core.tls.as_ref()) {
+    if *users_version == version && cluster.credentials().are_of(config, core.view.tls.as_ref()) {
         return;
     }
     *users_version = version;
     let users = if config.is_in_group() { replica_users(core) } else { ReplicaUsers::new() };
-    let credentials = BusCredentials::new(config, users, core.tls.as_ref());
+    let credentials = BusCredentials::new(config, users, core.view.tls.as_ref());
     if let Some(cluster) = &mut core.node_mut().cluster {
         cluster.set_credentials(credentials);
     }
@@ -27,7 +27,7 @@ pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
 fn replica_users(core: &Core) -> ReplicaUsers {
     let Some(psync) = table().find_by_own_name(b"psync") else { return ReplicaUsers::new() };
     let args = ArgsBuf::from_iter([&b"psync"[..], b"?", b"-1"]);
-    let request = Request::new(psync, args.as_args(), 0, &core.config);
+    let request = Request::new(psync, args.as_args(), 0, &core.view.config);
     let replicas = core.accounts.all().filter(|account| account.user.is_on && account.rights.check(&request).is_ok());
     replicas.map(|account| (account.name.clone(), account.user.passwords.clone())).collect()
 }

@@ -23,6 +23,6 @@ pub fn at_end(host: &impl FirstHost, loaded: Option<HistoryFacts>, digest: Optio
         None if loaded.is_some() || has_appended || host.node().persistence.saving.has_begun_any() => {
             FilesVersion::Unknown
         }
-        None => at_start(None, &host.core().config),
+        None => at_start(None, &host.core().view.config),
     }
 }

@@ -292,13 +292,13 @@ fn take_step(host: &mut impl FirstHost, step: Step) {
 #[inline]
 fn look_for_standstill(host: &mut impl Host) {
     let core = host.core();
-    if !core.cluster.has_bus() || state(host).ticked_ms == 0 {
+    if !core.view.cluster.has_bus() || state(host).ticked_ms == 0 {
         return;
     }
-    let between_ms = 1000 / u64::from(core.config.hz.clamp(1, 500));
+    let between_ms = 1000 / u64::from(core.view.config.hz.clamp(1, 500));
     let now_ms = core.clock.monotonic_us() / 1000;
     let late_ms = now_ms.saturating_sub(state(host).ticked_ms);
-    if late_ms > standstill_ms(core.config.cluster_node_timeout).max(between_ms * 2) {
+    if late_ms > standstill_ms(core.view.config.cluster_node_timeout).max(between_ms * 2) {
         stood_still(host);
     }
     listen_to_first(host);
@@ -325,12 +325,14 @@ fn stood_still(host: &mut impl Host) {
     let late_ms = now_ms.saturating_sub(std::mem::replace(&mut state_mut(host).ticked_ms, now_ms));
     if host.core().id == CoreId::FIRST {
         step(host, ClusterEvent::Woken);
-    } else if host.is_heartbeat_fresh() || late_ms <= harmless_standstill_ms(host.core().config.cluster_node_timeout) {
+    } else if host.is_heartbeat_fresh()
+        || late_ms <= harmless_standstill_ms(host.core().view.config.cluster_node_timeout)
+    {
         // Only this core was busy, or not for long: what core 0 has said meanwhile holds.
         host.receive_messages();
-    } else if !host.core().cluster.is_alone() || host.core().cluster.group == GroupRole::Serving {
+    } else if !host.core().view.cluster.is_alone() || host.core().view.cluster.group == GroupRole::Serving {
         // Core 0 has judged by now, or will when it wakes, and says what holds.
-        host.core_mut().cluster.ok = false;
+        host.core_mut().view.distrust_cluster();
         BusDriver::send(host, CoreId::FIRST, BusMessage::StoodStill);
     }
 }
@@ -393,15 +395,15 @@ pub fn has_data_of_shard(host: &impl FirstHost) -> bool {
 }
 
 fn open_if_loaded(host: &mut impl FirstHost) -> bool {
-    if host.core().disk.loading || Condition::Loading.holds(host) {
+    if host.core().view.disk.loading || Condition::Loading.holds(host) {
         return false;
     }
     let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
     on_bus.is_open = true;
     on_bus.sockets().accept_from_now_on();
     let loaded = on_bus.loaded;
-    let files = progress::files_at_start(loaded, &host.core().config);
-    let version = file_versions::at_start(loaded, &host.core().config);
+    let files = progress::files_at_start(loaded, &host.core().view.config);
+    let version = file_versions::at_start(loaded, &host.core().view.config);
     let changes_count = host.core().ledger.changes();
     step_with(host, |machine, now| {
         machine.note(Fact::ChangesCount(changes_count));
@@ -484,7 +486,7 @@ fn list_members(host: &mut impl FirstHost) {
 
 /// cluster-link-sendbuf-limit.
 fn close_overrun_links(host: &mut impl Host) {
-    let limit_bytes = host.core().config.cluster_link_sendbuf_limit;
+    let limit_bytes = host.core().view.config.cluster_link_sendbuf_limit;
     let Some(on_bus) = &state(host).on_bus else { return };
     if limit_bytes == 0 {
         return;
@@ -512,7 +514,7 @@ fn close_overrun_links(host: &mut impl Host) {
 /// Other nodes want to be let in.
 fn accept(host: &mut impl FirstHost) {
     let Some(on_bus) = &state(host).on_bus else { return };
-    let accepted = on_bus.sockets().accept(&host.core().config);
+    let accepted = on_bus.sockets().accept(&host.core().view.config);
     for stream in accepted {
         // One that has no addresses any more is gone.
         let Ok(ends) = Bus::ends(&stream) else { continue };
@@ -622,7 +624,7 @@ fn flush(host: &mut impl FirstHost) {
 /// Carries out what the state machine has decided.
 pub fn act(host: &mut impl Host, actions: Vec<Action>) {
     let Some(host) = &mut host.require_first() else { return };
-    if host.core().cluster.sync != SyncRole::Off {
+    if host.core().view.cluster.sync != SyncRole::Off {
         // Before any packet tells that this node has lost its lease.
         let lease =
             host.node().cluster.as_deref().map(|cluster| cluster.machine().in_sync().lease_until_ms(host.now_ms()));

@@ -12,8 +12,9 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
     let now = core.clock.monotonic();
     // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
     // of a pause are there: a promotion swaps them in. A large buffer of the stream counts as part of the load.
-    let lacks_data = core.disk.replaces_files && !core.disk.is_swap_held || core.node().replication.has_large_buffer();
-    let is_disk_failing = core.disk.refusal.is_some();
+    let lacks_data =
+        core.view.disk.replaces_files && !core.view.disk.is_swap_held || core.node().replication.has_large_buffer();
+    let is_disk_failing = core.view.disk.refusal.is_some();
     let node = core.node_mut();
     let Some(cluster) = &mut node.cluster else { return false };
     let replication = &node.replication;

@@ -92,7 +92,7 @@ impl Feature for DefragDriver {
             DefragMessage::Order(Order::Round { number, effort_percent }) => {
                 let (window, now_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
                 own.round = Some(Round { window, effort_percent, outcome: Outcome::default() });
-                own.collect_at_ns = (core.facts.cores_count > 1).then_some(now_ns);
+                own.collect_at_ns = (core.view.facts.cores_count > 1).then_some(now_ns);
             }
             DefragMessage::Order(Order::Effort(percent)) => {
                 own.round.iter_mut().for_each(|round| round.effort_percent = percent)
@@ -100,10 +100,10 @@ impl Feature for DefragDriver {
             DefragMessage::Purge => _ = own.purge.get_or_insert_default(),
             DefragMessage::ExpectWaste => own.machine.expect_waste(),
             DefragMessage::Answer(outcome) => {
-                if own.machine.on_answer(outcome, core.facts.cores_count) {
+                if own.machine.on_answer(outcome, core.view.facts.cores_count) {
                     let (reading, (core, own)) = (read(host), host.split::<Self>());
                     let had_rounds = own.machine.effort_percent() > 0;
-                    let order = own.machine.advance(reading, &core.config);
+                    let order = own.machine.advance(reading, &core.view.config);
                     if had_rounds && order.is_none() {
                         own.untouched_bytes = 0;
                         Self::send_to_all(host, || DefragMessage::Purge);
@@ -150,7 +150,7 @@ pub fn expect_waste(host: &mut impl Host) {
 #[inline]
 pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
-    let idle_percent = host.core().config.active_defrag_cycle_max;
+    let idle_percent = host.core().view.config.active_defrag_cycle_max;
     // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
     (!host.core().keyspace.is_snapshot_awaited()).then_some(Urgency::Configured { busy_percent, idle_percent })
 }
@@ -158,11 +158,11 @@ pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
 pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {
     let (core, own) = host.split::<DefragDriver>();
     let Some(round) = &mut own.round else { return };
-    let slice = slice.at_most_us(core.config.active_defrag_cycle_us);
+    let slice = slice.at_most_us(core.view.config.active_defrag_cycle_us);
     let mut counts = MoveCounts::default();
     let deferred_count = &mut round.outcome.deferred_count;
     let step = || pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
-    let has_more = core.config.activedefrag && pages::releasing_at_once(|| slice.repeat(&core.nanos, step));
+    let has_more = core.view.config.activedefrag && pages::releasing_at_once(|| slice.repeat(&core.nanos, step));
     round.outcome.counts.add(counts);
     core.stats.defrag.counts.add(counts);
     core.note_latency("active-defrag-cycle", slice.spent_ns(&core.nanos));
@@ -215,7 +215,7 @@ fn watch(host: &mut impl Host) {
     if changes_count != read_changes_count || now_ms >= read_ms + QUIET_READING_MS {
         own.last_reading = (now_ms, changes_count);
         let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
-        let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.config));
+        let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.view.config));
         give(host, order);
     }
 }
@@ -230,7 +230,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         changes_count: core.ledger.changes(),
         ..Reading::default()
     };
-    if !core.config.activedefrag || core.disk.loading {
+    if !core.view.config.activedefrag || core.view.disk.loading {
         return None;
     }
     if simulated::must_repeat() {
@@ -238,7 +238,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         let waste_bytes = reading.changes_count.saturating_sub(own.defragmented_changes_count);
         return Some(Reading { waste_bytes, ..reading });
     }
-    if own.peak_bytes <= core.config.active_defrag_ignore_bytes {
+    if own.peak_bytes <= core.view.config.active_defrag_ignore_bytes {
         return None;
     }
     let resident_bytes = system_memory::anonymous_bytes()?;

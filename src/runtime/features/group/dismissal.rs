@@ -44,7 +44,7 @@ impl Dismissal {
     pub fn advance(&mut self, host: &mut impl Host) -> bool {
         let is_late = host.now_ms() >= self.begun_ms + DISMISSAL_MAX_MS + LINGER_MS;
         self.lingering.retain_mut(|client| client.advance(host, is_late));
-        let are_any_open = host.core().replication.ends_moves && self.close_due_clients(host);
+        let are_any_open = host.core().view.replication.ends_moves && self.close_due_clients(host);
         are_any_open || !self.lingering.is_empty()
     }
 
@@ -69,7 +69,7 @@ impl Dismissal {
             }
         }
         for (index, id, descriptor, is_idle) in due {
-            (host.core().facts.cork)(descriptor);
+            (host.core().view.facts.cork)(descriptor);
             host.close(index, CloseReason::AfterReply);
             if !is_idle {
                 host.set_lingering(index, true);
@@ -88,10 +88,10 @@ impl Lingering {
             return false;
         };
         if self.ended_ms.is_none() && host.connection(self.index).is_some_and(|connection| connection.is_drained()) {
-            (core.facts.end_output)(client.descriptor);
+            (core.view.facts.end_output)(client.descriptor);
             self.ended_ms = Some(now_ms);
         }
-        let is_over = |ended_ms| now_ms >= ended_ms + LINGER_MS || (core.facts.has_gone)(client.descriptor);
+        let is_over = |ended_ms| now_ms >= ended_ms + LINGER_MS || (core.view.facts.has_gone)(client.descriptor);
         let lingers = !is_late && !self.ended_ms.is_some_and(is_over);
         host.set_lingering(self.index, lingers);
         lingers

@@ -46,14 +46,14 @@ pub struct Facts {
 impl Facts {
     /// `None` if the node is in no group.
     pub fn of(core: &Core, machine: &Machine, logins: Arc<Logins>, is_stopping: bool) -> Option<Facts> {
-        let config = &core.config;
+        let config = &core.view.config;
         Some(Facts {
             route: machine.group().group_route(),
             status: machine.group().group_status()?,
             is_leaving: machine.failover().is_leaving(),
             is_stopping,
             logins,
-            tls: core.tls.clone().filter(|_| config.tls_port != 0),
+            tls: core.view.tls.clone().filter(|_| config.tls_port != 0),
             takes_plain: config.port != 0,
             is_protected: admission::is_protected(core),
             clients_max: config.maxclients as usize,
@@ -61,7 +61,7 @@ impl Facts {
             source_ip: config.bind_source_addr.clone(),
             idle_timeout_ms: u64::from(config.timeout) * 1000,
             backlog: config.tcp_backlog,
-            started_unix_s: core.facts.started_unix_s,
+            started_unix_s: core.view.facts.started_unix_s,
         })
     }
 
@@ -115,7 +115,7 @@ impl Logins {
     pub fn of(core: &Core) -> Logins {
         let words: ArgsBuf = ["failover"].into_iter().collect();
         let request =
-            table().find_recorded(b"failover", None).map(|id| Request::new(id, words.as_args(), 0, &core.config));
+            table().find_recorded(b"failover", None).map(|id| Request::new(id, words.as_args(), 0, &core.view.config));
         let login = |account: &Account| {
             let may_fail_over = request.as_ref().is_some_and(|request| account.rights.check(request).is_ok());
             (account.name.clone(), account.user.clone(), if may_fail_over { Access::FailOver } else { Access::Read })
@@ -156,7 +156,7 @@ impl Authority for Logins {
 }
 
 fn password_of(core: &Core) -> Option<PasswordDigest> {
-    Some(&core.config.group_sentinel_password)
+    Some(&core.view.config.group_sentinel_password)
         .filter(|password| !password.is_empty())
         .map(|one| PasswordDigest::of(one))
 }

@@ -164,7 +164,7 @@ impl Feature for GroupDriver {
 
     /// The cluster's tick does not run before the node has loaded its data.
     fn tick(host: &mut impl Host) {
-        if host.core().disk.loading {
+        if host.core().view.disk.loading {
             host.first().iter_mut().for_each(publish_facts);
         }
     }
@@ -184,7 +184,7 @@ fn poll(host: &mut impl FirstHost) -> bool {
             Ok(Request::Admit(client)) => {
                 ports.shared.admitting_count.fetch_sub(1, Relaxed);
                 // Otherwise the thread's facts were outdated. The client is closed, as the others have been.
-                if host.core().cluster.group == GroupRole::Serving {
+                if host.core().view.cluster.group == GroupRole::Serving {
                     host.admit(client);
                 }
             }
@@ -213,7 +213,7 @@ fn poll(host: &mut impl FirstHost) -> bool {
 
 /// Begins to close this core's clients of `group-port`, because writes are about to stop for a handover.
 pub fn begin_dismissal(host: &mut impl Host) {
-    if host.core().cluster.group == GroupRole::Serving && host.core().config.group_port != 0 {
+    if host.core().view.cluster.group == GroupRole::Serving && host.core().view.config.group_port != 0 {
         let now_ms = host.now_ms();
         host.state_mut::<GroupDriver>().dismissal.get_or_insert_with(|| Box::new(Dismissal::new(now_ms)));
     }

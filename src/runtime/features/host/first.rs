@@ -49,8 +49,8 @@ pub trait FirstHost: Host + Announcements {
     /// Publishes whether the disk refuses writes, if that has changed.
     fn publish_refusal(&mut self) {
         let node = self.node();
-        let view = node.persistence.view(&node.config, &self.core().disk);
-        if view != self.core().disk {
+        let view = node.persistence.view(&node.config, &self.core().view.disk);
+        if view != self.core().view.disk {
             self.publish_disk(view);
         }
     }

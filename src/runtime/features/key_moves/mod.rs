@@ -100,7 +100,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
         host.state_mut::<KeyMovesDriver>().links.waker = Some(host.waker());
     }
     let (core, KeyMovesDriver { mover, links }) = host.split();
-    links.dialer = Dialer::new(core, core.config.tls_cluster).with_any_source();
+    links.dialer = Dialer::new(core, core.view.config.tls_cluster).with_any_source();
     if may_begin(core) {
         core.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
     }
@@ -168,16 +168,16 @@ pub fn restore(host: &mut impl Host, slice: TimeSlice) {
 
 /// Whether this node has another role by now, or other data.
 fn are_called_off(core: &Core) -> bool {
-    core.replication.role.is_replica() || core.disk.loading
+    core.view.replication.role.is_replica() || core.view.disk.loading
 }
 
 fn may_begin(core: &Core) -> bool {
-    are_called_off(core) || !core.replication.ends_moves
+    are_called_off(core) || !core.view.replication.ends_moves
 }
 
 /// Whether keys that have moved may be removed here. If the node waits for that, a client's pause does not count.
 fn may_end(core: &Core) -> bool {
     are_called_off(core)
         || !core.holds_late_writes()
-        || core.replication.ends_moves && !core.is_handing_over() && !core.is_busy()
+        || core.view.replication.ends_moves && !core.is_handing_over() && !core.is_busy()
 }

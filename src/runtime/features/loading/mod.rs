@@ -134,7 +134,7 @@ impl Feature for LoadingDriver {
             if is_reload_due(host) {
                 judge_reloads(host);
             }
-            if host.core().disk.loading {
+            if host.core().view.disk.loading {
                 finish_if_due(host);
                 end_vain_loading(host);
             }
@@ -168,7 +168,7 @@ pub fn start(host: &mut impl Host, inbox: Inbox, rules: KeyRules, reading: Optio
         emit(host, Event::LoadingAsPrimary);
     }
     host.core_mut().suspend_journal(true);
-    let (part, cores_count) = (Part::new(inbox, rules, host.core()), host.core().facts.cores_count);
+    let (part, cores_count) = (Part::new(inbox, rules, host.core()), host.core().view.facts.cores_count);
     let own = state_mut(host);
     if reading.is_some() {
         own.loader.begin(LoadFor::Start, cores_count);
@@ -222,7 +222,7 @@ fn swap(host: &mut impl Host) {
     host.run_deferred();
     let core = host.core_mut();
     tracking::flushed(core, false);
-    core.keyspace.swap_in(*staging, disposal_on_replica(&core.config));
+    core.keyspace.swap_in(*staging, disposal_on_replica(&core.view.config));
     core.settle();
 }
 
@@ -264,7 +264,7 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     }
     if came_to == Slice::Ended {
         host.core_mut().suspend_journal(false);
-        let slots = host.core().config.has_bus().then(|| Box::new(slots_with_keys(host.core())));
+        let slots = host.core().view.config.has_bus().then(|| Box::new(slots_with_keys(host.core())));
         LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::Loaded(slots));
     } else {
         state_mut(host).part = Some(part);
@@ -281,7 +281,7 @@ fn follow_compression(host: &mut impl Host, is_on: bool) {
     {
         host.publish_effects();
     }
-    if std::mem::replace(&mut host.core_mut().config.are_data_compressed, is_on) != is_on {
+    if host.core_mut().view.set_data_compressed(is_on) {
         host.core_mut().settings_changed();
     }
 }
@@ -333,7 +333,7 @@ pub fn is_asked_for_commands(host: &impl Host) -> bool {
 
 /// Without cluster mode a command of a file can have keys of any slots, so all slots move to core 0 first.
 fn awaits_slots(host: &impl Host) -> bool {
-    !host.core().cluster.enabled && host.core().are_slots_spread() && is_asked_for_commands(host)
+    !host.core().view.cluster.enabled && host.core().view.are_slots_spread() && is_asked_for_commands(host)
 }
 
 /// Handles the end of the snapshot that a reload has asked for.
@@ -353,8 +353,8 @@ pub fn cancel_reload(host: &mut impl FirstHost) {
 /// A line for the log. The data are untouched.
 pub fn load_primarys(host: &mut impl FirstHost, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
-    let replaces = !host.core().config.replica_read_only;
-    let config = &host.core().config;
+    let replaces = !host.core().view.config.replica_read_only;
+    let config = &host.core().view.config;
     let old_data =
         if keeps_old_data(config) { OldData::Swapped } else { OldData::Flushed(disposal_on_replica(config)) };
     let prepared = prepare(host, plan, config.appendonly, replaces, old_data)?;
@@ -379,7 +379,7 @@ fn is_reload_due(host: &impl Host) -> bool {
 }
 
 fn judge_reloads(host: &mut impl FirstHost) {
-    let (cores_count, is_loading) = (host.core().facts.cores_count, host.core().disk.loading);
+    let (cores_count, is_loading) = (host.core().view.facts.cores_count, host.core().view.disk.loading);
     let node = host.node();
     let has_migrations = node.migrations.iter().any(|job| !job.state.is_over());
     let facts = Facts { cores_count, is_loading, is_saving: node.persistence.saving.is_under_way(), has_migrations };
@@ -396,7 +396,7 @@ fn end_vain_loading(host: &mut impl FirstHost) {
     bus::step(host, ClusterEvent::LosingData);
     // The data stay, and so does what the files must have.
     let replaces_files = host.node().replication.upstream.is_some() && Condition::LackedData.holds(host);
-    host.publish_disk(host.core().disk.after_loading(replaces_files));
+    host.publish_disk(host.core().view.disk.after_loading(replaces_files));
 }
 
 /// Gives the machine an event, and carries out its actions.
@@ -404,7 +404,7 @@ fn step(host: &mut impl FirstHost, event: impl FnOnce(&mut Loader<ReplyTarget>) 
     for action in event(&mut state_mut(host).loader) {
         match action {
             Action::Refuse(client, refusal) => host.answer(client, error_reply(&error_of(refusal))),
-            Action::PublishLoading(loading) => host.publish_disk(DiskView { loading, ..host.core().disk.clone() }),
+            Action::PublishLoading(loading) => host.publish_disk(DiskView { loading, ..host.core().view.disk.clone() }),
             Action::WriteJournals(number) => LoadingDriver::send_to_all(host, || LoadingMessage::WriteJournal(number)),
             Action::Save => snapshots::register_and_ask(host, SaveFor::Reload),
             Action::Load(client, order) => reload(host, client, order),
@@ -427,7 +427,7 @@ fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
 }
 
 fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     let plan = match (order.append_only, manager::open_folder(host)) {
         (false, _) => Plan::snapshot(config)?,
         (true, Some(folder)) => Plan::append_only(folder)?,
@@ -450,14 +450,14 @@ fn prepare(
     let mut prepared = Prepared::new(
         plan,
         None,
-        &core.config,
-        core.owners.clone(),
+        &core.view.config,
+        core.view.owners.clone(),
         wakers,
-        core.facts.cores_count,
+        core.view.facts.cores_count,
         LastRun::default(),
     );
     prepared.rules.replaces = replaces;
-    prepared.reader.base_for = becomes_base.then(|| (core.config.clone(), core.writers_count()));
+    prepared.reader.base_for = becomes_base.then(|| (core.view.config.clone(), core.view.writers_count()));
     prepared.reader.settings.defers_libraries = old_data == OldData::Swapped;
     let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
@@ -479,7 +479,7 @@ fn begin(host: &mut impl FirstHost, (reading, parts): Started, purpose: LoadFor<
 fn note_progress(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
-    reading.shared.key_delay_us.store(core.config.key_load_delay, Ordering::Relaxed);
+    reading.shared.key_delay_us.store(core.view.config.key_load_delay, Ordering::Relaxed);
     let now = core.clock.unix();
     let loading = &mut core.node_mut().persistence.loading;
     let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
@@ -501,11 +501,11 @@ fn finish_if_due(host: &mut impl FirstHost) {
     }
     let swaps =
         own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure.get().is_none());
-    if !swaps || core.hides_data() || !core.stalls.is_paused_by_client(core.clock.unix()) {
+    if !swaps || core.view.hides_data() || !core.stalls.is_paused_by_client(core.clock.unix()) {
         step(host, Loader::finish);
-    } else if !core.disk.is_swap_held && !host.is_publishing() {
+    } else if !core.view.disk.is_swap_held && !host.is_publishing() {
         tracing::info!("MASTER <-> REPLICA sync: The new data are loaded, and wait for the end of CLIENT PAUSE");
-        host.publish_disk(DiskView { is_swap_held: true, ..host.core().disk.clone() });
+        host.publish_disk(DiskView { is_swap_held: true, ..host.core().view.disk.clone() });
     }
 }
 
@@ -531,14 +531,14 @@ fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &Slot
     node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
     // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
-    let view = host.core().disk.after_loading(replaces_files);
+    let view = host.core().view.disk.after_loading(replaces_files);
     match purpose {
         LoadFor::Start => finish_start(host, notes, slots, view),
         LoadFor::Primary => {
             if let Some((folder, files)) = notes.folder {
                 manager::start(host, folder, files);
                 // The base is in the primary's format, and may be the same file as `dbfilename`.
-                if host.core().config.appendonly {
+                if host.core().view.config.appendonly {
                     host.node_mut().persistence.append_only.schedule();
                 }
             }
@@ -601,7 +601,7 @@ fn finish_start(host: &mut impl FirstHost, notes: Notes, slots: &SlotSet, view: 
         }
     });
     emit_on_first(host, NodeEvent::Started);
-    process::log_readiness(&host.core().config);
+    process::log_readiness(&host.core().view.config);
     supervisor::ready();
 }
 

@@ -80,7 +80,7 @@ impl AsRef<[u8]> for ChunkBytes {
 
 impl Part {
     pub fn new(inbox: Inbox, rules: KeyRules, core: &Core) -> Part {
-        Part { inbox, rules, limits: LoadLimits::of(&core.config), current: None, scratch: ReplyBuffer::new() }
+        Part { inbox, rules, limits: LoadLimits::of(&core.view.config), current: None, scratch: ReplyBuffer::new() }
     }
 
     /// Whether there is something to do at once.
@@ -96,7 +96,7 @@ impl Part {
     /// Works for one slice, or until `loading-process-events-interval-bytes` are done.
     pub fn slice(&mut self, core: &mut Core) -> Slice {
         let time = TimeSlice::of_requests(core.nanos.now_ns(), core.stats.turn_ns());
-        let mut bytes_left = u64::from(core.config.loading_process_events_interval_bytes);
+        let mut bytes_left = u64::from(core.view.config.loading_process_events_interval_bytes);
         let mut came_to = Slice::Idle;
         loop {
             let mut current = match self.current.take() {
@@ -237,7 +237,7 @@ impl Part {
         if self.rules.drops_expired && item.expiry.is_some_and(|expiry| expiry < core.keyspace.now()) {
             // With DEBUG RELOAD NOFLUSH there may be another.
             if core.keyspace.inspect(db, key, Lookup::Quiet).is_none() {
-                core.journal.record_left_out(item.db, key.bytes, core.config.lazyfree_lazy_expire);
+                core.journal.record_left_out(item.db, key.bytes, core.view.config.lazyfree_lazy_expire);
             }
             return Fate::Expired;
         }

@@ -60,7 +60,7 @@ pub(super) fn arrive(host: &mut impl FirstHost, moving: MovingClient, words: &Ar
 }
 
 fn should_move(core: &mut Core, client: ClientRef) -> bool {
-    let is_first_free = core.layout().cores_with_slots(&core.config).start > 0 && !core.has_central_writes();
+    let is_first_free = core.layout().cores_with_slots(&core.view.config).start > 0 && !core.view.has_central_writes();
     let is_bound = |own: &Client| own.is_node() || own.has_footprint || own.monitor || own.closing.is_some();
     core.id != CoreId::FIRST && is_first_free && core.own_client(client).is_some_and(|own| !is_bound(own))
 }

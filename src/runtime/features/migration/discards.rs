@@ -35,7 +35,7 @@ pub(super) fn hear(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>
         return Err(CommandError::text_static("ERR The slot is not being imported from this primary"));
     }
     ownership::receipts(host).revoke_keys(slot, db, &keys);
-    let owner = host.core().owners.owner(slot);
+    let owner = host.core().view.owners.owner(slot);
     MigrationDriver::send(host, owner, Said::Discard(Box::new(Discard { client, slot, db, keys, deadline_ms })));
     Ok(())
 }
@@ -47,7 +47,7 @@ fn is_sent_by(host: &mut impl FirstHost, term: HexId, slot: Slot) -> bool {
 
 /// Deletes the keys on the core that has their slot, and replies (any core).
 pub(super) fn carry_out(host: &mut impl Host, discard: Box<Discard>) {
-    let owner = host.core().owners.owner(discard.slot);
+    let owner = host.core().view.owners.owner(discard.slot);
     if host.now_ms() >= discard.deadline_ms {
         send(host, discard.client, format!("-{TOO_LATE}\r\n").into());
     } else if owner != host.core().id {

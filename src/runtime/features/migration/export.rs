@@ -91,7 +91,7 @@ pub(super) fn link_settings(
     id: HexId,
     words: &[String],
 ) -> Result<Settings, String> {
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     let state = host.node().cluster.as_deref().ok_or("no cluster")?.state();
     let address = &state.node(state.find(&id).ok_or_else(|| format!("{} node not found", peer.name()))?).address;
     let mut request = Vec::new();
@@ -156,7 +156,7 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
 fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
     if safeguard::is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
         say_words(host, job, &bundle::OFFER);
-        if host.core().config.compresses() {
+        if host.core().view.config.compresses() {
             say_words(host, job, &compression::setting::MIGRATION_WORDS);
         }
     }
@@ -166,7 +166,7 @@ fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
 
 pub(super) fn begin_walk(host: &mut impl FirstHost, job: HexId) {
     let Some(slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     state_mut(host).traffic.begin_export(job, cores_count);
     MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
 }
@@ -192,8 +192,8 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
 fn poll_connections(host: &mut impl FirstHost) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
-    let windows_bytes = (host.core().owners.cores_count() * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
-    let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
+    let windows_bytes = (host.core().view.owners.cores_count() * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
+    let limit_bytes = host.core().view.config.client_output_buffer_limit.replica.hard_bytes;
     let extra_bytes = if limit_bytes > 0 { TOLERATED_BYTES.min(limit_bytes / 4) } else { TOLERATED_BYTES };
     let (now_ms, tolerated_bytes) = (host.now_ms(), (windows_bytes + extra_bytes) as usize);
     let jobs: Vec<_> = host.node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();

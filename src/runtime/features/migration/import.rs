@@ -15,7 +15,7 @@ use crate::runtime::features::{Driver, FirstHost, Host, bus};
 
 /// A source wants to send these slots, and its request `args` has been accepted.
 pub(super) fn establish(host: &mut impl FirstHost, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     state_mut(host).traffic.begin_import(job, client, cores_count);
     // Before any key of the slots is recorded.
     let begun = job_named(host, job).map_or(Vec::new(), |job| facts::of_beginning(&job.name, &job.ranges));
@@ -49,7 +49,7 @@ pub(super) fn undo(host: &mut impl FirstHost, job: HexId) {
     if let Some(own) = host.node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
         own.iter().for_each(|slot| _ = slots.remove(slot));
     }
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     let core = state_mut(host).traffic.begin_undo(job, cores_count);
     MigrationDriver::send(host, core, Said::Undo { job, slots });
 }
@@ -71,7 +71,7 @@ pub(super) fn record_end(host: &mut impl FirstHost, name: HexId) {
 /// Takes over the facts about imports from loaded files. With `are_primarys`, they replace what was known.
 pub fn on_loaded(host: &mut impl FirstHost, imports: &[String], are_primarys: bool) {
     // Without a cluster no import could end, and its keys would be hidden for ever.
-    if !host.core().cluster.enabled {
+    if !host.core().view.cluster.enabled {
         return;
     }
     let (now, node) = (moment(host), host.node_mut());

@@ -159,7 +159,7 @@ impl Feature for MigrationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let Some(host) = &mut host.first().filter(|host| host.core().cluster.enabled) else { return false };
+        let Some(host) = &mut host.first().filter(|host| host.core().view.cluster.enabled) else { return false };
         let jobs = &host.node().migrations;
         let has_jobs = !jobs.is_empty() || jobs.requests().next().is_some();
         let has_answers = ownership::poll(host);
@@ -167,7 +167,7 @@ impl Feature for MigrationDriver {
         has_answers
             | claims::poll(host)
             | safeguard::poll(host)
-            | (has_jobs && !host.core().disk.loading && poll_jobs(host))
+            | (has_jobs && !host.core().view.disk.loading && poll_jobs(host))
     }
 
     #[inline]
@@ -293,7 +293,7 @@ fn review(host: &mut impl FirstHost) {
 
 /// The shard map has changed. Slots that have come with it must be shown before any request for them runs.
 pub fn follow_map(host: &mut impl FirstHost) {
-    if host.node().migrations.under_way().next().is_some() && !host.core().disk.loading {
+    if host.node().migrations.under_way().next().is_some() && !host.core().view.disk.loading {
         import::end_proposed_moves(host);
         review(host);
     }
@@ -451,7 +451,7 @@ fn publish(host: &mut impl FirstHost) {
         unverified: custody.as_ref().and_then(|custody| some(custody.unverified())),
         confirmed_moves: custody.as_ref().and_then(|custody| custody.confirmed_moves()),
     };
-    if view != host.core().migration {
+    if view != host.core().view.migration {
         host.publish(vec![StateUpdate::Migration(view)], None);
         note_imports(host);
     }

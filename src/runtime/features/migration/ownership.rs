@@ -168,9 +168,9 @@ pub(super) fn note_arrival(host: &mut impl FirstHost) {
 fn follow_cluster(host: &mut impl FirstHost) {
     let Some(cluster) = cluster(host) else { return };
     let (generation, is_primary) = (cluster.generation(), cluster.state().myself().is_primary());
-    let is_loading = host.core().disk.loading || Condition::Loading.holds(host);
+    let is_loading = host.core().view.disk.loading || Condition::Loading.holds(host);
     // Until replication has the new role too, deletions would not reach replicas.
-    if is_loading || is_primary && host.core().replication.role.is_replica() {
+    if is_loading || is_primary && host.core().view.replication.role.is_replica() {
         return;
     }
     review(host);
@@ -189,9 +189,9 @@ fn follow_cluster(host: &mut impl FirstHost) {
 }
 
 fn begin_term(host: &mut impl FirstHost, foreign_at_start: Option<SlotSet>) {
-    let (id, config) = (HexId::random(&mut host.core_mut().random), &host.core().config);
+    let (id, config) = (HexId::random(&mut host.core_mut().random), &host.core().view.config);
     let is_restore = foreign_at_start.is_some() && !config.appendonly && config.save.is_empty();
-    let missing_cores_count = host.core().facts.cores_count;
+    let missing_cores_count = host.core().view.facts.cores_count;
     let governed = cluster(host).map(|cluster| cluster.state().map().governed_slots()).unwrap_or_default();
     let own = custody(host);
     let mut departed = Box::new(own.ownership.take_departed());
@@ -296,7 +296,7 @@ pub(super) fn ask_about(
 ) -> Result<TargetAttempt, String> {
     let words = ["CLUSTER", "SYNCSLOTS"].iter().chain(words).map(|word| (*word).to_owned());
     let words: Vec<String> = words.chain(slots.iter().map(|slot| slot.to_string())).collect();
-    let patience = Duration::from_millis(host.core().config.cluster_node_timeout.max(1));
+    let patience = Duration::from_millis(host.core().view.config.cluster_node_timeout.max(1));
     let settings = link_settings(host, Peer::Target, node, &words)?;
     TargetAttempt::begin(Settings { patience, ..settings }, host.waker())
 }
@@ -333,7 +333,7 @@ fn poll_checks(host: &mut impl FirstHost) -> bool {
 
 /// Has all cores delete what `node` has receipts for: whole slots that it still owns, and keys of slots that move to it.
 fn delete_received(host: &mut impl FirstHost, term: HexId, node: HexId, received: &SlotSet, keys: &[u8]) {
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     let Some(check) = check_of(host, term, node) else { return };
     check.deleting_cores_count = cores_count;
     let (migrating, stray) = (Box::new(check.migrating.clone()), check.stray.common(received));

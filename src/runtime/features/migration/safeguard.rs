@@ -109,7 +109,7 @@ pub(super) fn begin(host: &mut impl FirstHost, job: HexId, word: Word) {
         // A source that does not wait for the answer to its last word: the job refuses that.
         return step(host, job, Event::Heard(word));
     }
-    let needs_snapshot = word == Word::SnapshotEof && relies_on_snapshots(&host.core().config);
+    let needs_snapshot = word == Word::SnapshotEof && relies_on_snapshots(&host.core().view.config);
     // Valkey sets no limit for this step.
     let patient = job_named(host, job).filter(|job| job.is_source_patient || !is_slotcore(host, job.source));
     let slots = patient.filter(|_| needs_snapshot).map(|job| job.slots.clone());
@@ -137,14 +137,14 @@ pub(super) fn hear_secure(host: &mut impl FirstHost, client: ClientRef, args: &A
 
 /// Begins a wait. With `syncs` it includes the append-only files. It includes a snapshot if there are keys of the slots `to_save`.
 fn wait(host: &mut impl FirstHost, name: HexId, purpose: Purpose, syncs: bool, to_save: Option<Box<SlotSet>>) {
-    let (awaits_fsync, now_ms) = (syncs && host.core().records_in_files(), host.now_ms());
+    let (awaits_fsync, now_ms) = (syncs && host.core().view.records_in_files(), host.now_ms());
     let first_number = host.node().persistence.saving.last_number();
     let safeguard = Safeguard {
         name,
         purpose,
         awaits_fsync,
         last_early_snapshot: None,
-        unfed_cores_count: host.core().facts.cores_count,
+        unfed_cores_count: host.core().view.facts.cores_count,
         offset: 0,
         begun_ms: now_ms,
         told_ms: now_ms,
@@ -265,11 +265,11 @@ impl Danger {
 impl Safeguard {
     /// `None` while the wait goes on. Asks for the snapshot that it needs.
     fn outcome(&mut self, core: &mut FirstCore<'_>, now_ms: u64) -> Option<Result<(), Danger>> {
-        if core.replication.role.is_replica() {
+        if core.view.replication.role.is_replica() {
             // A job hears of the new role by itself.
             return matches!(self.purpose, Purpose::Keys { .. }).then_some(Err(Danger::Demoted));
         }
-        if core.cluster.has_lost_data {
+        if core.view.cluster.has_lost_data {
             return Some(Err(Danger::LostData));
         }
         if self.unfed_cores_count > 0 {

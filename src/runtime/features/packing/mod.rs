@@ -97,7 +97,7 @@ impl Feature for PackingDriver {
                 let part = core.keyspace.packer().survey(bytes, &mut core.random);
                 Self::send(host, CoreId::FIRST, PackingMessage::Surveyed(Box::new(part)));
             }
-            PackingMessage::Surveyed(part) => own.trainer.add_part(*part, core.facts.cores_count),
+            PackingMessage::Surveyed(part) => own.trainer.add_part(*part, core.view.facts.cores_count),
             PackingMessage::Refitted(encoder) => core.keyspace.packing.end_refit(encoder),
         }
     }
@@ -110,10 +110,10 @@ impl Feature for PackingDriver {
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let settings = pack_settings(core);
         let data_bytes = counted_bytes(core);
-        if std::mem::replace(&mut own.has_compressed, core.config.compresses()) && !own.has_compressed {
+        if std::mem::replace(&mut own.has_compressed, core.view.config.compresses()) && !own.has_compressed {
             warn_if_plain_data_exceed(core, data_bytes);
         }
-        let has_drifted = data_bytes.abs_diff(own.swept_bytes) > core.config.maxmemory.bytes / DRIFT_DIVISOR;
+        let has_drifted = data_bytes.abs_diff(own.swept_bytes) > core.view.config.maxmemory.bytes / DRIFT_DIVISOR;
         let budget = budget(core, data_bytes);
         let keys_count = if core.keyspace.packing.has_compression() { core.keyspace.total_len() } else { 0 };
         let (stats, packing) = (&core.keyspace.stats, &mut core.keyspace.packing);
@@ -123,7 +123,7 @@ impl Feature for PackingDriver {
         }
         let (old_changes_count, ticked_ms) = std::mem::replace(&mut own.ticked, (stats.dirty, now_ms));
         packing.configure(settings);
-        if budget.room_bytes > 0 && core.migration.hidden.is_none() {
+        if budget.room_bytes > 0 && core.view.migration.hidden.is_none() {
             packing.note_fit();
         }
         packing.set_budget(budget);
@@ -168,8 +168,8 @@ pub fn expect_compressed_slots(host: &mut impl FirstHost) {
 /// Tells the operator who has turned compression off if a restart would no longer fit into `maxmemory`. Core 0 takes its own
 /// savings for those of each core in use.
 fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
-    let saved_bytes = core.keyspace.packing.stats().saved_bytes * core.active_cores as u64;
-    let (plain_bytes, limit_bytes) = (data_bytes.unsigned_abs() + saved_bytes, core.config.maxmemory.bytes);
+    let saved_bytes = core.keyspace.packing.stats().saved_bytes * core.view.active_cores as u64;
+    let (plain_bytes, limit_bytes) = (data_bytes.unsigned_abs() + saved_bytes, core.view.config.maxmemory.bytes);
     if core.id == CoreId::FIRST && saved_bytes > 0 && (1..plain_bytes).contains(&limit_bytes) {
         tracing::warn!(
             "value-compression is off, and the plain data need about {} MiB, which is more than maxmemory. \
@@ -184,7 +184,7 @@ fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
 pub fn recent_urgency(host: &impl Host) -> Option<Urgency> {
     let core = host.core();
     (core.keyspace.packing.is_over_budget() && !core.is_busy()).then(|| {
-        let is_short = core.disk.loading || counted_bytes(core) >= limit_bytes(core) / 2;
+        let is_short = core.view.disk.loading || counted_bytes(core) >= limit_bytes(core) / 2;
         if is_short { Urgency::Critical } else { Urgency::Urgent }
     })
 }
@@ -207,7 +207,7 @@ pub fn pack_recent(host: &mut impl Host, slice: TimeSlice) {
 #[inline]
 pub fn pass_urgency(host: &impl Host) -> Option<Urgency> {
     host.state::<PackingDriver>().is_in_pass.then(|| {
-        let idle_percent = host.core().config.active_defrag_cycle_max;
+        let idle_percent = host.core().view.config.active_defrag_cycle_max;
         Urgency::Configured { busy_percent: idle_percent.min(BUSY_PERCENT), idle_percent }
     })
 }
@@ -223,7 +223,7 @@ pub fn continue_pass(host: &mut impl Host, slice: TimeSlice) {
         ended_pass = core.keyspace.packer().step(VISITS_PER_LOOK);
         ended_pass.is_none()
     };
-    pages::releasing_at_once(|| slice.at_most_us(core.config.active_defrag_cycle_us).repeat(&core.nanos, step));
+    pages::releasing_at_once(|| slice.at_most_us(core.view.config.active_defrag_cycle_us).repeat(&core.nanos, step));
     core.note_latency("packing-cycle", slice.spent_ns(&core.nanos));
     if let Some(Progress { visits_count, packed_count, .. }) = ended_pass {
         let is_fruitful = packed_count > visits_count / FRUITFUL_DIVISOR;
@@ -252,7 +252,10 @@ fn tend_dictionaries(host: &mut impl Host) {
         own.last_compression = (compressions_count, now_ms);
     }
     let is_quiet = now_ms >= own.last_compression.1 + QUIET_MS;
-    if is_quiet && core.keyspace.packing.compresses() && !core.disk.loading && core.keyspace.used_databases().is_empty()
+    if is_quiet
+        && core.keyspace.packing.compresses()
+        && !core.view.disk.loading
+        && core.keyspace.used_databases().is_empty()
     {
         core.keyspace.packing.forget_dictionary();
     }

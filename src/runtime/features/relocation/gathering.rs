@@ -9,7 +9,8 @@ use crate::runtime::features::loading;
 
 /// Why all slots must be on core 0 now, for the log and INFO.
 pub fn reason(host: &impl Host) -> Option<&'static str> {
-    (!host.core().cluster.enabled && loading::is_asked_for_commands(host)).then_some("append-only files are loaded")
+    (!host.core().view.cluster.enabled && loading::is_asked_for_commands(host))
+        .then_some("append-only files are loaded")
 }
 
 /// `layout`, with no more cores for slots than there may be now.
@@ -28,7 +29,7 @@ pub fn gather_slots(host: &mut impl Host, slots: &[Slot]) {
 
 /// Orders a relocation if the slots are spread, and must not be.
 pub(super) fn order_if_due(host: &mut impl Host) {
-    if let Some(reason) = reason(host).filter(|_| host.core().are_slots_spread() && !has_orders(host)) {
+    if let Some(reason) = reason(host).filter(|_| host.core().view.are_slots_spread() && !has_orders(host)) {
         let layout = Some(Layout { slot_cores: 1, ..host.core().layout() });
         order(host, Relocation { layout, reason, ..Relocation::default() }, None);
     }

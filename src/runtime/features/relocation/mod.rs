@@ -113,7 +113,7 @@ impl Feature for RelocationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        if host.core().are_slots_spread() && host.core().id == CoreId::FIRST {
+        if host.core().view.are_slots_spread() && host.core().id == CoreId::FIRST {
             gathering::order_if_due(host);
         }
         Self::needs_short_timer(host)
@@ -220,12 +220,12 @@ fn apply(host: &mut impl Host) {
     }
     if let Relocation { layout: Some(layout @ Layout { active_cores, .. }), reason, .. } = relocation {
         let core = host.core_mut();
-        (core.active_cores, core.active_cores_reason) = (active_cores, reason);
+        core.view.set_active_cores(active_cores, reason);
         if core.id == CoreId::FIRST {
             core.stats.active_cores_changes += 1;
             tracing::info!(
                 "{active_cores} core(s) are active, {} with slots: {reason}",
-                layout.cores_with_slots(&core.config).len()
+                layout.cores_with_slots(&core.view.config).len()
             );
         }
     }
@@ -259,7 +259,7 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
 
 /// Whether each core records in a file of its own, so that a slot changes its file with its core.
 fn has_own_file(core: &Core) -> bool {
-    core.cluster.enabled && core.journal.is_for(JournalReader::File)
+    core.view.cluster.enabled && core.journal.is_for(JournalReader::File)
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
@@ -301,12 +301,14 @@ fn step<T>(
     let is_forced = host.core().id == CoreId::FIRST && gathering::reason(host).is_some();
     let (core, own) = host.split::<RelocationDriver>();
     let obstacle = |relocation: &Relocation| {
-        let is_by_load =
-            !is_forced && relocation.layout.is_some() && Layout::fixed(&core.config, core.facts.cores_count).is_none();
-        let of_slots = of_slots.or((is_by_load && !Layout::may_move_slots(&core.config)).then_some("rewrites are off"));
+        let is_by_load = !is_forced
+            && relocation.layout.is_some()
+            && Layout::fixed(&core.view.config, core.view.facts.cores_count).is_none();
+        let of_slots =
+            of_slots.or((is_by_load && !Layout::may_move_slots(&core.view.config)).then_some("rewrites are off"));
         of_all.or(of_slots.filter(|_| relocation.concerns_slots(core))).or_else(|| migration_of(core, relocation))
     };
-    let mut cx = Context { now_ms, cores_count: core.facts.cores_count, obstacle: &obstacle, actions: Vec::new() };
+    let mut cx = Context { now_ms, cores_count: core.view.facts.cores_count, obstacle: &obstacle, actions: Vec::new() };
     let outcome = event(&mut own.orders, &mut cx);
     for action in cx.actions {
         carry_out(host, action);
@@ -321,7 +323,7 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
             relocation.layout = relocation.layout.map(|layout| gathering::limit(host, layout));
             let (core, own) = host.split::<RelocationDriver>();
             let transfers = relocation.transfers(core);
-            own.kept_owners = transfers.as_ref().map(|new| Box::new([core.owners.clone(), new.owners.clone()]));
+            own.kept_owners = transfers.as_ref().map(|new| Box::new([core.view.owners.clone(), new.owners.clone()]));
             let message = || RelocationMessage::Prepare(number, relocation.clone(), transfers.clone());
             RelocationDriver::send_to_all(host, message);
         }
@@ -359,10 +361,10 @@ fn obstacle_of_slots(host: &impl Host) -> Option<&'static str> {
     let is_scheduled = core.node.as_ref().is_some_and(|node| node.persistence.append_only.is_scheduled());
     let rewrites = core.awaits_base() || is_scheduled && snapshots::current(host).is_none();
     match () {
-        () if core.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
+        () if core.view.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
         () if snapshots::has_next(host) => Some("a snapshot begins"),
         // Without cluster mode, a move does not concern the file.
-        () if rewrites && core.cluster.enabled => Some("a rewrite of the append-only files begins"),
+        () if rewrites && core.view.cluster.enabled => Some("a rewrite of the append-only files begins"),
         () if manager::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,
     }

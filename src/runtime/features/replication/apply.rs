@@ -294,7 +294,7 @@ pub(super) fn call(
     }
     let Some(line) = failed else { return Ok(()) };
     let halt = note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end());
-    let may_have_own_keys = !host.core().config.replica_read_only;
+    let may_have_own_keys = !host.core().view.config.replica_read_only;
     // An option that this node lacks does not depend on the keys.
     if may_have_own_keys && !line.starts_with(b"ERR syntax") { Ok(()) } else { Err(halt) }
 }
@@ -310,7 +310,7 @@ pub(super) fn note_failure(host: &mut impl Host, command: &[u8], error: &[u8]) -
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command \
          '{command}'"
     );
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     if config.replica_read_only && config.propagation_error_behavior != PropagationErrorBehavior::Ignore {
         give_up(&format!(
             "This replica panicked sending an error to its master after processing the command '{command}'"
@@ -331,10 +331,10 @@ pub(super) fn is_write(action: &Action) -> bool {
 #[cold]
 pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
     // A hung disk has lost nothing. The stream stops when the buffer of the file is full.
-    if !is_write(action) || host.core().disk.is_hung {
+    if !is_write(action) || host.core().view.disk.is_hung {
         return;
     }
-    if !host.core().config.replica_ignore_disk_write_errors {
+    if !host.core().view.config.replica_ignore_disk_write_errors {
         give_up("Replica was unable to write command to disk.");
     }
     let (now_s, said_s) = (host.core().clock.monotonic().seconds(), &mut state_mut(host).applier.without_disk_s);

@@ -49,9 +49,9 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
 fn follow_role(host: &mut impl FirstHost) -> bool {
     let core = host.core();
     let (role, term, last) =
-        (core.cluster.sync, (core.commits.term, core.replication.term), core.stamps.board.last_for_log());
-    let is_settled = !host.is_publishing() && !core.disk.loading && !core.replication.role.is_replica();
-    let cores_count = core.facts.cores_count;
+        (core.view.cluster.sync, (core.commits.term, core.view.replication.term), core.stamps.board.last_for_log());
+    let is_settled = !host.is_publishing() && !core.view.disk.loading && !core.view.replication.role.is_replica();
+    let cores_count = core.view.facts.cores_count;
     let commit = &mut state_mut(host).machines.commit;
     match (role, commit.stage) {
         (SyncRole::Primary, _) => commit.lead(term),
@@ -76,7 +76,7 @@ pub(super) fn advance(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (machines, is_on) = (&mut own.machines, core.commits.is_on);
     let is_draining = matches!(machines.commit.stage, CommitStage::Draining(_));
-    let is_current = machines.commit.is_in_term((core.commits.term, core.replication.term));
+    let is_current = machines.commit.is_in_term((core.commits.term, core.view.replication.term));
     let lacked_copies = core.stamps.board.commit_point().lacks_copies;
     let node = core.node_mut();
     let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return };
@@ -120,7 +120,7 @@ pub(super) fn has_news(host: &impl Host) -> bool {
 
 /// Replies that wait for a failing append-only file would never let the replica take over.
 fn may_hand_over(host: &impl Host) -> bool {
-    let disk = &host.core().disk;
+    let disk = &host.core().view.disk;
     is_all_committed(host) || disk.is_hung || matches!(disk.refusal, Some(WriteRefusal::AppendOnly(_)))
 }
 

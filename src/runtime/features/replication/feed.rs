@@ -48,7 +48,7 @@ pub fn feed_log(host: &mut impl Host) {
 
 /// Gives the log commands that are in no file and need no database, at this core's place in the order.
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
-    if host.core().replication.feeds {
+    if host.core().view.replication.feeds {
         throttle::count_published(host, bytes.len());
         match host.core().journal.ordering.route() {
             Route::Direct => host.on_first(|host| append_now(host, &bytes)),
@@ -59,7 +59,7 @@ pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
 
 /// Like [`append`], at the present end of the log (core 0).
 pub fn append_now(host: &mut impl FirstHost, bytes: &[u8]) {
-    if host.core().replication.feeds {
+    if host.core().view.replication.feeds {
         flush_journal(host);
         let books = &mut host.node_mut().replication;
         books.intake.put(&mut books.log, CoreId::FIRST.index(), bytes);
@@ -71,7 +71,7 @@ pub fn append_now(host: &mut impl FirstHost, bytes: &[u8]) {
 pub fn keep_from_start(host: &mut impl Host) {
     let core = host.core_mut();
     core.node.iter_mut().for_each(|node| node.replication.log.keep());
-    core.replication.feeds = true;
+    core.view.begin_feeding();
     core.set_journal(JournalReader::Log, true);
 }
 
@@ -85,8 +85,8 @@ pub fn core_flushed(host: &mut impl Host, db: Option<u16>, resting: CoreSet) {
     }
     flush_journal(host);
     // The primary's stream has its flushes already.
-    if !host.core().replication.role.is_replica() {
-        let term = host.core().replication.term;
+    if !host.core().view.replication.role.is_replica() {
+        let term = host.core().view.replication.term;
         ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db, resting });
     }
 }
@@ -125,7 +125,8 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let mut sending = std::mem::take(&mut state_mut(host).transfers.sending);
     let (core, connections) = host.outputs();
-    let Core { node: Some(node), clients, config, clock, .. } = core else { return };
+    let Core { node: Some(node), clients, view, clock, .. } = core else { return };
+    let config = &view.config;
     let mut outputs = ReplicaOutputs {
         connections,
         clients,

@@ -11,7 +11,7 @@ use crate::runtime::features::{Driver, FirstHost, Host, group, key_moves};
 // ---- every core ------------------------------------------------------------------------------------------------------
 
 pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     match message {
         HoldMessage::EndMoves { number, hold } => {
             state_mut(host).core_holds.end_moves(number, hold);

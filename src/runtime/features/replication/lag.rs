@@ -23,7 +23,7 @@ pub(super) fn watch(host: &mut impl Host) {
 
 #[inline]
 fn has_merged_log(host: &impl Host) -> bool {
-    host.core().replication.has_replicas && host.core().are_slots_spread()
+    host.core().view.replication.has_replicas && host.core().view.are_slots_spread()
 }
 
 #[cold]

@@ -284,9 +284,9 @@ pub fn on_history_loaded(host: &mut impl FirstHost, facts: HistoryFacts) {
 
 /// Gives one of core 0's machines an event, and carries out its actions.
 fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
-    let has_files = host.core().records_in_files();
+    let has_files = host.core().view.records_in_files();
     let clock = host.core().clock;
-    let cores_count = host.core().facts.cores_count;
+    let cores_count = host.core().view.facts.cores_count;
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (node, config, random) = core.split();
     let machine = node.cluster.as_deref().map(|cluster| cluster.machine());
@@ -374,7 +374,7 @@ fn lead(host: &mut impl FirstHost) {
 pub fn publish_role(host: &mut impl FirstHost) {
     let now = host.core().clock.monotonic();
     let view = host.node().replication_view(now);
-    if view != host.core().replication {
+    if view != host.core().view.replication {
         host.publish(vec![StateUpdate::Replication(view)], None);
     }
 }

@@ -72,8 +72,8 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
         _ => stream::apply_now(host),
     }
     step(host, |machines, cx| machines.following.follow(cx, order));
-    if order == FollowOrder::End && host.core().disk.replaces_files {
-        host.publish_disk(DiskView { replaces_files: false, ..host.core().disk.clone() });
+    if order == FollowOrder::End && host.core().view.disk.replaces_files {
+        host.publish_disk(DiskView { replaces_files: false, ..host.core().view.disk.clone() });
     }
 }
 
@@ -119,11 +119,12 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     }
     let (core, own) = host.split::<ReplicationDriver>();
     if let Some(waiting) = &mut own.link.waiting {
-        let read_bytes = waiting.read(&core.config);
+        let read_bytes = waiting.read(&core.view.config);
         count_received(host, read_bytes);
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
-    let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
+    let may_connect =
+        || !host.core().view.disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
     if following(host).awaits_attempt() && may_connect() && is_accepted(host) && !awaits_disk(host) {
         step(host, |machines, cx| machines.following.begin_if_due(cx));
     }
@@ -135,7 +136,7 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     if following(host).owes_ack() {
         step(host, |machines, cx| machines.following.acknowledge_if_applied(cx));
     }
-    if host.core().cluster.sync != SyncRole::Off
+    if host.core().view.cluster.sync != SyncRole::Off
         && following(host).owes_safe_ack(host.node().replication.place_of_all())
     {
         step(host, |machines, cx| machines.following.acknowledge_safely(cx));
@@ -157,7 +158,7 @@ pub(super) fn leave_for_disk(host: &mut impl FirstHost) {
 #[inline]
 pub(super) fn awaits_disk(host: &impl Host) -> bool {
     let core = host.core();
-    core.disk.refusal.is_some() && core.config.has_bus() && !core.config.replica_ignore_disk_write_errors
+    core.view.disk.refusal.is_some() && core.view.config.has_bus() && !core.view.config.replica_ignore_disk_write_errors
 }
 
 /// Whether the cluster lets this process speak for its node id.
@@ -166,7 +167,7 @@ fn is_accepted(host: &impl FirstHost) -> bool {
 }
 
 pub(super) fn tick(host: &mut impl FirstHost) {
-    if host.core().cluster.is_duplicate
+    if host.core().view.cluster.is_duplicate
         && host.node().replication.upstream.is_some()
         && !following(host).awaits_attempt()
     {
@@ -174,7 +175,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     }
     note_transfer(host);
     if let Some(attempt) = &state(host).link.attempt {
-        attempt.set_timeout_s(host.core().config.repl_timeout);
+        attempt.set_timeout_s(host.core().view.config.repl_timeout);
     }
     let now = host.core().clock.monotonic();
     state_mut(host).link.waiting.iter_mut().for_each(|waiting| waiting.tick(now));
@@ -193,7 +194,8 @@ fn note_buffer(host: &mut impl FirstHost) {
     let (core, ReplicationDriver { link, dealer, .. }) = host.split();
     let buffer = link.waiting.as_ref().map_or(&dealer.buffered.inbox, |waiting| &waiting.inbox).buffer();
     let (len_bytes, spilled_bytes) = (buffer.len_bytes(), buffer.spilled_bytes());
-    if link.waiting.is_some() && !buffer.has_room(&core.config) && !std::mem::replace(&mut link.has_overrun, true) {
+    if link.waiting.is_some() && !buffer.has_room(&core.view.config) && !std::mem::replace(&mut link.has_overrun, true)
+    {
         let cause =
             buffer.refusal().unwrap_or(if spilled_bytes > 0 { "the disk is too slow" } else { "it uses no file" });
         tracing::warn!(
@@ -223,11 +225,11 @@ pub fn on_stream_safe(host: &mut impl FirstHost) {
 
 pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
     let takes_second = !std::mem::take(&mut state_mut(host).link.avoids_second);
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     let node = host.node();
     let Some(upstream) = &node.replication.upstream else { return };
-    let room = CoreRoom::of_empty_node(host.core().memory.system_bytes, 0, host.core().facts.cores_count);
-    let cores_count = room.loading_cores_count(config, host.core().facts.usable_cores_count);
+    let room = CoreRoom::of_empty_node(host.core().memory.system_bytes, 0, host.core().view.facts.cores_count);
+    let cores_count = room.loading_cores_count(config, host.core().view.facts.usable_cores_count);
     let own_port = if config.tls_replication && config.tls_port != 0 { config.tls_port } else { config.port };
     let settings = LinkSettings {
         host: upstream.host.clone(),
@@ -278,7 +280,7 @@ fn drop_waiting_link(host: &mut impl Host) {
 
 /// Where the stream may wait on the disk. A node that loads without a disk may have none, or a slow one.
 fn spill_settings(host: &impl FirstHost) -> Option<SpillSettings> {
-    let (config, link) = (&host.core().config, &state(host).link);
+    let (config, link) = (&host.core().view.config, &state(host).link);
     let attempt =
         link.attempt.as_ref().filter(|_| config.repl_diskless_load == DisklessLoad::Disabled && !link.avoids_spill)?;
     Some(SpillSettings {
@@ -398,7 +400,7 @@ fn load_received(host: &mut impl FirstHost) {
     if loading::is_preparing(host) || loading::is_under_way(host) || Condition::ShuttingDown.holds(host) {
         return;
     }
-    if stream::is_paused_by_client(host) && !host.core().disk.loading {
+    if stream::is_paused_by_client(host) && !host.core().view.disk.loading {
         return;
     }
     if let Err(line) = check_libraries(host) {
@@ -411,10 +413,10 @@ fn load_received(host: &mut impl FirstHost) {
         return;
     }
     stream::discard(host);
-    if !host.core().disk.loading {
+    if !host.core().view.disk.loading {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(host, |machines, cx| machines.following.announce_loading(cx));
-        state_mut(host).link.lacked_data = host.core().disk.replaces_files;
+        state_mut(host).link.lacked_data = host.core().view.disk.replaces_files;
         let serves_old_data = is_loading_async(host);
         let brief_until_us = if serves_old_data { 0 } else { end_of_brief_load_us(host) };
         let view = DiskView {
@@ -422,7 +424,7 @@ fn load_received(host: &mut impl FirstHost) {
             brief_until_us,
             serves_old_data,
             replaces_files: true,
-            ..host.core().disk.clone()
+            ..host.core().view.disk.clone()
         };
         host.publish_disk(view);
         bus::step(host, ClusterEvent::ReplacingData);
@@ -432,8 +434,8 @@ fn load_received(host: &mut impl FirstHost) {
     let is_storing = host.node().cluster.as_deref().is_some_and(|cluster| cluster.is_storing_pledge());
     let is_ready = !is_storing && !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
-    let plan = Plan::received(received.location.clone(), received.bytes, &host.core().config);
-    let keeps_old_data = loading::keeps_old_data(&host.core().config);
+    let plan = Plan::received(received.location.clone(), received.bytes, &host.core().view.config);
+    let keeps_old_data = loading::keeps_old_data(&host.core().view.config);
     step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));
     match loading::load_primarys(host, plan) {
         Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
@@ -446,14 +448,14 @@ fn load_received(host: &mut impl FirstHost) {
 fn end_of_brief_load_us(host: &impl FirstHost) -> u64 {
     /// On a slow disk, clients are better off with the error.
     const WAIT_MAX_US: u64 = 1_000_000;
-    let (config, received) = (&host.core().config, state(host).link.received.as_ref());
+    let (config, received) = (&host.core().view.config, state(host).link.received.as_ref());
     let is_small = received.is_some_and(|own| own.bytes < u64::from(config.loading_process_events_interval_bytes));
     if is_small && config.key_load_delay == 0 { host.core().clock.monotonic_us() + WAIT_MAX_US } else { 0 }
 }
 
 fn is_loading_async(host: &impl FirstHost) -> bool {
     let upstream = host.node().replication.upstream.as_ref();
-    upstream.is_some_and(|upstream| upstream.transfer.is_async(&host.core().config))
+    upstream.is_some_and(|upstream| upstream.transfer.is_async(&host.core().view.config))
 }
 
 /// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.
@@ -483,7 +485,7 @@ pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String
             tracing::error!("{line}");
             tracing::warn!("Failed trying to load the MASTER synchronization DB from disk, check server logs.");
             received.discard(host);
-            if loading::keeps_old_data(&host.core().config) {
+            if loading::keeps_old_data(&host.core().view.config) {
                 return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
             }
             let changes = host.core().ledger.changes();
@@ -541,7 +543,7 @@ pub fn resume(host: &mut impl Host) {
 #[inline]
 pub fn resume_if_caught_up(host: &mut impl FirstHost) {
     let (applying, dealer) = (&following(host).applying, &state(host).dealer);
-    let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
+    let is_held = || host.core().view.disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
     if applying.is_paused() && applying.has_room(dealer.aside_bytes) && dealer.queue.has_room() && !is_held() {
         resume(host);
     }

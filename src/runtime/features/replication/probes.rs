@@ -68,7 +68,7 @@ impl Question {
 
 /// Begins to ask a replica. `request` is taken up again when the answer is there.
 pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Option<(ReplyTarget, SyncRequest)>) {
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     let question = Question {
         host: replica.host.clone(),
         port: replica.facts.port,

@@ -77,14 +77,15 @@ pub(super) fn asks(
     let core = host.core();
     // Tools that only save a snapshot get what a file would have.
     let is_tool = replica.facts.rdb_only || *request == SyncRequest::Sync;
-    if is_tool || replica.facts.dialect.is_none() && core.config.rdb_dialect == RdbDialect::Redis {
-        replica.facts.dialect = Some(Dialect::of(&core.config));
+    if is_tool || replica.facts.dialect.is_none() && core.view.config.rdb_dialect == RdbDialect::Redis {
+        replica.facts.dialect = Some(Dialect::of(&core.view.config));
         replica.facts.kind = if is_tool { ReplicaKind::Complete } else { ReplicaKind::Redis74 };
     }
-    replica.facts.lacks_databases = core.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
+    replica.facts.lacks_databases =
+        core.view.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
     replica.facts.modules = match modules.unwrap_or(replica.facts.modules) {
         _ if is_tool || !replica.facts.is_server => PeerModules::ALL,
-        PeerModules::Unknown => PeerModules::configured(core.config.replica_modules),
+        PeerModules::Unknown => PeerModules::configured(core.view.config.replica_modules),
         known => known,
     };
     let lacked_module = replica.facts.modules.lacks(core.ledger.module_kinds());
@@ -126,7 +127,7 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
         // A reply would stand between the commands of the stream.
         (client.is_replica, client.reply_mode) = (true, ReplyMode::Off);
     }
-    let delays = host.core().config.repl_disable_tcp_nodelay;
+    let delays = host.core().view.config.repl_disable_tcp_nodelay;
     if let Some(connection) = host.connection_mut(replica.index) {
         connection.set_nodelay(!delays);
         connection.lift_send_budget();
@@ -158,7 +159,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     host.core_mut().stats.sent_bytes += sent_bytes;
     host.core_mut().stats.replication_sent_bytes += sent_bytes;
     probes::tick(host);
-    if host.core().disk.loading {
+    if host.core().view.disk.loading {
         return;
     }
     feed::flush_journal(host);
@@ -169,7 +170,8 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     }
     cancel_snapshot_if_needless(host);
     begin_snapshot_if_due(host);
-    let Core { clients, clock, config, .. } = host.core();
+    let Core { clients, clock, view, .. } = host.core();
+    let config = &view.config;
     let heard = |replica: &Replica| {
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
         let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
@@ -222,7 +224,7 @@ pub fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotTarget, String> 
     if clients.is_empty() {
         return Err("no replica waits for a snapshot any more".to_owned());
     }
-    let (checksum, patience) = (host.core().config.rdbchecksum, patience(host));
+    let (checksum, patience) = (host.core().view.config.rdbchecksum, patience(host));
     let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec(), spill: spill_rules(host) };
     stream::begin(settings, sinks(host, &clients), host.waker())
 }
@@ -235,11 +237,11 @@ fn spill_rules(host: &mut impl FirstHost) -> SpillRules {
     let core = host.core_mut();
     let own_bytes = core.allocated_bytes();
     let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
-    let limit = output_limit(&core.config);
+    let limit = output_limit(&core.view.config);
     let limits = [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
-    let has_files = core.config.appendonly || !core.config.save.is_empty();
+    let has_files = core.view.config.appendonly || !core.view.config.save.is_empty();
     SpillRules {
-        folder: core.config.dir.clone().into(),
+        folder: core.view.config.dir.clone().into(),
         memory_bytes: windows_bytes + limits.map(|bytes| bytes / 4).fold(AHEAD_BYTES_MAX, u64::min),
         reserve_bytes: if has_files { used_bytes } else { 0 },
     }
@@ -373,5 +375,5 @@ fn sinks(host: &mut impl FirstHost, firsts: &[ClientRef]) -> Vec<Sink> {
 }
 
 fn patience(host: &impl Host) -> Duration {
-    Duration::from_secs(u64::from(host.core().config.repl_timeout))
+    Duration::from_secs(u64::from(host.core().view.config.repl_timeout))
 }

@@ -33,7 +33,7 @@ pub(super) fn set_limits(host: &mut impl Host, limits: Limits) {
     if limits.lowest().is_none() {
         return *throttle = None;
     }
-    let cores_count = core.layout().cores_with_slots(&core.config).len() as u64;
+    let cores_count = core.layout().cores_with_slots(&core.view.config).len() as u64;
     let own = throttle.get_or_insert_with(|| {
         Box::new(Throttle { seen_position: core.journal.recorded_bytes(), ..Throttle::default() })
     });
@@ -115,7 +115,7 @@ pub(super) fn count_published(host: &mut impl Host, bytes: usize) {
 #[cold]
 pub fn count_imported(host: &mut impl Host, bytes: usize) {
     if is_on(host) {
-        let cores_count = host.core().layout().cores_with_slots(&host.core().config).len();
+        let cores_count = host.core().layout().cores_with_slots(&host.core().view.config).len();
         count_published(host, bytes.div_ceil(cores_count));
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn on_receipts(host: &mut impl Host, receipts: Vec<Receipt>) {
 
 /// The merge has released the whole batch of `source` with this stamp.
 pub fn on_batch_merged(host: &mut impl Host, source: CoreId, stamp: Stamp) {
-    if stamp.file != 0 && !host.core().config.cluster_enabled {
+    if stamp.file != 0 && !host.core().view.config.cluster_enabled {
         host.core_mut().stamps.for_file.push((source, stamp.file));
     }
     on_batch_logged(host, source, stamp);

@@ -108,7 +108,7 @@ impl Feature for ScalingDriver {
             }
             ScalingMessage::Costs(costs) => {
                 let has_orders = relocation::has_orders(host);
-                let first = host.core().layout().cores_with_slots(&host.core().config).start;
+                let first = host.core().layout().cores_with_slots(&host.core().view.config).start;
                 let homes = host.state_mut::<Self>().rebalancing.load_came(costs, has_orders, first);
                 if !homes.is_empty() {
                     relocation::order(host, Relocation { homes, ..Relocation::default() }, None);
@@ -123,8 +123,9 @@ impl Feature for ScalingDriver {
             return;
         }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
-        let is_wanted = core.config.slots_rebalance && core.cluster.enabled && !core.replication.role.is_replica();
-        let slot_cores = core.owners.cores_count();
+        let is_wanted =
+            core.view.config.slots_rebalance && core.view.cluster.enabled && !core.view.replication.role.is_replica();
+        let slot_cores = core.view.owners.cores_count();
         if own.rebalancing.tick(is_wanted, now_ms, slot_cores) {
             (0..slot_cores).for_each(|core| Self::send(host, CoreId::new(core), ScalingMessage::AskCosts));
         }
@@ -135,14 +136,14 @@ impl Feature for ScalingDriver {
 
     /// See `collect_memory`. With `activedefrag`, core 0 wakes the core for that when there is waste.
     fn needs_ticks(host: &impl Host) -> bool {
-        host.state::<Self>().has_had_slots && !host.core().config.activedefrag
+        host.state::<Self>().has_had_slots && !host.core().view.config.activedefrag
     }
 
     /// Follows CONFIG SET at once.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         let (core, own) = (host.core(), host.state::<Self>());
-        core.node.is_some() && own.setting != core.config.active_cores && end_period(host)
+        core.node.is_some() && own.setting != core.view.config.active_cores && end_period(host)
     }
 }
 
@@ -150,7 +151,7 @@ impl Feature for ScalingDriver {
 /// A core that has taken slots gives back the foreign blocks that it has not used again.
 fn collect_memory(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    let has_slots = core.layout().cores_with_slots(&core.config).contains(&core.id.index());
+    let has_slots = core.layout().cores_with_slots(&core.view.config).contains(&core.id.index());
     own.has_had_slots |= has_slots;
     if now_ms < own.collected_ms + COLLECT_EVERY_MS {
         return;
@@ -166,7 +167,7 @@ fn collect_memory(host: &mut impl Host) {
 }
 
 fn gets_clients(core: &Core) -> bool {
-    core.layout().client_cores(core.has_central_writes()).contains(&core.id.index())
+    core.layout().client_cores(core.view.has_central_writes()).contains(&core.id.index())
 }
 
 /// Whether this core may have clients that must go to another one, and can. Among many, only a survey finds out.
@@ -268,8 +269,8 @@ fn end_period(host: &mut impl Host) -> bool {
     }
     let fixed = fixed_layout(host);
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    (own.asked_ms, own.setting) = (now_ms, core.config.active_cores);
-    let (layout, cores_count) = (core.layout(), core.facts.cores_count);
+    (own.asked_ms, own.setting) = (now_ms, core.view.config.active_cores);
+    let (layout, cores_count) = (core.layout(), core.view.facts.cores_count);
     if fixed == Some(layout) && layout.active_cores == cores_count && !has_stray_clients(host) {
         return false;
     }
@@ -283,7 +284,8 @@ fn end_period(host: &mut impl Host) -> bool {
 
 /// The layout that the node must have now. `None` if the load decides.
 fn fixed_layout(host: &impl Host) -> Option<Layout> {
-    Layout::fixed(&host.core().config, host.core().facts.cores_count).map(|layout| gathering::limit(host, layout))
+    Layout::fixed(&host.core().view.config, host.core().view.facts.cores_count)
+        .map(|layout| gathering::limit(host, layout))
 }
 
 /// The layout for a large snapshot that is coming from the primary. No slot can move once its load has begun.
@@ -291,11 +293,12 @@ fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
     let core = host.core();
     let transfer = core.node.as_ref()?.replication.upstream.as_ref()?.transfer;
     let snapshot_bytes = transfer.total_bytes.max(transfer.read_bytes);
-    let may_spread = !core.disk.loading && Layout::may_move_slots(&core.config);
+    let may_spread = !core.view.disk.loading && Layout::may_move_slots(&core.view.config);
     (snapshot_bytes >= LARGE_SNAPSHOT_BYTES && may_spread).then(|| {
-        let count = core_room(core, snapshot_bytes).loading_cores_count(&core.config, core.facts.usable_cores_count);
+        let count =
+            core_room(core, snapshot_bytes).loading_cores_count(&core.view.config, core.view.facts.usable_cores_count);
         // The room falls while the snapshot comes, and the layout must not follow each step of that.
-        gathering::limit(host, Layout::of(count.max(core.active_cores)))
+        gathering::limit(host, Layout::of(count.max(core.view.active_cores)))
     })
 }
 
@@ -304,7 +307,7 @@ fn core_room(core: &Core, coming_bytes: u64) -> CoreRoom {
         system_bytes: core.memory.system_bytes,
         available_bytes: memory_limit::room_bytes(core) as u64,
         coming_bytes,
-        all_cores_count: core.facts.cores_count,
+        all_cores_count: core.view.facts.cores_count,
     }
 }
 
@@ -323,14 +326,14 @@ fn decide(host: &mut impl Host) {
             (fixed.layout != layout).then_some(fixed)
         }
         None => {
-            let cores_max = core.facts.usable_cores_count;
+            let cores_max = core.view.facts.usable_cores_count;
             let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus();
             own.scaler.decide(&Context {
                 now_ms,
                 layout,
                 cores_max,
-                cores_with_room: &|| core_room(core, 0).cores_count(&core.config),
-                may_move_slots: Layout::may_move_slots(&core.config) && !is_gathered,
+                cores_with_room: &|| core_room(core, 0).cores_count(&core.view.config),
+                may_move_slots: Layout::may_move_slots(&core.view.config) && !is_gathered,
                 cores: &cores,
                 idle_cpus: own.idle_cpus.measure(is_of_interest),
             })
@@ -345,7 +348,7 @@ fn decide(host: &mut impl Host) {
     if aim != Aim::Collect {
         own.improved_ms = now_ms;
     }
-    let mut moves = clients::plan(&cores, layout, aim, core.has_central_writes());
+    let mut moves = clients::plan(&cores, layout, aim, core.view.has_central_writes());
     let mut first =
         step.map(|Step { layout, reason }| Relocation { layout: Some(layout), reason, ..Default::default() });
     while first.is_some() || !moves.is_empty() {

@@ -52,7 +52,7 @@ pub fn topology(host: &impl FirstHost) -> Topology {
 
 /// Ends the requests that will get no answer, and begins an exchange if one is due.
 pub fn tick(host: &mut impl FirstHost) {
-    if !host.core().cluster.enabled {
+    if !host.core().view.cluster.enabled {
         return;
     }
     let now_ms = host.now_ms();
@@ -63,8 +63,8 @@ pub fn tick(host: &mut impl FirstHost) {
     links.cancel(|ask| ask.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms), "it takes too long");
     links.close_idle(now_ms);
     let core = host.core();
-    if core.replication.role.is_replica()
-        || core.disk.loading
+    if core.view.replication.role.is_replica()
+        || core.view.disk.loading
         || host.node().search.catalog.is_empty() && !host.node().search.has_news
         || state(host).jobs.is_exchanging()
     {
@@ -96,7 +96,7 @@ fn reachable_nodes(host: &impl FirstHost) -> BTreeSet<HexId> {
 pub fn take_exchanged(host: &mut impl FirstHost, exchanged: Exchanged) {
     state_mut(host).gossip.told.retain(|id| !exchanged.strangers.contains(id));
     let core = host.core();
-    if core.replication.role.is_replica() || core.disk.loading || core.holds_late_writes() {
+    if core.view.replication.role.is_replica() || core.view.disk.loading || core.holds_late_writes() {
         return;
     }
     for bytes in exchanged.updates {

@@ -33,7 +33,7 @@ pub struct GraphFiles {
 
 /// Lets the indexes look for graphs to write, when that is due.
 pub fn tick(host: &mut impl FirstHost) {
-    let (now_ms, config) = (host.now_ms(), &host.core().config);
+    let (now_ms, config) = (host.now_ms(), &host.core().view.config);
     let keeps_data = config.appendonly || !config.save.is_empty();
     if keeps_data && now_ms.abs_diff(state(host).graph_files.last_look_ms) >= LOOK_EVERY_MS {
         state_mut(host).graph_files.last_look_ms = now_ms;
@@ -120,12 +120,12 @@ pub fn remove_unused(host: &mut impl FirstHost, definitions: Immutable<Definitio
 /// Over how many cores an earlier release may have spread the slots.
 fn earlier_spreads(core: &Core) -> Vec<usize> {
     let doubled =
-        std::iter::successors(Some(2), |count| Some(2 * count).filter(|count| *count < core.facts.cores_count));
-    doubled.chain([core.owners.cores_count(), core.facts.cores_count]).collect()
+        std::iter::successors(Some(2), |count| Some(2 * count).filter(|count| *count < core.view.facts.cores_count));
+    doubled.chain([core.view.owners.cores_count(), core.view.facts.cores_count]).collect()
 }
 
 fn folder(core: &Core) -> PathBuf {
-    Path::new(&core.config.dir).join(format!("{}.graphs", core.config.dbfilename))
+    Path::new(&core.view.config.dir).join(format!("{}.graphs", core.view.config.dbfilename))
 }
 
 fn file(folder: &Path, name: GraphName) -> PathBuf {

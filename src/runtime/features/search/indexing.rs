@@ -24,7 +24,7 @@ pub fn indexing_urgency(host: &impl Host) -> Option<Urgency> {
 pub fn index_writes(host: &mut impl Host, slice: TimeSlice) {
     if let Some(host) = &mut host.first() {
         // The deliveries of other cores may never run out, so this core's walk takes its place among them.
-        if host.core().are_slots_spread() {
+        if host.core().view.are_slots_spread() {
             deliver(host);
         }
         let is_overrun = |core: &Core| {
@@ -76,7 +76,7 @@ pub fn poll(host: &mut impl Host) -> bool {
         serve_claims(host);
     }
     // A write reaches core 0 before its reply, unless many do. So documents are in the order of their writes.
-    if host.core().are_slots_spread() && delta(&host.core().keyspace).is_some_and(|delta| delta.has_writes()) {
+    if host.core().view.are_slots_spread() && delta(&host.core().keyspace).is_some_and(|delta| delta.has_writes()) {
         deliver(host);
     }
     if is_awaited(host.core()) && views::has_work(host.core()) {
@@ -87,7 +87,7 @@ pub fn poll(host: &mut impl Host) -> bool {
 
 /// Begins a cut when the writes have ended.
 pub fn tick(host: &mut impl FirstHost) {
-    if host.core().are_slots_spread() && host.node_mut().search.indexes.have_writes_ended() {
+    if host.core().view.are_slots_spread() && host.node_mut().search.indexes.have_writes_ended() {
         begin_cut(host);
     }
 }
@@ -113,7 +113,7 @@ fn serve_claims(host: &mut impl FirstHost) {
 
 fn begin_cut(host: &mut impl FirstHost) {
     let cuts = views::begin_cut(&mut host.first_core()).into_iter().map(|(to, cut)| (to, Box::new(cut)));
-    match host.core().are_slots_spread() {
+    match host.core().view.are_slots_spread() {
         true => host.multicast(cuts.map(|(to, cut)| (to, SearchDriver::wrap(SearchMessage::Cut(cut)))).collect()),
         false => cuts.for_each(|(_, cut)| on_cut(host, cut)),
     }

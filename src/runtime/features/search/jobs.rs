@@ -350,7 +350,7 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
             let error = SearchError("TRYAGAIN The shards have different definitions of search indexes".to_owned());
             return end(host, number, Err(error.into()));
         }
-        Stand::Ended(Err(Stop::CatalogsDiffer)) if !host.core().replication.role.is_replica() => {
+        Stand::Ended(Err(Stop::CatalogsDiffer)) if !host.core().view.replication.role.is_replica() => {
             state_mut(host).jobs.running.get_mut(&number).expect("the job runs").job = Job::exchange(None);
             State::Ready(Supply::Nothing)
         }
@@ -366,7 +366,7 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
 
 fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, request, patience_ms }: Round) {
     let layout = matches!(own, Some(Order::Series(_))).then_some(host.node().search.layouts_count);
-    let cores_count = if layout.is_some() { host.core().owners.cores_count() } else { own.iter().count() };
+    let cores_count = if layout.is_some() { host.core().view.owners.cores_count() } else { own.iter().count() };
     let answers = Answers { own: Vec::new(), members: vec![Err(String::new()); members.len()] };
     let in_round = State::InRound(answers, cores_count + members.len(), layout);
     let deadline_ms = patience_ms.map(|patience_ms| host.now_ms() + patience_ms);
@@ -416,7 +416,7 @@ fn retry(host: &mut impl FirstHost, number: u64) {
     let Some(Requester { call, target, attempt, .. }) = remove(host, number) else { return };
     let core = host.core();
     let follows_rules = span::reaches_linked_keys(call.command.spec(), &call.args.as_args());
-    if follows_rules && core.are_slots_spread() && !core.cluster.enabled {
+    if follows_rules && core.view.are_slots_spread() && !core.view.cluster.enabled {
         // The source of a compacted series may be on another core.
         return host.rerun_with_all_keys(&call.as_call(), target.sequence);
     }

@@ -72,13 +72,13 @@ pub struct Links {
 
 /// Whether the links are encrypted. They carry data, as those of replicas and of migrations do.
 pub fn uses_tls(core: &Core) -> bool {
-    core.config.tls_replication || core.config.tls_cluster
+    core.view.config.tls_replication || core.view.config.tls_cluster
 }
 
 /// Returns the dialer for links to other shards. They log in as replicas do. Without `masterauth`, the nodes are assumed
 /// to have the same `requirepass`.
 pub fn dialer(core: &Core) -> Dialer {
-    let (config, dialer) = (&core.config, Dialer::new(core, uses_tls(core)));
+    let (config, dialer) = (&core.view.config, Dialer::new(core, uses_tls(core)));
     match config.masterauth.is_empty() {
         true => dialer.with_login(b"", &config.requirepass),
         false => dialer.with_login(&config.masteruser, &config.masterauth),

@@ -190,7 +190,7 @@ fn poll_used(host: &mut impl Host) -> bool {
 /// Gives all cores the definitions of the catalog. While data are loaded, the cores have no indexes.
 pub fn follow_catalog(host: &mut impl FirstHost) {
     state_mut(host).is_used = true;
-    if !host.core().disk.loading {
+    if !host.core().view.disk.loading {
         let definitions = host.node().search.catalog.definitions().clone();
         graph_files::remove_unused(host, definitions.clone());
         SearchDriver::send_to_all(host, || SearchMessage::Follow(definitions.clone()));

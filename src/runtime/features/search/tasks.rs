@@ -134,7 +134,7 @@ fn run_one(host: &mut impl Host, assigned: &mut Assigned, end_ns: u64) -> Progre
     let before_bytes = core.memory.work_bytes();
     let deletes = assigned.task.deletes();
     let progress = match end_ns {
-        _ if deletes && core.replication.role.is_replica() => Progress::Done(Err(Failure::Interrupted)),
+        _ if deletes && core.view.replication.role.is_replica() => Progress::Done(Err(Failure::Interrupted)),
         _ if deletes && let Some(error) = search::write_refusal(core) => Progress::Done(Err(Failure::Refused(error))),
         Some(end_ns) => pages::in_query_heap(|| search::run_task(core, &mut assigned.task, client, end_ns)),
         None => return Progress::Paused,
@@ -157,13 +157,13 @@ fn run_one(host: &mut impl Host, assigned: &mut Assigned, end_ns: u64) -> Progre
 
 /// A core that is no longer active may rest, and then does not learn where the slots are.
 fn must_leave(core: &Core, assigned: &Assigned) -> bool {
-    assigned.has_runner && core.id.index() >= core.active_cores
+    assigned.has_runner && core.id.index() >= core.view.active_cores
 }
 
 /// Lets a task that has paused go on, here or on another core.
 fn place(host: &mut impl Host, mut assigned: Assigned) {
     let core = host.core_mut();
-    let active_count = core.active_cores;
+    let active_count = core.view.active_cores;
     let mut runner = if must_leave(core, &assigned) { CoreId::FIRST } else { core.id };
     if let Some(core) = &mut core.first().filter(|_| assigned.task.on_index().is_some() && !assigned.has_runner) {
         runner = core.node_mut().search.runners.assign(assigned.job, assigned.client, active_count);

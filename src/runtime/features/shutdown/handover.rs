@@ -81,7 +81,7 @@ impl Handover {
     /// Takes the next step if it is due.
     pub fn advance(&mut self, host: &mut impl FirstHost) -> Progress {
         let now_ms = host.now_ms();
-        let failover_ms = u64::from(host.core().config.cluster_manual_failover_timeout);
+        let failover_ms = u64::from(host.core().view.config.cluster_manual_failover_timeout);
         let node = host.node();
         let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return Progress::Failed };
         self.excuse_disks(now_ms, machine);

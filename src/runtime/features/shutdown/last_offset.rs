@@ -104,7 +104,7 @@ fn begin_round(host: &mut impl FirstHost, end: FilesEnd) -> Round {
     state_mut(host).rounds_count += 1;
     let number = state_mut(host).rounds_count;
     ShutdownDriver::send_to_all(host, || ShutdownMessage::WriteJournal(number));
-    Round { number, end, cores_left: host.core().facts.cores_count }
+    Round { number, end, cores_left: host.core().view.facts.cores_count }
 }
 
 /// Answers core 0 once this core's file has everything that the core has recorded.
@@ -125,12 +125,12 @@ pub(super) fn report_if_written(host: &mut impl Host, round: u64) {
 /// The offset of this node's data, if its append-only files record exactly the stream that leads there.
 fn offset_of_files(host: &impl FirstHost) -> Option<StreamOffset> {
     let (core, replication) = (host.core(), &host.node().replication);
-    let has_files = core.records_in_files() && core.has_whole_data() && !core.awaits_base();
+    let has_files = core.view.records_in_files() && core.has_whole_data() && !core.awaits_base();
     let (id, offset) = replication.resumable_place();
     let is_in_history = match &replication.upstream {
-        Some(upstream) => core.config.replica_read_only && upstream.resumes && !upstream.is_diverged && offset > 0,
+        Some(upstream) => core.view.config.replica_read_only && upstream.resumes && !upstream.is_diverged && offset > 0,
         None => replication.feeds_log() && !replication.intake.has_flushes() && !core.is_busy(),
     };
-    let is_exact = has_files && core.disk.refusal.is_none() && is_in_history;
+    let is_exact = has_files && core.view.disk.refusal.is_none() && is_in_history;
     is_exact.then_some(StreamOffset { id, offset, db: replication.stream_db })
 }

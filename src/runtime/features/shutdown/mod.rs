@@ -172,7 +172,7 @@ fn handle_signal(host: &mut impl FirstHost, is_interrupt: bool) {
         snapshots::remove_unfinished_file(host);
         process::exit(1);
     }
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     let (name, options) = match is_interrupt {
         true => ("SIGINT", config.shutdown_on_sigint),
         false => ("SIGTERM", config.shutdown_on_sigterm),
@@ -262,7 +262,7 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
     host.run_deferred();
     host.run_deferred_on_other_cores();
     let is_primary = host.node().replication.upstream.is_none();
-    let may_wait = !options.now && host.core().config.shutdown_timeout > 0;
+    let may_wait = !options.now && host.core().view.config.shutdown_timeout > 0;
     let hands_over = options.failover && handover::has_slots(host);
     set_leaving(host, true);
     match &mut state_mut(host).leaving {
@@ -308,7 +308,7 @@ pub fn cancel(host: &mut impl Host) {
 
 /// Tells the cluster whether this node is shutting down.
 fn set_leaving(host: &mut impl Host, is_leaving: bool) {
-    if !host.core().disk.loading || !is_leaving {
+    if !host.core().view.disk.loading || !is_leaving {
         bus::step(host, ClusterEvent::Leaving(is_leaving));
     }
 }
@@ -322,7 +322,7 @@ fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
 // ---- the wait for replicas -------------------------------------------------------------------------------------------
 
 fn begin_leaving(host: &mut impl FirstHost, options: ShutdownOptions, waiting: Option<Waiting>, hands_over: bool) {
-    let timeout_ms = if options.now { 0 } else { u64::from(host.core().config.shutdown_timeout) * 1000 };
+    let timeout_ms = if options.now { 0 } else { u64::from(host.core().view.config.shutdown_timeout) * 1000 };
     let now_ms = host.now_ms();
     let handover = hands_over.then(|| Handover::begin(host, timeout_ms));
     let leaves_by = host.core().clock.monotonic().plus(timeout_ms.cast_signed());
@@ -431,7 +431,7 @@ fn begin_ending(host: &mut impl FirstHost, options: ShutdownOptions, waiting: Op
     // A DEBUG RELOAD that has not begun to load leaves the data as they are.
     loading::cancel_reload(host);
     // Half of what is being loaded would replace the file that has all of it.
-    let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().config.save.is_empty());
+    let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().view.config.save.is_empty());
     snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
     host.node_mut().persistence.saving.set_shutting_down(true);
     state_mut(host).ending = Some(Ending { options, saves, waiting: waiting.into_iter().collect(), last_offset: None });

@@ -65,7 +65,7 @@ impl Flushes {
 /// save points empties that file, or else removes it.
 pub fn replace_file(host: &mut impl Host, client: ClientRef) {
     let Some(host) = &mut host.require_first() else { return };
-    let has_save_points = !host.core().config.save.is_empty();
+    let has_save_points = !host.core().view.config.save.is_empty();
     let outdated = current(host).filter(|purpose| match purpose {
         SaveFor::Background | SaveFor::ReplicasFile => true,
         SaveFor::Foreground => has_save_points,

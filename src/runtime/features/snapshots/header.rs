@@ -44,7 +44,7 @@ impl Front {
     pub fn of(core: &FirstCore<'_>, dialect: Dialect) -> Front {
         Front {
             dialect,
-            compresses: core.config.compresses(),
+            compresses: core.view.config.compresses(),
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().iter().map(|library| library.code.clone()).collect(),
             indexes: Some(&core.node().search.catalog).filter(|catalog| !catalog.is_empty()).map(Catalog::encode),
@@ -92,7 +92,7 @@ impl Front {
         if let Some(indexes) = &self.indexes {
             file::auxiliary(file::INDEXES_FACT.as_bytes(), indexes, &mut header);
         }
-        let mut encoder = Encoder::new(core.config.rdbcompression);
+        let mut encoder = Encoder::new(core.view.config.rdbcompression);
         for code in &self.functions {
             file::function(code, &mut encoder, &mut header);
         }
@@ -112,7 +112,7 @@ pub fn without_keys(core: &mut FirstCore<'_>, kind: Kind) -> Vec<u8> {
 /// A base of append-only files, with everything that stays when all keys are removed.
 pub fn base_without_keys(core: &mut FirstCore<'_>) -> Vec<u8> {
     let mut base = without_keys(core, Kind::Base);
-    let checksum = core.config.rdbchecksum.then(|| {
+    let checksum = core.view.config.rdbchecksum.then(|| {
         let mut checksum = Checksum::new();
         checksum.update(&base);
         checksum

@@ -108,7 +108,7 @@ impl Feature for SnapshotsDriver {
             SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
             SnapshotMessage::Abandon { number } => walk.abandon(core, number),
             SnapshotMessage::AwaitFlush { client, waits } => flush::hold_output(host, client, waits),
-            SnapshotMessage::CoreFlushed if core.config.save.is_empty() => {}
+            SnapshotMessage::CoreFlushed if core.view.config.save.is_empty() => {}
             SnapshotMessage::CoreFlushed => host.on_first(|host| host.node_mut().persistence.saving.schedule()),
         }
     }
@@ -122,7 +122,7 @@ impl Feature for SnapshotsDriver {
 
     /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(host: &mut impl Host) {
-        let Some(host) = &mut host.first().filter(|host| !host.core().disk.loading) else { return };
+        let Some(host) = &mut host.first().filter(|host| !host.core().view.disk.loading) else { return };
         let core = host.core();
         let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
         let node = host.node_mut();
@@ -228,7 +228,7 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         if !core.journal.is_fed() {
             core.set_journal(JournalReader::Log, true);
         }
-        core.replication.feeds = true;
+        core.view.begin_feeding();
         // A replica that begins with this snapshot has selected no database.
         core.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
@@ -408,7 +408,7 @@ pub fn hurry(host: &mut impl Host) {
 
 /// The most bytes that the scans of all cores leave waiting.
 pub fn windows_bytes(host: &impl Host) -> u64 {
-    (WINDOW_BYTES * 2 * host.core().owners.cores_count()) as u64
+    (WINDOW_BYTES * 2 * host.core().view.owners.cores_count()) as u64
 }
 
 /// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
@@ -422,12 +422,12 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     let windows_bytes = windows_bytes(host);
     let core = host.core_mut();
     let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.ledger.held_bytes();
-    if ahead_bytes == 0 || core.config.maxmemory.bytes == 0 {
+    if ahead_bytes == 0 || core.view.config.maxmemory.bytes == 0 {
         return 0;
     }
     let own_bytes = core.allocated_bytes();
     let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
-    if used_bytes + ahead_bytes > core.config.maxmemory.bytes { ahead_bytes } else { 0 }
+    if used_bytes + ahead_bytes > core.view.config.maxmemory.bytes { ahead_bytes } else { 0 }
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------------
@@ -439,11 +439,11 @@ fn facts(host: &impl Host) -> Facts {
         now_s: core.clock.unix().seconds(),
         is_ending: Condition::ShuttingDown.holds(host),
         are_cores_tied: core.is_at_barrier || core.is_borrowing(),
-        is_replica: core.replication.role.is_replica(),
+        is_replica: core.view.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.is_busy(),
         is_script_half_done: core.is_any_script_half_done() || host.has_pending(Pending::Backlog),
-        do_cores_run: core.are_slots_spread(),
+        do_cores_run: core.view.are_slots_spread(),
         is_replica_sent_to: Condition::SendingToNewReplica.holds(host),
     }
 }
@@ -518,12 +518,12 @@ fn begin<H: FirstHost>(
         false => Err("No snapshot is made: not all data are there".to_owned()),
     };
     if purpose == SaveFor::Background {
-        tracing::info!("Background saving started by pid {}", host.core().facts.process_id);
+        tracing::info!("Background saving started by pid {}", host.core().view.facts.process_id);
     }
     let Ok(target) = target.inspect_err(|line| tracing::warn!("{line}")) else {
         return state_mut(host).machine.begin(purpose, waiting, cut.number, 0);
     };
-    let (front, cores_count) = (Front::of(&host.first_core(), plan.dialect), host.core().facts.cores_count);
+    let (front, cores_count) = (Front::of(&host.first_core(), plan.dialect), host.core().view.facts.cores_count);
     let own = state_mut(host);
     (own.target, own.front) = (Some(target), front);
     own.machine.begin(purpose, waiting, cut.number, cores_count);
@@ -535,7 +535,7 @@ fn begin<H: FirstHost>(
 fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
     let dialect = match delivery_of(purpose) {
         Some(_) => host.node_mut().replication.replicas.choose_dialect(),
-        None => Dialect::of(&host.core().config),
+        None => Dialect::of(&host.core().view.config),
     };
     CutPlan {
         dialect,
@@ -544,12 +544,12 @@ fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> Cut
         // A node with a log has all cores in it, from this cut on at the latest.
         feeds: host.node().replication.feeds_log(),
         is_hurried: matches!(purpose, SaveFor::Foreground | SaveFor::Shutdown(_) | SaveFor::Reload),
-        ..CutPlan::of(&host.core().config)
+        ..CutPlan::of(&host.core().view.config)
     }
 }
 
 fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
-    let config = &host.core().config;
+    let config = &host.core().view.config;
     match base {
         Some(base) => FileSettings {
             folder: base.folder,

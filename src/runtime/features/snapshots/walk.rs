@@ -48,9 +48,9 @@ impl CoreWalk {
         assert!(!self.is_under_way, "one snapshot at a time");
         let begun_us = core.clock.monotonic_us();
         let is_hurried = cut.plan.is_hurried;
-        let window_bytes = match core.config.maxmemory.bytes as usize {
+        let window_bytes = match core.view.config.maxmemory.bytes as usize {
             0 => WINDOW_BYTES,
-            bytes => (bytes / MAXMEMORY_DIVISOR / core.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES),
+            bytes => (bytes / MAXMEMORY_DIVISOR / core.view.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES),
         };
         *self = CoreWalk {
             number: cut.number,
@@ -136,7 +136,7 @@ impl CoreWalk {
 
     /// Walks for one slice. If the walk ends, returns the output that has not been sent off.
     fn walk(&mut self, core: &mut Core, slice: TimeSlice) -> Option<Output> {
-        let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
+        let delay_us = if self.is_abandoned { 0 } else { i64::from(core.view.config.rdb_key_save_delay) };
         loop {
             self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
             if self.is_delayed {

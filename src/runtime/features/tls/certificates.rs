@@ -31,7 +31,7 @@ impl Feature for CertificatesDriver {
 
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first() else { return };
-        let (config, own) = (&host.core().config, host.state::<Self>());
+        let (config, own) = (&host.core().view.config, host.state::<Self>());
         let interval_ms = u64::from(config.tls_auto_reload_interval) * 1000;
         let is_wanted = interval_ms > 0 && tls::is_wanted(config);
         if own.reading.is_some() {
@@ -44,7 +44,7 @@ impl Feature for CertificatesDriver {
 
 fn begin(host: &mut impl Host) {
     host.state_mut::<CertificatesDriver>().begun_ms = host.now_ms();
-    let ((sender, result), config) = (channel(), host.core().config.clone());
+    let ((sender, result), config) = (channel(), host.core().view.config.clone());
     let read = move || {
         _ = sender.send(Credentials::load(&config));
         drop((sender, config));
@@ -53,7 +53,7 @@ fn begin(host: &mut impl Host) {
     match threads::spawn("certificates", read) {
         Ok(thread) => {
             retired::join_later(host, [thread]);
-            let (config, old) = (host.core().config.clone(), host.core().credentials().clone());
+            let (config, old) = (host.core().view.config.clone(), host.core().view.credentials().clone());
             host.state_mut::<CertificatesDriver>().reading = Some(Reading { config, old, result });
         }
         Err(error) => tracing::warn!("Can't start the thread that reloads certificates: {error}"),
@@ -65,7 +65,8 @@ fn finish(host: &mut impl FirstHost) {
     match reading.result.try_recv() {
         Err(TryRecvError::Empty) => host.state_mut::<CertificatesDriver>().reading = Some(reading),
         // CONFIG SET has come in between, and may have read newer files.
-        _ if reading.config != host.core().config || !reading.old.has_same_files(host.core().credentials()) => {}
+        _ if reading.config != host.core().view.config
+            || !reading.old.has_same_files(host.core().view.credentials()) => {}
         Ok(Ok(new)) if reading.old.has_same_files(&new) => {}
         Ok(Ok(new)) => {
             host.publish(vec![StateUpdate::Tls(new)], None);

@@ -73,7 +73,7 @@ pub fn is_handshake_late(client: &Client, connection: &Connection, now: Monotoni
 
 /// Takes bytes that a client with TLS has sent.
 pub fn input(host: &mut impl Host, index: u32, received: &[u8]) {
-    let query_bytes_max = host.core().config.client_query_buffer_limit as usize;
+    let query_bytes_max = host.core().view.config.client_query_buffer_limit as usize;
     let Some(encryption) = encryption(host, index) else { return };
     if encryption.is_ready() {
         return open(host, index, received);
@@ -105,7 +105,7 @@ pub fn peer_ended(host: &mut impl Host, index: u32) -> bool {
 
 fn go_on_with_handshakes(host: &mut impl Host) -> bool {
     let mut done_count = 0;
-    while done_count < host.core().config.max_new_tls_connections_per_cycle
+    while done_count < host.core().view.config.max_new_tls_connections_per_cycle
         && let Some(client) = host.state_mut::<EncryptionDriver>().handshakes.pop_front()
     {
         if is_served(host, client) {
@@ -154,14 +154,14 @@ fn open(host: &mut impl Host, index: u32, received: &[u8]) {
     match flow {
         Ok(Flow::Open) => {}
         // From now on the socket reads as ended, as if the peer had closed it.
-        Ok(Flow::Closed) => (host.core().facts.end_input)(host.core().clients[index as usize].descriptor),
+        Ok(Flow::Closed) => (host.core().view.facts.end_input)(host.core().clients[index as usize].descriptor),
         Err(fault) => fail(host, index, &fault, was_ready),
     }
 }
 
 #[cold]
 fn log_in_by_certificate(host: &mut impl Host, index: u32) {
-    let field = host.core().config.tls_auth_clients_user;
+    let field = host.core().view.config.tls_auth_clients_user;
     let names = encryption(host, index).and_then(|own| Some(own.session()?.peer_name(field))).unwrap_or_default();
     accounts::log_in_by_certificate(host.core_mut(), index, &names);
     host.carry_out_effects();

@@ -79,7 +79,7 @@ impl<B: Backend> Worker<B> {
     /// Submits all operations, and waits until `want` completions are ready. It may return earlier.
     #[inline]
     pub(super) fn wait(&mut self, want: usize) -> io::Result<()> {
-        let limit_ns = u64::from(self.server.core.config.busy_poll_us) * 1000;
+        let limit_ns = u64::from(self.server.core.view.config.busy_poll_us) * 1000;
         match self.idle.polling.has_few_clients && limit_ns > 0 && placement::allows_polling() {
             true => self.poll_and_sleep(want, limit_ns),
             false => self.backend.submit(want),

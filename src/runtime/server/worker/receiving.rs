@@ -13,10 +13,10 @@ impl<B: Backend> Worker<B> {
     #[inline]
     pub(super) fn handle_receive(&mut self, index: u32, completion: Completion) {
         let core = &self.server.core;
-        let is_of_primary = core.replication.role.is_replica()
+        let is_of_primary = core.view.replication.role.is_replica()
             && core.clients.get(index as usize).is_some_and(|client| client.is_upstream);
         // Only in sync mode does each write wait for the replica.
-        match is_of_primary && core.cluster.sync == SyncRole::Off {
+        match is_of_primary && core.view.cluster.sync == SyncRole::Off {
             true => self.idle.polling.note_unawaited_input(),
             false => self.idle.polling.note_receive(index),
         }

@@ -146,7 +146,7 @@ impl Computer {
                 costs.of_receives(&worker.backend.work) + if state == State::Running { 0.0 } else { costs.wake_ns };
         }
         let sends = std::mem::take(&mut worker.backend.work.sends);
-        if worker.server.core.active_cores > 1 {
+        if worker.server.core.view.active_cores > 1 {
             // A reading or a stamp. Only one core at a time can have the counter.
             self.counter_busy_ns = self.counter_busy_ns.max(self.now_ns) + costs.line_ns as u64;
             cost_ns += (self.counter_busy_ns - self.now_ns) as f64;

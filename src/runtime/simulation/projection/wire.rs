@@ -23,7 +23,7 @@ impl Wire {
 
     /// Makes `count` connections, with TLS if the node has it. With `port_of`, they go to that core.
     pub fn open(node: &mut Node, port_of: Option<usize>, count: usize) -> Result<Vec<Wire>, String> {
-        let credentials = node.cores[0].worker.server.core.tls.clone();
+        let credentials = node.cores[0].worker.server.core.view.tls.clone();
         let open = |_| Wire {
             id: node.arrive_with(port_of, credentials.is_some()),
             session: credentials.as_ref().map(|credentials| credentials.connect("localhost")),

@@ -148,7 +148,7 @@ impl Bus {
 
     /// Takes an open connection up under its number.
     pub fn adopt(&mut self, id: LinkId, stream: TcpStream, core: &Core) {
-        let session = core.config.tls_cluster.then(|| core.credentials().accept(Peer::Node));
+        let session = core.view.config.tls_cluster.then(|| core.view.credentials().accept(Peer::Node));
         let socket = PeerSocket::adopt(Transport::new(stream, session), polls_of(id), &mut self.orders);
         self.links.insert(number_of(id), BusSocket::new(id, socket));
         self.silent.insert(number_of(id));
@@ -177,7 +177,7 @@ impl Bus {
             Next::Wait => return Flow::GoesOn,
             Next::GiveUp => return Flow::Ended,
         };
-        let dialer = Dialer::new(core, core.config.tls_cluster);
+        let dialer = Dialer::new(core, core.view.config.tls_cluster);
         match dialer.begin(self.attempts.host(id), address, polls_of(id), &mut self.orders) {
             Ok(socket) => {
                 self.links.insert(number_of(id), BusSocket::new(id, socket));

@@ -38,7 +38,7 @@ pub fn apply_held_units(host: &mut impl Host) {
 /// During CLIENT PAUSE nothing is applied. Of a large inbox, only the beginning is.
 pub fn apply_now(host: &mut impl Host) {
     if !is_paused_by_client(host)
-        && !host.core().disk.loading
+        && !host.core().view.disk.loading
         && let Some(host) = &mut host.first()
     {
         apply_received(host);
@@ -48,7 +48,7 @@ pub fn apply_now(host: &mut impl Host) {
 /// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
 /// again. So all of the inbox is applied. Promotions wait while that is large.
 pub fn apply_before_leading(host: &mut impl Host) {
-    if !host.core().disk.loading
+    if !host.core().view.disk.loading
         && let Some(host) = &mut host.first()
     {
         apply_received(host);
@@ -76,7 +76,7 @@ pub fn try_apply_before_leading(host: &mut impl FirstHost) -> bool {
         return false;
     }
     apply_before_leading(host);
-    let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().disk.loading;
+    let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().view.disk.loading;
     dealer(host).overrides_pause = lacks_keys;
     !lacks_keys
 }
@@ -85,13 +85,13 @@ pub fn try_apply_before_leading(host: &mut impl FirstHost) -> bool {
 /// obstacle: that core serves nobody until the script has ended, and flushes first then.
 #[inline]
 pub fn wants_barrier(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().cluster.enabled || !host.core().is_busy())
+    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().view.cluster.enabled || !host.core().is_busy())
 }
 
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    wants_barrier(host) && !host.core().cluster.enabled && !host.core().is_at_barrier
+    wants_barrier(host) && !host.core().view.cluster.enabled && !host.core().is_at_barrier
 }
 
 /// Whether this is the connection to the primary, and it has left bytes in its inbox, or bytes that may need a loan. It must
@@ -99,9 +99,9 @@ pub fn wants_loan(host: &impl Host) -> bool {
 pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
     let (core, dealer) = (host.core(), &state(host).dealer);
     let may_need_loan = (dealer.aside_bytes > 0 || !dealer.queue.is_empty())
-        && !core.cluster.enabled
-        && core.are_slots_spread()
-        && !core.disk.loading
+        && !core.view.cluster.enabled
+        && core.view.are_slots_spread()
+        && !core.view.disk.loading
         && !is_paused_by_client(host);
     primary::following(host).client().is_some_and(|link| link.index == index)
         && (may_need_loan || !dealer.buffered.inbox.is_empty())
@@ -110,10 +110,10 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
 pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
-    let lacks_keys = core.is_borrowing() && core.cluster.enabled;
+    let lacks_keys = core.is_borrowing() && core.view.cluster.enabled;
     let is_wanted = || state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms());
     let is_paused = is_paused_by_client(host) && !is_wanted();
-    !(core.disk.loading || core.is_under_script() || lacks_keys || is_paused)
+    !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused)
 }
 
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.

@@ -35,7 +35,7 @@ const UNIT_BYTES_MAX: u64 = 2 << 30;
 /// everything behind it. `may_wait` allows waits for the barrier. Returns false if the stream has ended with an error.
 pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool) -> bool {
     let has_loan = has_loan(host);
-    let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().is_at_barrier;
+    let has_own_batch = may_wait && host.core().view.are_slots_spread() && !has_loan && !host.core().is_at_barrier;
     if !has_own_batch {
         apply::run_own(host);
     }
@@ -51,7 +51,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     dealer(host).aside_bytes = 0;
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());
     let mut is_readable = true;
-    let lacks_disk = primary::awaits_disk(host) && !host.core().disk.is_hung;
+    let lacks_disk = primary::awaits_disk(host) && !host.core().view.disk.is_hung;
     let mut refuses_write = false;
     loop {
         match stream.read(&routes) {
@@ -88,7 +88,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     let lists = dealer(host).lists.take();
     stream.take_passed(!lists.is_empty(), |piece| hand_on(host, client, piece, lists));
     dealer(host).spanning.clear();
-    let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
+    let limit = host.core().view.config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
     let is_too_long = stream.pending_bytes() as u64 > limit;
     let dealer = dealer(host);
     dealer.stream = stream;
@@ -118,7 +118,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
 #[cold]
 fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
     let items: Vec<&Item> = stream.runnable_items().filter(|item| item.in_transaction).collect();
-    let has_databases = host.core().config.has_cluster_databases();
+    let has_databases = host.core().view.config.has_cluster_databases();
     // The parts before such a flush go with their files, so what follows it is a unit of its own.
     let replaces_files = |item: &Item| match item.action {
         Action::Data(Destination::EveryCore(command)) if item.action.is_flush() => {
@@ -153,7 +153,7 @@ fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
 
 /// Whether core 0 applies the commands for all cores now.
 pub fn has_loan(host: &impl Host) -> bool {
-    host.core().is_borrowing() && !host.core().cluster.enabled
+    host.core().is_borrowing() && !host.core().view.cluster.enabled
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
@@ -184,7 +184,7 @@ fn deal_group(
     }
     let mut is_open = false;
     for item in stream.runnable_items() {
-        if host.core().disk.refusal.is_some() && !primary::awaits_disk(host) {
+        if host.core().view.disk.refusal.is_some() && !primary::awaits_disk(host) {
             apply::without_disk(host, &item.action);
         }
         if item.in_transaction && !is_open {
@@ -246,7 +246,7 @@ fn run_item(
             if first_core > 0 {
                 apply::call(host, &call(*command), None, scratch)?;
             }
-            for core in (first_core..host.core().facts.cores_count).map(CoreId::new) {
+            for core in (first_core..host.core().view.facts.cores_count).map(CoreId::new) {
                 dealer(host).lists.push(core, *command, item);
             }
         }

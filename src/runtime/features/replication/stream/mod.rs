@@ -100,8 +100,8 @@ fn is_dealing(host: &mut impl Host) -> bool {
 pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     discard(host);
     let (core, ReplicationDriver { dealer, .. }) = host.split_first();
-    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
-    dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
+    let (in_cluster, databases) = (core.view.config.cluster_enabled, u64::from(core.view.config.databases_count()));
+    dealer.routes = Some(Routes { owners: core.view.owners.clone(), in_cluster, databases });
     dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
@@ -145,7 +145,7 @@ pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     dealer.queue.forget_indexes();
     if let Some(routes) = &mut dealer.routes {
-        routes.owners = core.owners.clone();
+        routes.owners = core.view.owners.clone();
         dealer.stream.rewind();
     }
 }
@@ -183,7 +183,7 @@ pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
         }
         return;
     }
-    let (db, cores_count, now_ms) = (dealer(host).stream.db(), host.core().owners.cores_count(), host.now_ms());
+    let (db, cores_count, now_ms) = (dealer(host).stream.db(), host.core().view.owners.cores_count(), host.now_ms());
     dealer(host).queue.return_room(room);
     while dealer(host).queue.can_cut_block() {
         if let Some((core, job)) = dealer(host).queue.cut_block(db, cores_count, now_ms) {
@@ -196,7 +196,7 @@ pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
 
 /// Whether other cores should parse a stream that comes fast.
 fn may_index(host: &impl Host) -> bool {
-    host.core().owners.cores_count() >= indexing::CORES_MIN && may_hand_on(host)
+    host.core().view.owners.cores_count() >= indexing::CORES_MIN && may_hand_on(host)
 }
 
 /// Copies bytes that have come over a connection to a primary: with TLS, or together with the handshake.
@@ -213,7 +213,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
 fn take_copy(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8]) {
     // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
     let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
-    let cores_count = host.core().owners.cores_count();
+    let cores_count = host.core().view.owners.cores_count();
     if dealer(host).queue.is_empty() && !(expects_more && may_index(host)) {
         parse(host, client, chunk, expects_more);
         return;
@@ -232,8 +232,8 @@ fn take_copy(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8]) {
 /// Makes the index of a block for core 0.
 pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
     let core = host.core();
-    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
-    job.run(&Routes { owners: core.owners.clone(), in_cluster, databases });
+    let (in_cluster, databases) = (core.view.config.cluster_enabled, u64::from(core.view.config.databases_count()));
+    job.run(&Routes { owners: core.view.owners.clone(), in_cluster, databases });
     ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Indexed(job));
 }
 
@@ -284,8 +284,8 @@ fn may_hand_on(host: &impl Host) -> bool {
     let core = host.core();
     may_apply(host)
         && !state(host).dealer.awaits_barrier
-        && core.are_slots_spread()
-        && !(core.is_borrowing() || core.is_at_barrier || needs_one_core(host) || core.disk.refusal.is_some())
+        && core.view.are_slots_spread()
+        && !(core.is_borrowing() || core.is_at_barrier || needs_one_core(host) || core.view.disk.refusal.is_some())
 }
 
 /// Monitors must see the commands in their order, and clients that are blocked on several cores each change.
@@ -324,7 +324,7 @@ fn deal_or_put_aside(host: &mut impl FirstHost, client: ClientRef, new_bytes: us
     // Receiving goes on, because what has been received is there if the primary fails.
     let aside_bytes = dealer(host).aside_bytes;
     note_offsets(host);
-    if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+    if host.core().view.disk.loading || primary::following(host).applying.is_full(aside_bytes) {
         primary::pause(host);
     }
     true

@@ -1,0 +1,201 @@
+//! The node's state as one core knows it: settings, cluster, replication, data files and the owners of slots.
+//!
+//! All code reads it. Core 0 owns the originals (`node`), and publishes their changes as state updates. So the fields can be
+//! assigned only by the few methods here.
+
+use std::mem::replace;
+use std::ops::Deref;
+use std::rc::Rc;
+
+use super::migration::MigrationView;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::hex::HexId;
+use crate::cluster::view::{ClusterView, GroupRole, SlotOwners};
+use crate::config::{AppendFsync, Config};
+use crate::persistence::state::DiskView;
+use crate::replication::state::ReplicationView;
+use crate::tls::Credentials;
+
+/// Facts about the process that never change and are the same on every core.
+#[derive(Clone, Debug)]
+pub struct NodeFacts {
+    pub run_id: HexId,
+    pub cores_count: usize,
+    /// How many of the cores can run at the same time, at least 1.
+    pub usable_cores_count: usize,
+    pub started_unix_s: i64,
+    pub process_id: u32,
+    /// Who supervises the process, as in INFO's `process_supervised`.
+    pub supervisor: &'static str,
+    pub executable: String,
+    /// Absolute path of the configuration file. Empty if there is none.
+    pub config_file: String,
+    /// Kernel name, release and machine, as in INFO's `os`.
+    pub operating_system: String,
+    /// `io_uring` or `epoll`, as in INFO's `io_backend`. `none` for cores that do not use the kernel.
+    pub io_backend: &'static str,
+    /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
+    pub has_gone: fn(i32) -> bool,
+    /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
+    pub end_input: fn(i32),
+    /// Makes the last bytes of that socket's output leave together with its end.
+    pub cork: fn(i32),
+    /// Shuts down its sending side.
+    pub end_output: fn(i32),
+}
+
+/// What a [`NodeView`] shows.
+pub struct NodeState {
+    pub facts: Rc<NodeFacts>,
+    pub config: Box<Config>,
+    /// What new TLS connections use. `Some` whenever the settings want TLS for anything.
+    pub tls: Option<Credentials>,
+    pub cluster: ClusterView,
+    pub migration: MigrationView,
+    pub replication: ReplicationView,
+    pub disk: DiskView,
+    pub owners: SlotOwners,
+    /// How many cores get clients. These are the first ones.
+    pub active_cores: usize,
+    /// Why the layout last changed.
+    pub active_cores_reason: &'static str,
+}
+
+/// One core's read-only copy of the node's state.
+pub struct NodeView {
+    core: CoreId,
+    state: NodeState,
+}
+
+impl Deref for NodeView {
+    type Target = NodeState;
+
+    #[inline(always)]
+    fn deref(&self) -> &NodeState {
+        &self.state
+    }
+}
+
+impl NodeView {
+    pub fn new(core: CoreId, state: NodeState) -> NodeView {
+        NodeView { core, state }
+    }
+
+    /// Whether data are being loaded, and clients must not use the keyspace meanwhile. A primary never serves data that
+    /// are about to be replaced, because it would lose the writes to them.
+    #[inline]
+    pub fn hides_data(&self) -> bool {
+        self.disk.loading && !(self.disk.serves_old_data && self.replication.role.is_replica())
+    }
+
+    /// Whether append-only files must contain what changes.
+    pub fn records_in_files(&self) -> bool {
+        self.config.appendonly && !self.disk.replaces_files
+    }
+
+    /// How many cores have an append-only file.
+    pub fn writers_count(&self) -> usize {
+        if self.config.cluster_enabled { self.facts.cores_count } else { 1 }
+    }
+
+    /// Whether this core never has an append-only file, and sends its records to that of core 0.
+    #[inline]
+    pub fn relays_records(&self) -> bool {
+        self.core != CoreId::FIRST && !self.config.cluster_enabled
+    }
+
+    /// Whether all writes of the node pass core 0: for replicas, from a primary, or for a standalone node's file.
+    pub fn has_central_writes(&self) -> bool {
+        self.replication.feeds || self.replication.role.is_replica() || self.config.appendonly && !self.cluster.enabled
+    }
+
+    /// Whether the settings make a read wait until the changes of its keys are durable. Not on a replica that is to go on
+    /// while its disk fails: the read would wait for ever.
+    #[inline]
+    pub fn reads_await_disk(&self) -> bool {
+        self.config.appendfsync == AppendFsync::Always
+            && !(self.config.replica_ignore_disk_write_errors && self.replication.role.is_replica())
+    }
+
+    /// Whether more than one core has slots.
+    #[inline]
+    pub fn are_slots_spread(&self) -> bool {
+        self.owners.cores_count() > 1
+    }
+
+    /// The cores that can have slots. Core 0 is always among them.
+    #[inline]
+    pub fn slot_cores(&self) -> CoreSet {
+        CoreSet::first(self.owners.cores_count())
+    }
+
+    /// The credentials for a connection that the settings want encrypted.
+    ///
+    /// # Panics
+    /// The settings have never wanted TLS.
+    pub fn credentials(&self) -> &Credentials {
+        self.tls.as_ref().expect("credentials are published before the settings that need them")
+    }
+}
+
+/// State updates and relocations. Only the engine applies them, because other parts of the core must follow.
+impl NodeView {
+    pub(super) fn set_config(&mut self, config: Box<Config>) {
+        self.state.config = config;
+    }
+
+    /// Returns the view before.
+    pub(super) fn replace_cluster(&mut self, cluster: ClusterView) -> ClusterView {
+        replace(&mut self.state.cluster, cluster)
+    }
+
+    pub(super) fn set_migration(&mut self, migration: MigrationView) {
+        self.state.migration = migration;
+    }
+
+    pub(super) fn set_replication(&mut self, replication: ReplicationView) {
+        self.state.replication = replication;
+    }
+
+    pub(super) fn set_disk(&mut self, disk: DiskView) {
+        self.state.disk = disk;
+    }
+
+    pub(super) fn set_owners(&mut self, owners: SlotOwners) {
+        self.state.owners = owners;
+    }
+
+    /// A failover group's decision comes in one update, and the role in another. This lets no write run between them.
+    pub(super) fn follow_group_role(&mut self) {
+        if self.cluster.group == GroupRole::Replica {
+            self.state.cluster.ok = self.replication.role.is_replica();
+        }
+    }
+}
+
+/// What a core learns by itself, before core 0's update or without one.
+impl NodeView {
+    pub fn set_credentials(&mut self, credentials: Credentials) {
+        self.state.tls = Some(credentials);
+    }
+
+    pub fn set_active_cores(&mut self, count: usize, reason: &'static str) {
+        self.state.active_cores = count;
+        self.state.active_cores_reason = reason;
+    }
+
+    /// Takes the cluster for down until core 0's next update, because this core has stood still.
+    pub fn distrust_cluster(&mut self) {
+        self.state.cluster.ok = false;
+    }
+
+    /// Notes that replicas need what this core records from now on.
+    pub fn begin_feeding(&mut self) {
+        self.state.replication.feeds = true;
+    }
+
+    /// Notes whether the data that are being loaded are compressed. Returns true if that is a change.
+    pub fn set_data_compressed(&mut self, is_on: bool) -> bool {
+        replace(&mut self.state.config.are_data_compressed, is_on) != is_on
+    }
+}

@@ -29,7 +29,7 @@ fn tell_others(cx: &mut Context<'_>, args: &Args<'_>, is_sharded: bool) {
         let mut bytes = Vec::new();
         write_request(&mut bytes, args.iter());
         cx.core.effects.push(Effect::ForReplicas(bytes));
-        cx.core.note_writer(cx.caller.client);
+        cx.core.dependencies().note_writer(cx.caller.client);
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::core::Core;
 use super::events::{publish, publish_with_fields};
-use super::journal::Journal;
 use super::loans;
 use super::scripting::attempt::{self, Held};
 use super::tracking;
+use super::write_log::journal::Journal;
 use crate::base::client_ref::ClientRef;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
@@ -22,7 +22,7 @@ pub fn settle(core: &mut Core) {
 /// As [`settle`], for work that is no command on some keys: each key that expired is a unit of the journal of its own.
 #[cold]
 pub fn settle_apart(core: &mut Core) {
-    take_up(core, |core| core.journal.close_unit());
+    take_up(core, |core| core.log.journal.close_unit());
 }
 
 #[cold]
@@ -34,16 +34,16 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
                 false => report_change(core, &Note { db, key, what }),
             },
             Happening::Expired => {
-                if core.journal.is_on() {
+                if core.log.journal.is_on() {
                     // Databases are numbered with 16 bits.
-                    core.journal.record_removal(db as u16, &key, core.view.config.lazyfree_lazy_expire);
+                    core.log.journal.record_removal(db as u16, &key, core.view.config.lazyfree_lazy_expire);
                     recorded(core);
                 }
                 publish(core, NotifyFlags::EXPIRED, "expired", db, &key);
             }
             Happening::FieldsExpired { fields, is_key_gone, is_recorded } => {
-                if core.journal.is_on() && !is_recorded && !fields.is_empty() {
-                    record_fields(&mut core.journal, db, &key, &fields);
+                if core.log.journal.is_on() && !is_recorded && !fields.is_empty() {
+                    record_fields(&mut core.log.journal, db, &key, &fields);
                     recorded(core);
                 }
                 publish_with_fields(core, "hexpired", db, &key, &fields);
@@ -111,7 +111,7 @@ fn record_fields(journal: &mut Journal, db: usize, key: &[u8], fields: &[Box<[u8
 pub fn settings_changed(core: &mut Core) {
     let flags = core.view.config.notify_keyspace_events;
     let wanted = NotesWanted {
-        expired: core.journal.is_on() || flags.has(NotifyFlags::EXPIRED),
+        expired: core.log.journal.is_on() || flags.has(NotifyFlags::EXPIRED),
         missed: flags.has(NotifyFlags::KEY_MISS),
         created: flags.has(NotifyFlags::NEW),
         overwritten: flags.has_any(NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED),

@@ -10,17 +10,17 @@ use super::memory_limit::Charge;
 use super::origin::Origin;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Group, Keys, Trait};
-use super::stamps::Writes;
 use super::tracking::Tracking;
 use super::transactions::Transaction;
 use super::watch::WatchedKeys;
+use super::write_log::ClientWrites;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
 use crate::base::index_set::IndexSet;
+use crate::base::lsn::Lsn;
 use crate::base::slot::SlotSet;
-use crate::base::stamp::Stamp;
 use crate::cluster::announced::ClientKind;
 use crate::replication::replicas::PeerFacts;
 use crate::resp::RespVersion;
@@ -161,7 +161,7 @@ pub struct Caller {
     /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
     pub descriptor: i32,
     /// Covers the earlier writes of the client, for WAIT and WAITAOF. The fast path leaves it unknown.
-    pub stamp: Stamp,
+    pub lsn: Lsn,
 }
 
 impl Caller {
@@ -175,7 +175,7 @@ impl Caller {
             no_evict: true,
             must_not_wait: true,
             descriptor: NO_DESCRIPTOR,
-            stamp: Stamp::UNKNOWN,
+            lsn: Lsn::UNKNOWN,
             ..Caller::default()
         }
     }
@@ -298,7 +298,7 @@ pub struct Client {
     pub paused_request: Option<u64>,
     /// Its last request may wait for a loan, and later ones may join it (`gate::order`).
     pub is_in_series: bool,
-    pub writes: Writes,
+    pub writes: ClientWrites,
     /// What it has said with REPLCONF.
     pub replica_facts: Option<Box<PeerFacts>>,
     /// It is the primary that this node copies.
@@ -456,7 +456,7 @@ impl Client {
             port: self.port,
             kind: self.kind(),
             descriptor: self.descriptor,
-            stamp: Stamp::UNKNOWN,
+            lsn: Lsn::UNKNOWN,
             ..Caller::default()
         }
     }

@@ -14,13 +14,13 @@ use super::client::{Caller, Client};
 use super::core::Core;
 use super::core_parts::RunningCommand;
 use super::error::CommandError;
-use super::journal::{Journal, removal};
 use super::long_reads::{self, LongRead};
 use super::memory_limit::{CoreMemory, Ledger, Room, WorkBudget};
 use super::node::FirstCore;
 use super::origin::Check;
 use super::spec::CommandResult;
 use super::table::table;
+use super::write_log::journal::{Journal, removal};
 use crate::base::account::Account;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
@@ -109,7 +109,7 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
             caller: &self.caller,
             accounts: &core.accounts,
             slot: self.slot,
-            journal: &mut core.journal,
+            journal: &mut core.log.journal,
             is_recorded: &mut self.is_recorded,
             running: &mut core.running,
             memory: &core.memory,

@@ -18,8 +18,6 @@ use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
 use crate::engine::client::Client;
 use crate::engine::client_figures::RoundSums;
-use crate::engine::commits::Commits;
-use crate::engine::journal::{Journal, JournalReader, Route};
 use crate::engine::key_moves::KeyMoves;
 use crate::engine::keys::likely_key;
 use crate::engine::loans::KeysAtHand;
@@ -32,13 +30,13 @@ use crate::engine::relocation::Layout;
 use crate::engine::scripting::Scripting;
 use crate::engine::spec::Part;
 use crate::engine::stalls::Stalls;
-use crate::engine::stamps::{self, Stamps};
 use crate::engine::stats::CoreStats;
 use crate::engine::time::OrderTime;
 use crate::engine::view::NodeView;
 use crate::engine::watch::Watches;
+use crate::engine::write_log::journal::{JournalReader, Route};
+use crate::engine::write_log::{Dependencies, Inputs, WriteLog};
 use crate::keyspace::{Key, Keyspace};
-use crate::persistence::aof::books::AppendFigures;
 use crate::replication::state::ReplicationView;
 use crate::resp::{Args, LOOKAHEAD_MAX};
 
@@ -60,13 +58,8 @@ pub struct Core {
     pub accounts: Accounts,
     /// On a replica: keys whose expiry its own clients have set.
     pub own_expiries: OwnExpiries,
-    /// The state of this core's append-only file, as reported by the runtime.
-    pub append_figures: AppendFigures,
-    /// What this core has changed, for the append-only file and for replicas.
-    pub journal: Journal,
-    /// Which clients have written to the journal, and how far replicas and files have their writes.
-    pub stamps: Stamps,
-    pub commits: Commits,
+    /// What this core has changed, on its way to the append-only file and to replicas.
+    pub log: WriteLog,
     /// The time of the running request (see `time`), and where it comes from.
     pub clock: Clock,
     pub core_clock: CoreClock,
@@ -111,6 +104,24 @@ pub struct Core {
 }
 
 impl Core {
+    /// The parts that give LSNs to clients.
+    #[inline(always)]
+    pub fn dependencies(&mut self) -> Dependencies<'_> {
+        Dependencies { log: &mut self.log, view: &self.view, clients: &mut self.clients, origin: self.running.origin }
+    }
+
+    /// The write log, with what its steps must know.
+    #[inline]
+    pub fn log_with_inputs(&mut self) -> (&mut WriteLog, Inputs<'_>) {
+        let awaits_base = self.id == CoreId::FIRST && self.awaits_base();
+        (&mut self.log, Inputs { view: &self.view, clock: &self.clock, awaits_base })
+    }
+
+    /// The memory that this core has for its write log, without what the replication backlog counts of that.
+    pub fn recording_bytes(&self) -> u64 {
+        self.log.memory_bytes(self.node.as_ref().map_or(0, |node| node.replication.log.journal_bytes()) as u64)
+    }
+
     /// Whether a request that has already passed the gate must not write now: writes are paused, they are held because
     /// slots are being handed over, or a slow script runs.
     pub fn holds_late_writes(&self) -> bool {
@@ -129,7 +140,7 @@ impl Core {
     pub fn has_waiters_to_serve(&self) -> bool {
         self.blocked.has_ready()
             && !self.is_at_barrier
-            && !self.journal.ordering.is_in_part()
+            && !self.log.journal.ordering.is_in_part()
             && !self.is_any_script_half_done()
     }
 
@@ -139,20 +150,20 @@ impl Core {
             StateUpdate::Config(config) => {
                 self.view.set_config(config);
                 self.settings_changed();
-                self.note_end_of_files();
+                self.log.follow_file_setting(&self.view);
             }
             StateUpdate::Cluster(view) => super::routing::follow(self, *view),
             StateUpdate::Disk(view) => {
                 let has_loaded = self.view.disk.loading && !view.loading;
                 if view.replaces_files && !self.view.disk.replaces_files {
                     // A primary's data take the place of this node's.
-                    stamps::forget_writes(self);
+                    forget_writes(self);
                 }
                 if view.loading != self.view.disk.loading {
                     super::search::note_loading(self);
                 }
                 self.view.set_disk(view);
-                self.note_end_of_files();
+                self.log.follow_file_setting(&self.view);
                 if has_loaded {
                     // Requests follow in this turn, and must not find expired keys.
                     self.keyspace.expires_nothing = false;
@@ -180,7 +191,7 @@ impl Core {
             self.keyspace.packing.expect_misfit();
         }
         self.view.set_replication(view);
-        self.follow_call_notes();
+        self.log.follow_role(&self.view);
         if self.stalls.set(Guard::Handover, view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
         }
@@ -190,14 +201,14 @@ impl Core {
         if becomes_replica {
             super::blocking::on_demotion(self);
         }
-        if view.feeds != self.journal.is_fed() {
+        if view.feeds != self.log.journal.is_fed() {
             self.set_journal(JournalReader::Log, view.feeds);
         }
     }
 
     /// Lets the journal and the time follow the number of cores with slots. Only allowed while no records are on their way.
     pub fn follow_owners(&mut self) {
-        self.journal.set_route(match self.view.config.cluster_enabled {
+        self.log.journal.set_route(match self.view.config.cluster_enabled {
             _ if self.id == CoreId::FIRST && !self.view.are_slots_spread() => Route::Direct,
             true => Route::LogMerged,
             false => Route::AllMerged,
@@ -270,19 +281,19 @@ impl Core {
 
     /// Starts or stops recording changes for a reader of the journal. Only allowed between requests.
     pub fn set_journal(&mut self, reader: JournalReader, on: bool) {
-        self.journal.set(reader, on);
+        self.log.set_reader(reader, on);
         super::attention::settings_changed(self);
     }
 
     /// Starts or stops recording changes for a migration. Only allowed between requests.
     pub fn set_tap(&mut self, job: HexId, on: bool) {
-        self.journal.tap(job, on);
+        self.log.journal.tap(job, on);
         super::attention::settings_changed(self);
     }
 
     /// Suspends or resumes the journal. Nothing is recorded while data are loaded.
     pub fn suspend_journal(&mut self, suspended: bool) {
-        self.journal.suspend(suspended);
+        self.log.journal.suspend(suspended);
         super::attention::settings_changed(self);
     }
 
@@ -313,4 +324,9 @@ impl Core {
         prefixes.iter().for_each(|prefix| self.caching.prefixes.remove_prefix(prefix, client.id));
         super::tracking::prefixes_changed(self);
     }
+}
+
+/// What the clients of this core have written so far may be lost. No copy counts for them until they write again.
+fn forget_writes(core: &mut Core) {
+    core.clients.iter_mut().for_each(|(_, client)| client.writes.forget());
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::lsn::Lsn;
 use crate::base::slot::Slot;
-use crate::base::stamp::Stamp;
 use crate::cluster::machine::Action;
 use crate::cluster::view::ClusterView;
 use crate::config::Config;
@@ -149,8 +149,8 @@ pub enum Effect {
         client: ClientRef,
         has_snapshot: bool,
     },
-    /// A client of this core waits until replicas have the writes up to this stamp (WAIT, WAITAOF).
-    AskReplicas(Stamp),
+    /// A client of this core waits until replicas have the writes up to this LSN (WAIT, WAITAOF).
+    AskReplicas(Lsn),
     /// FAILOVER: hand over to the replica that `failover` has registered. `CallFailoverOff` cancels this (core 0 only).
     HandOver,
     CallFailoverOff,

@@ -26,7 +26,7 @@ use super::tracking;
 use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::base::user_data;
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
 
 /// A request on the core that runs it.
@@ -98,7 +98,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 /// Like [`run`], for a call that may be a part of a split command. The statistics count one call for all its parts.
 #[inline]
 pub fn run_whole_or_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    match core.journal.ordering.continues_command() {
+    match core.log.journal.ordering.continues_command() {
         true => run_with::<false>(core, call, output),
         false => run(core, call, output),
     }
@@ -110,7 +110,7 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
         && let Err(error) = routing::judge_call(core, &call.caller, call.slot, call.command.spec(), &call.args)
     {
         // A redirection may lead to keys that have just left.
-        core.depend_on_file(call.caller.client, KeyScope::Write(None), false);
+        core.dependencies().depend_on_file(call.caller.client, KeyScope::Write(None), false);
         return refuse(core, Some(call.command), &error, output);
     }
     if core.view.config.maxmemory.bytes != 0 && !memory_limit::admits(core, call) {
@@ -258,12 +258,12 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
         attention::settle(core);
     }
     // A flush of several cores is in no journal.
-    if core.journal.has_open_unit() || call.command.spec().flags.has(Flags::WRITE) {
-        core.note_write(call.caller.client, None);
-        core.note_file_change(None);
+    if core.log.journal.has_open_unit() || call.command.spec().flags.has(Flags::WRITE) {
+        core.dependencies().note_write(call.caller.client, None);
+        core.log.note_file_change(None);
     }
     core.settle();
-    core.journal.close_unit();
+    core.log.journal.close_unit();
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(core.stats.last_instant_ns);
     core.stats.last_instant_ns = ended_ns;
@@ -385,32 +385,21 @@ fn timed(
         write_error(core, &error, is_error_counted, output);
     }
     attention::settle(core);
-    if core.journal.is_on() {
+    if core.log.journal.is_on() {
         if !is_recorded && core.keyspace.stats.dirty != dirty_before {
             match call.args.shared_buffers() {
-                [] => core.journal.record_of_call(&call.caller, call.args.iter()),
-                _ => core.journal.record_request_sharing(&call.caller, &call.args),
+                [] => core.log.journal.record_of_call(&call.caller, call.args.iter()),
+                _ => core.log.journal.record_request_sharing(&call.caller, &call.args),
             }
         }
-        let has_recorded = core.journal.take_has_recorded();
-        if has_recorded {
-            core.note_writer(call.caller.client);
-            core.journal.close_unit();
-        }
-        if core.journal.has_file() {
-            core.note_file_dependency(call, has_recorded);
-        }
+        let blocks = core.running.wait.is_some();
+        core.dependencies().end_call(call, blocks);
     }
     if call.caller.tracks {
         tracking::remember(core, call);
     }
-    if core.stamps.notes_calls {
-        if core.commits.is_on {
-            core.note_dependency(call);
-        } else if call.command.spec().flags.has(Flags::WRITE) && call.caller.origin.applies(Check::ReplicaWait) {
-            own_expiries::written(core, call);
-            core.note_local_write(call.caller.client);
-        }
+    if core.log.notes_all_calls() {
+        note_call(core, call);
     }
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
@@ -427,6 +416,20 @@ fn timed(
     }
     if duration_ns >= core.observed.slow_threshold_ns {
         note_slow(core, call, duration_ns);
+    }
+}
+
+/// Gives a call its LSN in sync mode, or notes the local write of a replica.
+#[inline]
+fn note_call(core: &mut Core, call: &Call<'_>) {
+    if core.log.is_sync_primary() {
+        // A call that blocks has shown nothing yet, and runs again.
+        if core.running.wait.is_none() {
+            core.dependencies().note_call_for_set(call);
+        }
+    } else if call.command.spec().flags.has(Flags::WRITE) && call.caller.origin.applies(Check::ReplicaWait) {
+        own_expiries::written(core, call);
+        core.dependencies().note_local_write(call.caller.client);
     }
 }
 

@@ -35,7 +35,7 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
     }
     end_dropping(core, |slot| slots.contains(slot));
     // Whoever these slots are on their way to has them by now, or drops them itself.
-    let is_told = core.journal.is_kept() || core.keyspace.notes_wanted().changed;
+    let is_told = core.log.journal.is_kept() || core.keyspace.notes_wanted().changed;
     let is_walked = core.keyspace.is_in_snapshot();
     for (db, slot) in core.keyspace.used_slots(slots) {
         match is_told {
@@ -44,7 +44,7 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
                 // The walk of a snapshot takes the keys over: it has still to see them.
                 let keys = core.keyspace.slot_keys(db, slot);
                 core.keyspace.flush_slot(db, slot, Disposal::Background);
-                tell_removals(core, db, &keys, core.journal.is_kept().then_some(UNLINK_MOVED));
+                tell_removals(core, db, &keys, core.log.journal.is_kept().then_some(UNLINK_MOVED));
             }
             false => _ = core.keyspace.flush_slot(db, slot, Disposal::Background),
         }
@@ -55,7 +55,7 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
 /// Drops those of these keys, given with their databases, that this core has. They are old copies of keys that live on at
 /// another node, so there are no `del` events.
 pub fn drop_moved_keys<'k>(core: &mut Core, keys: impl Iterator<Item = (usize, &'k [u8])>) {
-    let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
+    let recorded_as = core.log.journal.is_kept().then_some(UNLINK_MOVED);
     for (db, name) in keys {
         let key = Key::new(name);
         let is_own = db < core.keyspace.databases() && core.view.owners.owner(key.slot) == core.keys_owner();
@@ -83,7 +83,7 @@ pub fn end_dropping(core: &mut Core, ends: impl Fn(Slot) -> bool) {
 }
 
 fn tell_of_dropped(core: &mut Core, keys: &[(usize, Box<[u8]>)]) {
-    let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
+    let recorded_as = core.log.journal.is_kept().then_some(UNLINK_MOVED);
     keys.iter().for_each(|(db, key)| tell_removals(core, *db, std::slice::from_ref(key), recorded_as));
 }
 
@@ -92,8 +92,8 @@ pub fn tell_removals(core: &mut Core, db: usize, keys: &[Box<[u8]>], recorded_as
     for key in keys {
         if let Some(command) = recorded_as {
             // Databases are numbered with 16 bits.
-            core.journal.record(db as u16, [command, key].into_iter());
-            core.journal.close_unit();
+            core.log.journal.record(db as u16, [command, key].into_iter());
+            core.log.journal.close_unit();
         }
         if core.keyspace.notes_wanted().changed {
             tracking::key_changed(core, db, key);
@@ -104,9 +104,9 @@ pub fn tell_removals(core: &mut Core, db: usize, keys: &[Box<[u8]>], recorded_as
 fn drop_all(core: &mut Core) {
     if is_flush_shared(core) {
         core.effects.push(Effect::Flushed { db: None });
-    } else if core.journal.is_on() {
-        core.journal.record(0, [&b"FLUSHALL"[..]].into_iter());
-        core.journal.close_unit();
+    } else if core.log.journal.is_on() {
+        core.log.journal.record(0, [&b"FLUSHALL"[..]].into_iter());
+        core.log.journal.close_unit();
     }
     tracking::flushed(core, false);
     core.keyspace.flush(None, Disposal::Background);

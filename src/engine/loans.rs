@@ -9,17 +9,16 @@
 use std::mem::{replace, swap, take};
 
 use super::blocking::Blocked;
-use super::core::Core;
+use super::core::{Core, Effect};
 use super::gate::span;
-use super::journal::{JournalReader, LentFiles, Tap};
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
 use super::scripting::reach;
-use super::spanning_units;
 use super::spec::footprint::Links;
 use super::spec::{CommandSpec, Flags, Keys};
 use super::watch::Watches;
+use super::write_log::journal::{JournalReader, Tap};
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
 use crate::base::slot::{Slot, hash_tag, key_slot};
 use crate::cluster::view::SlotOwners;
@@ -105,16 +104,16 @@ impl Loan {
         core.memory.transfers.note_loan();
         let mut users = KeyUsers::default();
         users.swap_with(core);
-        Loan { keyspace: core.keyspace.lend(), taps: take(&mut core.journal.taps), users, units: Vec::new() }
+        Loan { keyspace: core.keyspace.lend(), taps: take(&mut core.log.journal.taps), users, units: Vec::new() }
     }
 
     /// Gives the keys back to the core that they were taken from.
     pub fn put_back(mut self, core: &mut Core) {
         let now = core.keyspace.now().max(self.keyspace.now());
-        (core.keyspace, core.journal.taps) = (self.keyspace, self.taps);
+        (core.keyspace, core.log.journal.taps) = (self.keyspace, self.taps);
         self.users.swap_with(core);
-        if !self.units.is_empty() && core.journal.is_for(JournalReader::File) {
-            core.journal.append_for_file(&self.units);
+        if !self.units.is_empty() && core.log.journal.is_for(JournalReader::File) {
+            core.log.journal.append_for_file(&self.units);
         }
         core.set_clock(core.clock);
         core.set_time_of_keys(now);
@@ -238,16 +237,11 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
         core.blocked.ready.append(&mut users.blocked.ready);
         keyspaces.push(keyspace);
         parts.push((users, taps.len()));
-        core.journal.borrowed_taps.append(&mut taps);
+        core.log.journal.borrowed_taps.append(&mut taps);
     }
     let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
     assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
-    if let Some(files) = &mut core.journal.ordering.lent_files {
-        files.follow(&core.view.owners);
-    } else if spanning_units::has_file_per_core(core) {
-        core.journal.ordering.lent_files =
-            Some(LentFiles::new(&core.view.owners, core.id, spanning_units::run_of(core)));
-    }
+    core.log.begin_loan(&core.view);
     core.memory.transfers.note_loan();
     core.keyspace.borrow_all(core.view.owners.table(), lenders, keyspaces);
     super::attention::settings_changed(core);
@@ -265,20 +259,22 @@ pub fn end(core: &mut Core) -> Vec<Loan> {
     }
     let KeysAtHand::Borrowed(borrowed) = take(&mut core.keys_at_hand) else { panic!("no loan is under way") };
     let all = core.keyspace.return_all().into_iter().zip(borrowed.parts).zip(borrowed.lenders);
-    let mut files = core.journal.ordering.lent_files.take();
-    let taps = &mut core.journal.borrowed_taps;
+    let log = &mut core.log;
     let loan = |((keyspace, (users, count)), owner)| {
-        let units = files.as_mut().map_or_else(Vec::new, |files| files.take(owner));
-        Loan { keyspace, taps: taps.drain(..count).collect(), users, units }
+        let taps = log.journal.borrowed_taps.drain(..count).collect();
+        Loan { keyspace, taps, users, units: log.take_records_for(owner) }
     };
     let loans = all.map(loan).collect();
-    // A suspended script, or a transaction in pieces, ends later.
-    core.journal.ordering.lent_files = files.filter(|_| core.journal.has_unfinished_unit());
-    if core.id == CoreId::FIRST {
-        spanning_units::publish(core);
-    }
+    core.log.end_loan();
     super::attention::settings_changed(core);
     loans
+}
+
+/// Sends the other cores their parts of an atomic record that has ended after its last loan.
+pub fn send_late_parts(core: &mut Core) {
+    if !core.is_borrowing() {
+        core.log.send_late_parts(|owner, bytes| core.effects.push(Effect::UnitPart { owner, bytes }));
+    }
 }
 
 /// The cores whose keys this one has borrowed.

@@ -422,11 +422,11 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64,
     // Databases are numbered with 16 bits.
     let db = evicted.db as u16;
     core.notify(NotifyFlags::EVICTED, "evicted", db, &evicted.key);
-    if core.journal.is_on() {
-        core.journal.record_removal(db, &evicted.key, core.view.config.lazyfree_lazy_eviction);
-        core.journal.close_unit();
-        if core.commits.is_on {
-            core.note_change(Some(key_slot(&evicted.key)));
+    if core.log.journal.is_on() {
+        core.log.journal.record_removal(db, &evicted.key, core.view.config.lazyfree_lazy_eviction);
+        core.log.journal.close_unit();
+        if core.log.is_sync_primary() {
+            core.log.note_change(Some(key_slot(&evicted.key)));
         }
     }
     Ok(freed_bytes.max(0))

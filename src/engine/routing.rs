@@ -273,7 +273,7 @@ pub fn follow(core: &mut Core, view: ClusterView) {
     let is_closed = view.is_closed;
     let old = core.view.replace_cluster(view);
     core.keep_view_for_script(old);
-    core.follow_sync_role();
+    core.log.follow_role(&core.view);
     if is_closed {
         return;
     }

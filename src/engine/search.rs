@@ -14,17 +14,15 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::rules;
-use super::journal::JournalReader;
 use super::origin::{Check, Origin};
 use super::view::NodeState;
-use crate::persistence::aof::changed_slots::KeyScope;
 
 use super::node::FirstCore;
 use super::scheduler::TimeSlice;
 use super::series_task::SeriesTask;
 use super::{loans, memory_limit, routing};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::cluster::view::Open;
 use crate::config::NotifyFlags;
@@ -240,9 +238,9 @@ pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
 /// Like [`apply`], and records the change as a unit of its own.
 pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
     let news = apply(core, update)?;
-    if core.journal.is_on() {
-        core.journal.record(0, [b"PING", &news[..]].into_iter());
-        core.journal.close_unit();
+    if core.log.journal.is_on() {
+        core.log.journal.record(0, [b"PING", &news[..]].into_iter());
+        core.log.journal.close_unit();
     }
     Some(news)
 }
@@ -371,34 +369,13 @@ pub fn write_refusal(core: &Core) -> Option<SearchError> {
 
 fn delete(core: &mut Core, key: &[u8], client: ClientRef) {
     if core.keyspace.remove(0, Key::new(key), Disposal::Background) {
-        if core.journal.is_on() {
-            core.journal.record(0, [b"UNLINK", key].into_iter());
+        if core.log.journal.is_on() {
+            core.log.journal.record(0, [b"UNLINK", key].into_iter());
         }
         core.notify(NotifyFlags::GENERIC, "del", 0, key);
-        core.note_write(client, None);
-        core.journal.close_unit();
-        core.note_file_change(None);
-    }
-}
-
-/// Notes that the reply to this client shows keys of this core.
-pub fn note_shown(core: &mut Core, client: ClientRef) {
-    core.note_read(client, None);
-}
-
-/// The same for a view, which shows keys of all cores.
-pub fn note_viewed(core: &mut Core, client: ClientRef) {
-    note_shown(core, client);
-    core.depend_on_file(client, KeyScope::Read(None), false);
-    // A replica's primary has the data that it shows.
-    if core.journal.is_for(JournalReader::File)
-        && (core.view.reads_await_disk() || !core.view.replication.role.is_replica())
-    {
-        core.depend_on_files_of(
-            client,
-            core.view.slot_cores().without(CoreSet::of(core.id)),
-            !core.view.reads_await_disk(),
-        );
+        core.dependencies().note_write(client, None);
+        core.log.journal.close_unit();
+        core.log.note_file_change(None);
     }
 }
 
@@ -474,7 +451,7 @@ fn run_round(
     let (core, client) = (&mut cx.core, cx.caller.client);
     let Some(mut task) = order.map(Task::new) else { return Ok(Answers::default()) };
     let end_ns = task.on_index().filter(|_| may_defer).map_or(Some(end_ns), |scan| {
-        note_viewed(core, client);
+        core.dependencies().note_read_of_all_cores(client);
         runners::try_until(core, scan, client, end_ns)
     });
     while let Some(end_ns) = end_ns {

@@ -33,8 +33,9 @@ pub struct Stalls {
     lacks_room: bool,
     client_pause_end: Option<UnixMillis>,
     pauses_reads: bool,
-    recorded_bytes_max: Option<u64>,
-    /// Since when the board shows a file that is behind, in monotonic microseconds.
+    /// Replies have waited long for the in-sync set.
+    is_commit_overdue: bool,
+    /// Since when the file of any core is behind, in monotonic microseconds.
     disk_behind_since_us: Option<u64>,
 }
 
@@ -75,10 +76,15 @@ impl Stalls {
         self.reported.has_any(OF_RECORDS)
     }
 
-    /// Lets writes wait for the disk once `Journal::recorded_bytes` reaches `max_bytes`. `None` without a file.
+    /// Whether replies have waited long for the in-sync set.
+    pub fn is_commit_overdue(&self) -> bool {
+        self.is_commit_overdue
+    }
+
+    /// Reports that. Only the server's held output knows.
     #[inline]
-    pub fn set_disk_budget(&mut self, max_bytes: Option<u64>) {
-        self.recorded_bytes_max = max_bytes;
+    pub fn set_commit_overdue(&mut self, is_overdue: bool) {
+        self.is_commit_overdue = is_overdue;
     }
 
     /// Begins or extends CLIENT PAUSE. A second call does not free the reads, and the later end wins, as in Redis.
@@ -172,10 +178,10 @@ pub fn disk_behind_us(core: &Core) -> u64 {
     core.stalls.disk_behind_since_us.map_or(0, |since_us| core.clock.monotonic_us().saturating_sub(since_us))
 }
 
-/// Reads from the board (`stamps`) whether the disk is behind.
+/// Reads from the positions of the write logs whether the disk is behind.
 #[inline]
-pub fn follow_board(core: &mut Core) {
-    let is_behind = core.journal.has_file() && core.stamps.board.is_any_behind();
+pub fn follow_disk(core: &mut Core) {
+    let is_behind = core.log.journal.has_file() && core.log.positions().is_any_behind();
     let since_us = &mut core.stalls.disk_behind_since_us;
     *since_us = is_behind.then(|| since_us.unwrap_or(core.clock.monotonic_us()));
     update(core);
@@ -185,7 +191,7 @@ pub fn follow_board(core: &mut Core) {
 #[inline]
 pub fn update(core: &mut Core) {
     let stalls = &mut core.stalls;
-    let is_spent = stalls.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
+    let is_spent = core.log.is_budget_spent();
     stalls.set(Guard::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.view.disk.refusal.is_none());
     stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
 }

@@ -98,7 +98,7 @@ impl Core {
     #[inline(never)]
     fn read_clock_again(&mut self) {
         // The parts of a split request have one time.
-        if self.journal.ordering.is_in_part() {
+        if self.log.journal.ordering.is_in_part() {
             return;
         }
         self.read_clock();

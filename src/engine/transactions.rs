@@ -384,7 +384,7 @@ pub fn end_watches(core: &mut Core, owner: CoreId, client_id: u64) -> bool {
 /// Writes the reply to EXEC when a watched key has changed.
 pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
     Reply::new(output, exec.caller.resp).null_array();
-    core.note_read(exec.caller.client, None);
+    core.dependencies().note_read(exec.caller.client, None);
     feed_exec(core, exec);
 }
 
@@ -447,7 +447,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     let last_write = exec.queue.iter().rposition(|queued| queued.command.spec().may_write());
     let mut is_aborted = false;
     core.running.guest = exec.guest.take();
-    core.journal.begin_transaction();
+    core.log.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
     let stands_at = exec.queue.iter().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
@@ -468,7 +468,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
         attempt::end(core);
     }
     exec.has_written |= core.keyspace.stats.dirty != dirty_before;
-    core.journal.end_transaction();
+    core.log.journal.end_transaction();
     exec.guest = core.running.guest.take();
     if core.scripting.attempt.take_undone() {
         return Ran::Undone;

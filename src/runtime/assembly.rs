@@ -11,7 +11,7 @@ use slab::Slab;
 use super::cores::census::Census;
 use super::cores::ledger::CoreLedger;
 use super::cores::mesh::Mesh;
-use super::cores::stamps::CoreStamps;
+use super::cores::positions::CorePositions;
 use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
 use super::features::group::GroupPorts;
@@ -43,10 +43,10 @@ use crate::engine::relocation::Layout;
 use crate::engine::relocation::room::CoreRoom;
 use crate::engine::spec::Part;
 use crate::engine::stalls::Stalls;
-use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
 use crate::engine::view::NodeFacts;
 use crate::engine::view::{NodeState, NodeView};
+use crate::engine::write_log::WriteLog;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
 use crate::persistence::aof::orders::AppendFile;
 use crate::persistence::snapshots::saving::Saving;
@@ -298,10 +298,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         client_sums: None,
         accounts: Accounts::new(&setup.users),
         own_expiries: Default::default(),
-        append_figures: Default::default(),
-        journal: Default::default(),
-        commits: Default::default(),
-        stamps: Stamps::new(id, Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
+        log: WriteLog::new(id, Box::new(CorePositions { node: setup.census.positions.clone(), id })),
         clock: Clock::read(),
         core_clock: CoreClock::read(),
         order_time: None,
@@ -331,7 +328,6 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     };
     core.settings_changed();
     core.follow_owners();
-    core.follow_sync_role();
-    core.follow_call_notes();
+    core.log.follow_role(&core.view);
     core
 }

@@ -27,11 +27,7 @@ const CORE_WRITERS: &[(&str, &str)] = &[
     ("blocked", "engine/blocking/ engine/loans"),
     ("key_moves", "engine/key_moves/ engine/loans runtime/features/key_moves/"),
     ("own_expiries", "engine/loans engine/own_expiries"),
-    // Records of writes.
-    ("journal", "engine/ runtime/features/aof/ runtime/features/replication/"),
-    ("stamps", "engine/ runtime/server/ runtime/features/replication/"),
-    ("commits", "engine/commits runtime/server/held_output"),
-    ("append_figures", "runtime/features/aof/"),
+    ("log", "engine/ runtime/features/aof/ runtime/features/replication/"),
     // The state of one feature each.
     ("memory", "engine/memory_limit runtime/simulation/"),
     ("ledger", "engine/memory_limit engine/context runtime/server/limits"),
@@ -58,6 +54,7 @@ const GUARDED: &[(&str, &str, &str)] = &[
     ("Stalls", "engine/stalls", ""),
     ("Transfers", "engine/memory_limit/by_core", ""),
     ("WorkBudget", "engine/memory_limit/work", ""),
+    ("WriteLog", "engine/write_log/", "journal"),
 ];
 
 /// Code that only some places may contain.
@@ -82,8 +79,8 @@ const RESERVED: &[(&str, &str)] = &[
 const CLIENT_WALKS: &[(&str, &str)] = &[
     ("engine/accounts/mod.rs", "a user has changed"),
     ("engine/client_figures.rs", "the core has few clients, or no round of visits has ended lately"),
+    ("engine/core.rs", "a primary's data replace the node's"),
     ("engine/relocation/mod.rs", "slots change their core"),
-    ("engine/stamps.rs", "a primary's data replace the node's"),
     ("engine/tracking/mod.rs", "all keys are flushed"),
     ("runtime/features/group/dismissal.rs", "the primary of a group hands over"),
     ("runtime/features/scaling/mod.rs", "the core has few clients"),

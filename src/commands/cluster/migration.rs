@@ -329,9 +329,13 @@ fn note_known(core: &mut FirstCore<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Records that an import begins or ends: as a command for replicas, and as these facts for append-only files.
 pub fn record(core: &mut Core, words: &[&[u8]], facts: &[String]) {
-    if core.journal.is_on() {
-        core.journal.record_for_log(None, words, facts.iter().map(|fact| format::import_annotation(fact)).collect());
-        core.journal.close_unit();
+    if core.log.journal.is_on() {
+        core.log.journal.record_for_log(
+            None,
+            words,
+            facts.iter().map(|fact| format::import_annotation(fact)).collect(),
+        );
+        core.log.journal.close_unit();
     }
 }
 

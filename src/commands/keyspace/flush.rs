@@ -9,10 +9,10 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
-use crate::engine::journal::JournalReader;
 use crate::engine::search;
 use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
 use crate::engine::tracking;
+use crate::engine::write_log::journal::JournalReader;
 use crate::keyspace::Disposal;
 use crate::resp::{Args, write_request};
 
@@ -62,7 +62,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
-    if db.is_none() && !(cx.core.view.config.save.is_empty() || cx.core.journal.is_suspended()) {
+    if db.is_none() && !(cx.core.view.config.save.is_empty() || cx.core.log.journal.is_suspended()) {
         cx.core.keyspace.stats.dirty_at_flush = Some(cx.core.keyspace.stats.dirty);
     }
     if removed > 0 && !in_background {
@@ -77,7 +77,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
 fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
     let mut shown = SlotSet::full();
     core.view.migration.hidden.iter().flat_map(|hidden| hidden.iter()).for_each(|slot| _ = shown.remove(slot));
-    let is_recorded = core.journal.is_on();
+    let is_recorded = core.log.journal.is_on();
     let command: &[u8] = if disposal == Disposal::Background { b"UNLINK" } else { b"DEL" };
     let is_told = is_recorded || core.keyspace.notes_wanted().changed;
     for (db, slot) in core.keyspace.used_slots(&shown).into_iter().filter(|(used, _)| db.is_none_or(|db| db == *used)) {
@@ -98,17 +98,17 @@ fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
 fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
     if is_flush_shared(cx.core) && !cx.caller.needs_all_keys {
         // What is loaded is recorded already.
-        if !cx.core.journal.is_suspended() {
+        if !cx.core.log.journal.is_suspended() {
             let db = db.filter(|_| cx.core.view.config.has_cluster_databases()).map(|_| cx.caller.db);
             db.inspect(|db| record_keys_for_file(cx.core, *db));
             cx.core.effects.push(Effect::Flushed { db });
         }
-    } else if cx.core.journal.ordering.lent_files.is_some() {
+    } else if cx.core.log.writes_to_lenders() {
         // A script flushes during a loan, and no file can be replaced in the middle of it.
         let flushed = (0..cx.core.keyspace.databases()).filter(|one| db.is_none_or(|db| db == *one));
         flushed.for_each(|db| record_keys_for_file(cx.core, db as u16));
         if cx.core.keys_owner() == CoreId::FIRST && !cx.caller.is_muted {
-            cx.core.journal.record_for_log(Some(cx.caller.db), &args.iter().collect::<Vec<_>>(), String::new());
+            cx.core.log.journal.record_for_log(Some(cx.caller.db), &args.iter().collect::<Vec<_>>(), String::new());
         }
     } else if cx.core.keys_owner() == CoreId::FIRST {
         cx.data().journal_with(args, &[]);
@@ -117,7 +117,7 @@ fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
 
 /// A flush of one of several databases cannot replace this core's file. So the file gets the keys by name.
 fn record_keys_for_file(core: &mut Core, db: u16) {
-    if !core.journal.is_for(JournalReader::File) {
+    if !core.log.journal.is_for(JournalReader::File) {
         return;
     }
     let mut commands = Vec::new();
@@ -128,7 +128,7 @@ fn record_keys_for_file(core: &mut Core, db: u16) {
         }
     }
     if !commands.is_empty() {
-        core.journal.record_for_file(db, &commands);
+        core.log.journal.record_for_file(db, &commands);
     }
 }
 

@@ -50,7 +50,7 @@ fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
             return Err(CommandError::formatted(format!("ERR the slot {slot} is served by this node")));
         }
     }
-    let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
+    let recorded_as = core.log.journal.is_kept().then_some(UNLINK_MOVED);
     let is_told = recorded_as.is_some() || core.keyspace.notes_wanted().changed;
     for (db, slot) in core.keyspace.used_slots(&slots) {
         let keys = if is_told { core.keyspace.slot_keys(db, slot) } else { Vec::new() };

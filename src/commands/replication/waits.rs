@@ -1,6 +1,6 @@
-//! WAIT and WAITAOF: how many replicas and files hold the writes of this connection (`engine::stamps`).
+//! WAIT and WAITAOF: how many replicas and files hold the writes of this connection (`engine::write_log`).
 
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::commands::data::arguments::plain_count;
 use crate::engine::arguments::integer;
 use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, waits};
@@ -76,14 +76,14 @@ fn waitaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Replies with the counts if they suffice, or if waiting is forbidden or futile. Otherwise the client waits.
 fn count_or_wait(cx: &mut Context<'_>, wanted: Wanted, timeout: Timeout) -> CommandResult {
-    let stamp = cx.core.stamp_of(&cx.caller);
-    let wait = CopiesWait { stamp, wanted, copies: cx.core.copies_of(stamp) };
-    if wait.is_over() || cx.caller.must_not_wait || stamp == Stamp::UNKNOWN {
+    let lsn = cx.core.log.lsn_of(&cx.caller);
+    let wait = CopiesWait { lsn, wanted, copies: cx.core.log.copies_of(lsn, &cx.core.view) };
+    if wait.is_over() || cx.caller.must_not_wait || lsn == Lsn::UNKNOWN {
         wait.write(&mut cx.reply);
         return Ok(());
     }
     if wait.lacks_replicas() {
-        cx.core.effects.push(Effect::AskReplicas(stamp));
+        cx.core.effects.push(Effect::AskReplicas(lsn));
     }
     if wait.lacks_file() {
         cx.core.effects.push(Effect::AwaitDurable(cx.caller.client));

@@ -10,8 +10,8 @@ use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
+use crate::engine::write_log::KeyScope;
 use crate::keyspace::search::is_json_path;
-use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Args, Reply, ReplyBuffer};
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::{Quoted, SearchResult};
@@ -169,8 +169,8 @@ pub(super) fn commit(
     }
     if call.attempt.has_exchanged && search::may_defer(&cx.core) {
         let news = search::apply_as_unit(&mut cx.core, update);
-        cx.core.note_write(cx.caller.client, None);
-        cx.core.depend_on_file(cx.caller.client, KeyScope::Write(None), true);
+        cx.core.dependencies().note_write(cx.caller.client, None);
+        cx.core.dependencies().depend_on_file(cx.caller.client, KeyScope::Write(None), true);
         return call.run(cx, Job::announce(news, buffer), None).map(drop);
     }
     apply_and_record(cx, update);

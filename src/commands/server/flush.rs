@@ -17,7 +17,7 @@ pub fn tell_node(core: &mut Core, client: ClientRef, db: Option<usize>) {
         let is_asked = core.effects.iter().any(
             |effect| matches!(effect, Effect::FlushSnapshot { client: other, is_partial: false } if *other == client),
         );
-        if !core.journal.is_suspended() && !is_asked {
+        if !core.log.journal.is_suspended() && !is_asked {
             core.effects.push(Effect::FlushSnapshot { client, is_partial: false });
         }
     }

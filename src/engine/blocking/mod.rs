@@ -21,7 +21,7 @@ use super::execute::{self, Call};
 use super::gate::rules::{self, Asked};
 use super::routing::{self, Standing};
 use super::spec::Flags;
-use super::stamps::Copies;
+use super::write_log::Copies;
 use super::{accounts, loans};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
@@ -289,7 +289,7 @@ fn nothing_came(core: &mut Core, index: usize) {
     nothing.write(&mut Reply::new(&mut reply, waiter.caller.resp));
     let (command, client) = (waiter.command, waiter.caller.client);
     if !waiter.wait.keys.is_empty() {
-        core.note_read(client, None);
+        core.dependencies().note_read(client, None);
     }
     core.stats.called(command, 0, false, false);
     answer(core, At::own(core, index), reply, false);
@@ -323,7 +323,7 @@ pub fn recount_copies(core: &mut Core) {
 /// Updates the counts of a waiter of WAIT or WAITAOF. Returns true if they suffice.
 fn count_copies(core: &mut Core, index: usize) -> bool {
     let Nothing::Copies(mut wait) = core.blocked.waiters[index].wait.nothing else { return false };
-    let copies = core.copies_of(wait.stamp);
+    let copies = core.log.copies_of(wait.lsn, &core.view);
     let stays_synced = wait.copies.is_synced_here && core.view.records_in_files();
     wait.copies = Copies { is_synced_here: copies.is_synced_here || stays_synced, ..copies };
     core.blocked.waiters[index].wait.nothing = Nothing::Copies(wait);

@@ -1,10 +1,10 @@
 //! What a blocking command waits for, for how long, and what it replies if nothing comes.
 
 use crate::base::long_double::LongDouble;
+use crate::base::lsn::Lsn;
 use crate::base::number::{parse_f64, parse_i64};
-use crate::base::stamp::Stamp;
 use crate::engine::error::CommandError;
-use crate::engine::stamps::Copies;
+use crate::engine::write_log::Copies;
 use crate::keyspace::ValueKind;
 use crate::resp::{ArgsBuf, Reply};
 
@@ -53,10 +53,10 @@ pub enum Wanted {
     Synced { here: bool, replicas: usize },
 }
 
-/// The wait of WAIT or WAITAOF for the writes up to `stamp`.
+/// The wait of WAIT or WAITAOF for the writes up to `lsn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopiesWait {
-    pub stamp: Stamp,
+    pub lsn: Lsn,
     pub wanted: Wanted,
     pub copies: Copies,
 }

@@ -61,7 +61,7 @@ pub fn follow(core: &mut FirstCore<'_>, is_on: bool) {
 
 /// Tells the files and the replicas of the directive, if the data say something else and the files can take it now.
 pub fn record_directive(core: &mut FirstCore<'_>) {
-    let can_record = !core.view.disk.loading && (core.journal.has_file() || !core.view.config.appendonly);
+    let can_record = !core.view.disk.loading && (core.log.journal.has_file() || !core.view.config.appendonly);
     let is_replica = core.view.replication.role.is_replica();
     let config = &mut core.node_mut().config;
     config.is_primary_compressed &= is_replica;
@@ -79,8 +79,8 @@ pub fn tell_replicas(core: &mut FirstCore<'_>) {
 }
 
 fn record(core: &mut FirstCore<'_>, is_on: bool) {
-    if core.journal.has_file() {
-        core.journal.annotate(compression_annotation(is_on).to_owned());
+    if core.log.journal.has_file() {
+        core.log.journal.annotate(compression_annotation(is_on).to_owned());
     }
     write_to_stream(core, is_on);
 }

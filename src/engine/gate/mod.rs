@@ -489,7 +489,7 @@ pub(super) fn place(
         Some(slot) if spec.run.is_for_owner() => RunsOn::Core(core.view.owners.owner(slot)),
         None if spec.is_publish() => publisher(),
         // The reply could never leave, because this node is no member of its own in-sync set.
-        None if core.view.cluster.has_lost_data && core.commits.is_on && spec.flags.has(Flags::READONLY) => {
+        None if core.view.cluster.has_lost_data && core.log.is_sync_primary() && spec.flags.has(Flags::READONLY) => {
             return Err(CommandError::ClusterDown);
         }
         _ => place,

@@ -52,7 +52,7 @@ fn is_held_by_pause(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
     let executes_writes = queue.iter().any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
     // The primary of an in-sync set could not answer a read that runs while its successor is elected.
     let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue.is_empty();
-    let is_too_late = core.commits.is_on && core.stalls.has(Guard::Handover) && reads();
+    let is_too_late = core.log.is_sync_primary() && core.stalls.has(Guard::Handover) && reads();
     core.stalls.pauses(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
         && !client.monitor
         && !client.is_replica

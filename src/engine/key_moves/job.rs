@@ -269,9 +269,9 @@ fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) -> usize {
     }
     attention::settle(core);
     let count = words.len() - 1;
-    if count > 0 && core.journal.is_on() {
-        core.journal.record(db_number, words.into_iter());
+    if count > 0 && core.log.journal.is_on() {
+        core.log.journal.record(db_number, words.into_iter());
     }
-    core.journal.close_unit();
+    core.log.journal.close_unit();
     count
 }

@@ -39,7 +39,7 @@ fn is_bounded(core: &Core, caller: &Caller, command: CommandId) -> bool {
     caller.bounds_replies
         && command.spec().flags.has(Flags::READONLY)
         && !caller.must_not_wait
-        && !core.journal.ordering.is_in_part()
+        && !core.log.journal.ordering.is_in_part()
 }
 
 /// Handles the reply to a call that has outgrown [`allowance_of`], and begins at `mark`.
@@ -161,7 +161,7 @@ fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
 fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
     call.command.spec().flags.has(Flags::READONLY)
         && core.memory.work.may_refuse(&call.caller)
-        && !core.journal.ordering.is_in_part()
+        && !core.log.journal.ordering.is_in_part()
 }
 
 /// What `maxmemory-clients` allows one reply of this caller.

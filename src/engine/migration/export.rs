@@ -112,7 +112,7 @@ impl Exports {
         let mut news = Vec::new();
         for export in &mut self.exports {
             let job = export.job;
-            let Some(tap) = core.journal.tap_of(&job) else { continue };
+            let Some(tap) = core.log.journal.tap_of(&job) else { continue };
             let bytes_min = if export.walks() && export.may_step() { CHUNK_BYTES } else { 1 };
             if tap.output.len_bytes() >= bytes_min {
                 let mut bytes = tap.output.take();
@@ -148,7 +148,7 @@ impl Exports {
             return Vec::new();
         }
         let mut news = self.take_news(core);
-        if let Some(tap) = core.journal.tap_of(&job) {
+        if let Some(tap) = core.log.journal.tap_of(&job) {
             // What expires from now on expires at the target as well.
             tap.slots.clear();
         }
@@ -175,7 +175,7 @@ impl Export {
     }
 
     fn step(&mut self, core: &mut Core) {
-        let Some(tap) = core.journal.tap_of(&self.job) else {
+        let Some(tap) = core.log.journal.tap_of(&self.job) else {
             self.slots.clear();
             if self.walk.take().is_some() {
                 core.keyspace.note_touched_of(None);

@@ -227,7 +227,7 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>
         let writes = spec.group != Group::PubSub && core.scripting.flags_of(spec, args).has_any(Flags::REPLICATES);
         // With in-sync sets, reads must not show old values of a slot that its target already serves.
         let shows_keys = slot.is_some() || spec.flags.has(Flags::READONLY) || spec.runs_script();
-        let reads = core.commits.is_on && shows_keys && spec.group != Group::PubSub;
+        let reads = core.log.is_sync_primary() && shows_keys && spec.group != Group::PubSub;
         (writes || reads) && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
             || slot.is_some_and(is_unverified)
     };

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use super::bundle;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
-use crate::engine::journal::{ModuleCommands, TapOutput};
+use crate::engine::write_log::journal::{ModuleCommands, TapOutput};
 use crate::keyspace::followed::{self, ListEnd};
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
 use crate::persistence::aof::format::{Piece, ValueWriter};

@@ -18,7 +18,6 @@ use crate::base::client_ref::ClientRef;
 use crate::config::Config;
 use crate::engine::attention;
 use crate::engine::core::{Core, Effect};
-use crate::engine::journal::Savepoint;
 use crate::engine::loans;
 use crate::engine::origin::{Check, Origin};
 use crate::engine::spec::footprint::Links;
@@ -26,6 +25,7 @@ use crate::engine::spec::{CommandSpec, Flags, Group, Run};
 use crate::engine::stats::StatsBackup;
 use crate::engine::table::CommandId;
 use crate::engine::tracking;
+use crate::engine::write_log::journal::Savepoint;
 use crate::keyspace::undo::{self, UndoLog};
 use crate::keyspace::{Note, NotesWanted};
 use crate::resp::Args;
@@ -146,7 +146,7 @@ pub fn begin(core: &mut Core, tracks: bool) {
     attempt.deadline_us = now_us() + duration_max_us(&core.view.config);
     attempt.effects_count = core.effects.len();
     attempt.stats.begin(&core.stats);
-    attempt.journal.set(&mut core.journal);
+    attempt.journal.set(&mut core.log.journal);
     if tracks {
         // The keyspace does not know yet which keys the client reads.
         core.keyspace.set_notes(NotesWanted { changed: true, ..core.keyspace.notes_wanted() });
@@ -228,7 +228,7 @@ pub fn end(core: &mut Core) {
     core.scripting.attempt.spare_log = log;
     core.scripting.attempt.added_bytes = 0;
     core.scripting.attempt.bytes_before_write = None;
-    core.journal.end_transaction();
+    core.log.journal.end_transaction();
     tracking::prefixes_changed(core);
 }
 
@@ -257,7 +257,7 @@ fn roll_back(core: &mut Core) -> Option<Box<UndoLog>> {
     attempt.held.clear();
     attempt.stats.restore(&mut core.stats);
     core.stats.script_reruns += 1;
-    attempt.journal.roll_back(&mut core.journal);
+    attempt.journal.roll_back(&mut core.log.journal);
     // The cores keep the code and the habits of scripts. Monitors see the request when it runs again.
     let is_kept = |effect: &Effect| matches!(effect, Effect::ScriptUse(_) | Effect::Script(_));
     core.effects.extract_if(attempt.effects_count.., |effect| !is_kept(effect)).for_each(drop);

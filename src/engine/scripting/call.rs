@@ -222,8 +222,8 @@ impl Run {
         let is_migrating = core.view.migration.hidden.is_some()
             || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
         let is_exposed = core.view.replication.role.is_replica() || is_migrating;
-        let is_loaded = core.journal.is_suspended();
-        !self.is_half_done() || is_loaded || !is_exposed && !core.journal.has_taps()
+        let is_loaded = core.log.journal.is_suspended();
+        !self.is_half_done() || is_loaded || !is_exposed && !core.log.journal.has_taps()
     }
 
     /// `redis.acl_check_cmd`: whether the user may run this.
@@ -362,7 +362,7 @@ impl Run {
         if spec.flags.has(Flags::WRITE) && slot.is_some_and(is_held) {
             return refused("-TRYAGAIN the script writes to a slot that is on its way to another node".to_owned());
         }
-        if core.commits.is_on && spec.group != Group::PubSub && slot.is_some_and(is_held) {
+        if core.log.is_sync_primary() && spec.group != Group::PubSub && slot.is_some_and(is_held) {
             return refused("-TRYAGAIN the script reads a slot that is on its way to another node".to_owned());
         }
         // Only now: a script whose writes were all refused can still be killed.

@@ -23,7 +23,6 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, PartialResult};
 use crate::engine::loans;
-use crate::engine::spanning_units;
 use crate::engine::table::table;
 use crate::script::{Outcome, Supply, error_reply};
 
@@ -353,8 +352,8 @@ impl Core {
     pub fn give_parked_script_up(&mut self) {
         if let Some(parked) = &mut self.scripting.parked {
             parked.killed = Some(GIVEN_UP);
-            self.journal.record_unit_aside();
-            spanning_units::send_late_parts(self);
+            self.log.journal.record_unit_aside();
+            loans::send_late_parts(self);
         }
     }
 
@@ -397,15 +396,15 @@ impl Core {
         let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| parked.begin_slice());
         self.set_time_of_keys(parked.time_of_keys);
         self.keyspace.expire_as_of(parked.expiry_time);
-        let was_held = self.journal.hold();
+        let was_held = self.log.journal.hold();
         let present_view = parked.view.take().map(|view| self.view.replace_cluster(view));
         let came = parked.script.go_on(self, supply, until_us);
         parked.view = present_view.map(|view| self.view.replace_cluster(view));
         if matches!(came, Came::ToAnEnd(_)) {
-            self.journal.bring_unit_back();
+            self.log.journal.bring_unit_back();
         }
         if !was_held {
-            self.journal.end_transaction();
+            self.log.journal.end_transaction();
         }
         match came {
             Came::ThisFar => {

@@ -117,7 +117,7 @@ impl Script {
     /// [may not be suspended](Run::may_be_suspended) goes on to its end.
     pub fn go_on(&mut self, core: &mut Core, supply: Supply, until_us: Option<u64>) -> Came {
         self.run.enter(core);
-        let was_held = core.journal.hold();
+        let was_held = core.log.journal.hold();
         let came = match (self.detour.take(), supply) {
             (None, supply) => self.serve(core, supply, until_us),
             (Some(_), Supply::Kill(text)) => self.kill_in_call(&text),
@@ -127,11 +127,11 @@ impl Script {
             }
         };
         if !was_held {
-            core.journal.end_transaction();
+            core.log.journal.end_transaction();
         }
         self.run.leave(core);
         if self.run.has_written() {
-            core.note_writing_script(self.run.caller());
+            core.dependencies().note_writing_script(self.run.caller());
         }
         came
     }
@@ -160,7 +160,7 @@ impl Script {
                 Demand::Tick { .. } => match until_us {
                     Some(until_us) if now_us() >= until_us && self.run.may_be_suspended(core) => {
                         if self.run.is_half_done() {
-                            core.journal.put_unit_aside();
+                            core.log.journal.put_unit_aside();
                         }
                         break Came::ThisFar;
                     }
@@ -183,7 +183,7 @@ impl Script {
 
     #[cold]
     fn begin_detour(&mut self, core: &mut Core, detour: Box<Detour>) -> Came {
-        core.journal.put_unit_aside();
+        core.log.journal.put_unit_aside();
         core.effects.push(Effect::Script(Box::new(ScriptMessage::Question(detour.question.clone()))));
         self.detour = Some(detour);
         Came::ThisFar

@@ -1,10 +1,10 @@
 //! The append-only files, without I/O.
 //!
-//! Each core has a `recorder`: a state machine that takes the core's journal, says what is to be written and synced, and
-//! knows how far that is safe. Its `writer` keeps the bytes in a `backlog` until they are safe, within a `budget`.
-//! `hang` notices a disk that makes no progress.
-//! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
-//! `books`. `waits` are those who wait for all cores, as in WAITAOF.
+//! Each core's write log (`engine::write_log`) has a `writer`: a state machine that takes the core's journal, says what is to
+//! be written and synced, and knows how far that has come. It keeps the bytes in a `backlog` until they are durable, within a
+//! `budget`. `hang` notices a disk that makes no progress.
+//! Core 0 has the other state machine, `files`, which gives the cores their files (`orders`). Commands see its `books`.
+//! `waits` are those who wait for all cores, as in WAITAOF.
 //!
 //! `format` has the manifest and the contents of the files.
 //!
@@ -15,14 +15,12 @@ pub mod batching;
 pub mod books;
 mod boundaries;
 pub mod budget;
-pub mod changed_slots;
 pub mod fault;
 pub mod files;
 pub mod format;
 pub mod hang;
 pub mod orders;
-pub mod recorder;
 mod sync_lag;
 mod timestamps;
 pub mod waits;
-mod writer;
+pub mod writer;

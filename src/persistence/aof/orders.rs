@@ -1,4 +1,4 @@
-//! What core 0 and the recorder of a core tell each other.
+//! What core 0 and the write log of a core tell each other.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -8,7 +8,18 @@ use bytes::Bytes;
 use super::format::FileEnd;
 use crate::base::core_id::CoreId;
 
-/// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
+/// How far records have come on their way to the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// As far as `appendfsync` demands before a reply.
+    Safe,
+    /// An fsync has covered them.
+    Durable,
+    /// The same, and that fsync begins at once, whatever `appendfsync` says.
+    DurableNow,
+}
+
+/// Who wants to know when everything that has been recorded so far has some [`Durability`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asker {
     pub core: CoreId,
@@ -61,7 +72,7 @@ pub enum Succession {
     Overlaps { predecessors: Vec<FileEnd>, awaits_givers: bool },
 }
 
-/// What a core's recorder is told to do at the end of a turn.
+/// What a core's write log is told to do at the end of a turn.
 pub enum Order<F = File> {
     /// Go on with this file: what is recorded from this position of the journal on belongs there.
     Open { file: Box<AppendFile<F>>, position: u64 },
@@ -84,24 +95,18 @@ pub enum Order<F = File> {
     End,
 }
 
-/// What the recorder of a core is sent.
-pub enum RecorderMessage {
+/// What the write log of a core is sent.
+pub enum FileMessage {
     /// The node starts. The receiver records its changes in this file.
     Open(Box<AppendFile>),
-    /// It counts only if the recorder began at the cut with this number.
+    /// It counts only if the receiver began to record at the snapshot point with this number.
     Order {
         begun_at: u64,
         order: Order,
     },
-    /// The receiver sends `Durable` when everything that it has recorded so far is on the disk.
-    AwaitDurable {
-        asker: Asker,
-        /// It begins an fsync for that at once, whatever `appendfsync` says.
-        is_urgent: bool,
-    },
-    /// The receiver sends `Durable` when everything that it has recorded so far is as safe as a reply needs it.
-    AwaitSafe(Asker),
-    Durable {
+    /// The receiver answers when everything that it has recorded so far has this durability.
+    Ask(Asker, Durability),
+    Answer {
         ticket: u32,
         has_files: bool,
     },

@@ -1,7 +1,7 @@
 //! The writer of one core's append-only files: takes what the journal has recorded, writes it, and knows up to which position it
 //! is safe.
 //!
-//! The `recorder` calls it at the end of a turn and when the disk has completed something; it never waits. Bytes are kept in the
+//! The write log calls it at the end of a loop iteration and when the disk has completed something; it never waits. Bytes are kept in the
 //! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
 //! written again before the next. With `appendfsync no`, and beyond the `budget`, written bytes are not kept. A failed fsync
 //! then leaves *doubts*: nothing more counts as durable until a rewrite has replaced the file.
@@ -22,7 +22,9 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::backlog::{Backlog, Piece, Reach, Slices, Unwritten};
+pub use super::backlog::Unwritten;
+
+use super::backlog::{Backlog, Piece, Reach, Slices};
 use super::books::AppendFigures;
 use super::boundaries::Boundaries;
 use super::budget::Budget;
@@ -81,11 +83,11 @@ pub struct News {
 
 /// What the disk is to do. One write and one fsync may be under way at a time.
 pub enum Operation<'a, F> {
-    /// Write `slices` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
+    /// Write `slices` at `offset` of the file. They stay where they are until the writer hears that the write has ended.
     /// With `then_sync` the write syncs its bytes too. The end of that sync must be reported after that of the write, even if it
     /// was cancelled.
     Write { file: &'a AppendFile<F>, slices: Slices<'a>, offset: u64, then_sync: bool },
-    /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
+    /// Bring the file's data to the disk. The file stays open until the writer hears that this has ended.
     Sync { file: &'a F },
 }
 
@@ -108,6 +110,8 @@ pub trait Source {
 pub struct Conditions {
     /// There are no fsyncs now, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
     pub spares_disk: bool,
+    /// The node may be a member of an in-sync set.
+    pub is_member: bool,
     pub budget: Budget,
 }
 
@@ -147,15 +151,16 @@ pub struct Writer<F> {
     /// `appendfsync` as it is set, and as it is in effect.
     setting: AppendFsync,
     policy: AppendFsync,
+    is_member: bool,
     now_ms: u64,
     before_bytes: u64,
     base_bytes: u64,
     syncs_delayed: u64,
 }
 
-impl<F> Writer<F> {
+impl<F> Default for Writer<F> {
     /// Nothing is taken from the journal.
-    pub fn new() -> Writer<F> {
+    fn default() -> Writer<F> {
         Writer {
             duty: Duty::None,
             backlog: Backlog::new(0),
@@ -174,13 +179,16 @@ impl<F> Writer<F> {
             tick_ms: 0,
             setting: AppendFsync::No,
             policy: AppendFsync::No,
+            is_member: false,
             now_ms: 0,
             before_bytes: 0,
             base_bytes: 0,
             syncs_delayed: 0,
         }
     }
+}
 
+impl<F> Writer<F> {
     /// The core records from this position of the journal on; the file comes later. Nothing is left of what was before.
     ///
     /// # Panics
@@ -189,7 +197,7 @@ impl<F> Writer<F> {
         assert!(self.duty == Duty::None, "a core that records does not begin to");
         let syncs_delayed = self.syncs_delayed;
         let backlog = self.backlog.successor(position);
-        *self = Writer { duty: Duty::Records, backlog, syncs_delayed, ..Writer::new() };
+        *self = Writer { duty: Duty::Records, backlog, syncs_delayed, ..Writer::default() };
     }
 
     /// Begins with this file; the journal's bytes from `position` on belong there.
@@ -294,23 +302,29 @@ impl<F> Writer<F> {
                 tracing::warn!("The last writes to the AOF file may be missing: {reason}");
             }
             let syncs_delayed = self.syncs_delayed;
-            *self = Writer { syncs_delayed, backlog: self.backlog.successor(0), ..Writer::new() };
+            *self = Writer { syncs_delayed, backlog: self.backlog.successor(0), ..Writer::default() };
         }
         has_closed
     }
 
-    /// Replies to writes up to this position may leave.
-    ///
-    /// Without `always`, a write that the disk refuses is acknowledged, as in Redis. It is kept and tried again, and the
-    /// node refuses further writes.
-    pub fn released_position(&self) -> u64 {
+    /// Replies to writes up to this position may leave, unless the writer [withholds](Writer::withholds_replies) them.
+    pub fn safe_position(&self) -> u64 {
         match (self.setting, self.policy) {
             (_, AppendFsync::Always) => self.durable_position(),
+            // `no-appendfsync-on-rewrite` has stopped the fsyncs.
             (AppendFsync::Always, _) => self.backlog.written_position(),
+            // As in Redis, a write that the disk refuses is acknowledged. It is tried again, and further writes are refused.
             _ if self.failure.is_some() => self.backlog.gathered_position(),
+            // The fsyncs are more than `aof-max-unsynced-ms` behind.
             _ if self.lag.holds_writes() => self.backlog.durable_position(),
             _ => self.backlog.kernel_position(),
         }
+    }
+
+    /// Whether no further reply may leave. A start takes the files of a member of an in-sync set for whole, so it must
+    /// acknowledge nothing that a failing disk has refused.
+    pub fn withholds_replies(&self) -> bool {
+        self.is_member && self.failure.is_some()
     }
 
     /// Offers the unwritten bytes to the tail, if replies need nothing more than that. Returns true if no reply must wait
@@ -318,7 +332,7 @@ impl<F> Writer<F> {
     pub fn copy_unwritten(&mut self, copy: impl FnOnce(&Unwritten<'_, F>) -> bool) -> bool {
         if self.duty == Duty::Records && self.setting != AppendFsync::Always && self.failure.is_none() {
             self.backlog.copy_unwritten(copy);
-            return self.released_position() == self.backlog.gathered_position();
+            return self.safe_position() == self.backlog.gathered_position();
         }
         false
     }
@@ -328,9 +342,9 @@ impl<F> Writer<F> {
         self.durable_position() == self.backlog.gathered_position()
     }
 
-    /// Whether replies wait for the fsync, as with `appendfsync always`.
-    pub fn releases_only_durable(&self) -> bool {
-        self.policy == AppendFsync::Always
+    /// `appendfsync` as it is in effect.
+    pub fn policy(&self) -> AppendFsync {
+        self.policy
     }
 
     /// Up to here an fsync has covered everything.
@@ -392,6 +406,7 @@ impl<F> Writer<F> {
         self.setting = config.appendfsync;
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
         self.budget = node.budget;
+        self.is_member = node.is_member;
         self.lag.limit_ms = config.aof_max_unsynced_ms;
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         let must_annotate = self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled);

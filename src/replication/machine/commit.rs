@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::lsn::FileLsn;
 use crate::base::member::Member;
-use crate::base::stamp::FileBatch;
 use crate::replication::replicas::Replicas;
 
 /// What decides whether output may leave.
@@ -47,7 +47,7 @@ pub struct Commit {
     pub stage: CommitStage,
     term: CommitTerm,
     /// The batches that this node's files may not have yet, by their numbers for the log.
-    unwritten: BTreeMap<u64, FileBatch>,
+    unwritten: BTreeMap<u64, FileLsn>,
     number: u64,
     /// A replica takes over, and must be told so when everything is committed.
     pub delays_handover: bool,
@@ -73,19 +73,19 @@ impl Commit {
     }
 
     /// Notes that the batch with this number waits for this node's files.
-    pub fn add_unwritten(&mut self, number: u64, batch: FileBatch) {
+    pub fn add_unwritten(&mut self, number: u64, batch: FileLsn) {
         self.unwritten.insert(number, batch);
     }
 
     /// The first such batch.
     #[inline]
-    pub fn first_unwritten(&self) -> Option<FileBatch> {
+    pub fn first_unwritten(&self) -> Option<FileLsn> {
         self.unwritten.first_key_value().map(|(_, batch)| *batch)
     }
 
     /// Forgets the first batches, as far as the files have them.
     #[inline]
-    pub fn forget_written(&mut self, is_safe: impl Fn(FileBatch) -> bool) {
+    pub fn forget_written(&mut self, is_safe: impl Fn(FileLsn) -> bool) {
         while self.first_unwritten().is_some_and(&is_safe) {
             self.unwritten.pop_first();
         }

@@ -1,12 +1,12 @@
 //! What replicas have of the writes of clients, for WAIT and WAITAOF.
 //!
-//! Each batch of writes comes to the log with a number (`engine::stamps`). When all batches up to a number are in the log,
+//! Each batch of writes comes to the log with a number (`engine::write_log`). When all batches up to a number are in the log,
 //! its end is a checkpoint for that number. So the offset that a replica acknowledges says which batches it has.
 
 use std::collections::VecDeque;
 
 use crate::base::checkpoints::Checkpoints;
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::replication::replicas::Replica;
 use crate::replication::state::Replication;
 
@@ -37,9 +37,9 @@ pub struct Waits {
 impl Default for Waits {
     fn default() -> Waits {
         Waits {
-            arrived: Stamp::UNRECORDED,
+            arrived: Lsn::UNRECORDED,
             early: VecDeque::new(),
-            placed: Stamp::UNRECORDED,
+            placed: Lsn::UNRECORDED,
             checkpoints: Checkpoints::default(),
             receipts: Vec::new(),
             are_receipts_stale: false,
@@ -114,7 +114,7 @@ impl Waits {
         let client_id = replica.client.id;
         // The checkpoint at which a replica has stopped may have been thinned out since.
         let before = self.receipts.iter().find(|receipt| receipt.client_id == client_id).copied().unwrap_or_default();
-        let number_at = |offset| self.checkpoints.number_at(offset).max(Stamp::UNRECORDED);
+        let number_at = |offset| self.checkpoints.number_at(offset).max(Lsn::UNRECORDED);
         Receipt {
             client_id,
             applied: replica.acked.map_or(0, number_at).max(before.applied),
@@ -160,11 +160,11 @@ mod tests {
         let (waits, books) = &mut node();
         books.replicas.await_batch(3);
         feed(waits, books, 0, 3);
-        assert_eq!(applied_at(waits, books, 10), Stamp::UNRECORDED);
+        assert_eq!(applied_at(waits, books, 10), Lsn::UNRECORDED);
         books.replicas.must_be_asked = false;
         feed(waits, books, 1, 2);
         assert!(books.replicas.must_be_asked);
-        assert_eq!([19, 20].map(|offset| applied_at(waits, books, offset)), [Stamp::UNRECORDED, 3]);
+        assert_eq!([19, 20].map(|offset| applied_at(waits, books, offset)), [Lsn::UNRECORDED, 3]);
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         feed(waits, books, 1, 3);
         books.intake.end_cut(&mut books.log);
         waits.end_turn(books);
-        assert_eq!([10, 20].map(|offset| applied_at(waits, books, offset)), [Stamp::UNRECORDED, 3]);
+        assert_eq!([10, 20].map(|offset| applied_at(waits, books, offset)), [Lsn::UNRECORDED, 3]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::last_stop::LastStop;
 use super::ledger::NodeLedger;
-use super::stamps::NodeStamps;
+use super::positions::NodePositions;
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
@@ -15,7 +15,7 @@ use crate::commands::server::info::Share;
 /// Counters that cores share: who has how many clients, and the next client's number. And what they share about memory.
 pub struct Census {
     pub ledger: Arc<NodeLedger>,
-    pub stamps: Arc<NodeStamps>,
+    pub positions: Arc<NodePositions>,
     pub last_stop: LastStop,
     connected: Vec<AtomicU32>,
     /// By core: its last figures while it rested. A lock is held only to copy or replace a pointer.
@@ -33,7 +33,7 @@ impl Census {
             connected: (0..cores_count).map(|_| AtomicU32::new(0)).collect(),
             figures: (0..cores_count).map(|_| Mutex::default()).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
-            stamps: Arc::new(NodeStamps::new(cores_count)),
+            positions: Arc::new(NodePositions::new(cores_count)),
             last_stop: LastStop::new(cores_count),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),

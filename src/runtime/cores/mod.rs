@@ -12,5 +12,5 @@ mod mailbox;
 pub mod merge;
 pub mod mesh;
 pub mod order;
-pub mod stamps;
+pub mod positions;
 pub mod tied_slots;

@@ -9,6 +9,7 @@ use super::snapshots::{self, DueSnapshot};
 use super::{FirstHost, Host, bus, group, loading, migration, replication, shutdown};
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
+use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::orders::FileReport;
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::cut::Cut;
@@ -154,7 +155,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::Promoted => replication::cluster::lead(host),
         NodeEvent::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
         NodeEvent::FailoverEnded => replication::holds::release(host, Hold::Cluster),
-        NodeEvent::FailoverCaughtUp => writer::fsync_now(host, Waiter::Failover),
+        NodeEvent::FailoverCaughtUp => writer::await_all_cores(host, Waiter::Failover, Durability::DurableNow),
         NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
 
         NodeEvent::BaseDue(due) => manager::begin_base(host, due),

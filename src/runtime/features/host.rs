@@ -8,7 +8,6 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::replies::ReplyScope;
 use super::{Driver, FeatureMessage, Features};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -16,6 +15,7 @@ use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, PartialResult};
+use crate::engine::write_log::ReplyScope;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;

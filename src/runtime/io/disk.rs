@@ -1,6 +1,6 @@
 //! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
 //!
-//! `features::aof` gives it the operations of the core's recorder. They go through the core's backend, one write and one
+//! `features::aof` gives it the operations of the core's write log. They go through the core's backend, one write and one
 //! fsync at a time. The core makes the system call itself only while the kernel cannot start the threads
 //! that run the backend's file operations.
 
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::backend::{Backend, FileWrite};
 use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
-use crate::persistence::aof::recorder;
+use crate::persistence::aof::writer;
 use crate::runtime::process::placement;
 
 /// After the kernel has had no thread for an operation, the backend is not used for this long.
@@ -52,13 +52,9 @@ impl Disk {
     ///
     /// # Safety
     /// The bytes of a write must stay where they are until it has ended.
-    pub unsafe fn begin(
-        &mut self,
-        backend: &mut dyn Backend,
-        operation: recorder::Operation<'_, File>,
-    ) -> Option<Ended> {
+    pub unsafe fn begin(&mut self, backend: &mut dyn Backend, operation: writer::Operation<'_, File>) -> Option<Ended> {
         match operation {
-            recorder::Operation::Write { file, slices, offset, then_sync } => {
+            writer::Operation::Write { file, slices, offset, then_sync } => {
                 match take(&mut self.write_fault) {
                     FaultKind::Error(number) => return Some(Ended::Write(-number)),
                     FaultKind::Short => self.set_pieces(slices.take(1).map(|bytes| &bytes[..bytes.len().div_ceil(2)])),
@@ -75,7 +71,7 @@ impl Disk {
                     backend.write_file(write);
                 }
             }
-            recorder::Operation::Sync { file } => match take(&mut self.sync_fault) {
+            writer::Operation::Sync { file } => match take(&mut self.sync_fault) {
                 FaultKind::Error(number) => return Some(Ended::Sync(-number)),
                 FaultKind::Hold => self.held_sync = Some(file.as_raw_fd()),
                 _ if self.lacks_threads() => return Some(Ended::Sync(file.sync_data().map_or_else(negated, |()| 0))),

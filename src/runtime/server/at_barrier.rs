@@ -30,7 +30,6 @@ use crate::engine::spec::CommandSpec;
 use crate::engine::transactions::{self, Objection};
 use crate::engine::{gate, loans};
 use crate::runtime::cores::barrier::{Meeting, Report};
-use crate::runtime::features::aof::writer;
 use crate::runtime::features::{self, relocation, replication, snapshots};
 
 /// One core's requests for the barrier, and its part in the current call.
@@ -177,7 +176,7 @@ impl CoreServer {
             self.at_barrier.suspended_time.get_or_insert(self.core.keyspace.now());
         } else if std::mem::take(&mut self.at_barrier.has_lent) {
             // The borrower's unit was still open when the keys came back, so their changes are recorded only now.
-            writer::on_keys_arrived(self);
+            self.core.log.on_keys_arrived();
         }
         self.core.is_at_barrier = false;
         self.core.reset_time_of_keys();

@@ -16,7 +16,6 @@ use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::loans;
 use crate::engine::scripting::parked::Stretch;
-use crate::engine::spanning_units;
 use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -166,8 +165,8 @@ impl CoreServer {
         }
         if self.core.scripting.is_on_detour() && has_keys(&self.core) {
             // It cannot end here. At least the data and the journal must agree.
-            self.core.journal.record_unit_aside();
-            spanning_units::send_late_parts(&mut self.core);
+            self.core.log.journal.record_unit_aside();
+            loans::send_late_parts(&mut self.core);
         }
     }
 
@@ -235,12 +234,12 @@ impl CoreServer {
     /// Runs the next slice of a transaction's script. If the script ends, goes on with the transaction.
     fn resume_transaction(&mut self, mut running: RunningExec, stretch: Stretch) {
         let (core, own) = (&mut self.core, &mut self.busy_script);
-        core.journal.begin_transaction();
+        core.log.journal.begin_transaction();
         let dirty = core.keyspace.stats.dirty;
         core.go_on_with_script(stretch);
         running.exec.has_written |= core.keyspace.stats.dirty != dirty;
         if core.has_parked_script() {
-            core.journal.end_transaction();
+            core.log.journal.end_transaction();
             own.transaction = Some(running);
             return;
         }

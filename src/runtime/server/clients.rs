@@ -126,9 +126,6 @@ pub fn add_client(
     let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
     connections.insert(index, connection);
     core.clients[index as usize].traffic.list_as_active(index, &mut core.active_clients);
-    if !core.clients[index as usize].writes.file_wait.is_empty() {
-        // It comes from another core, whose turn has not ended since its last reply.
-        core.stamps.file_waiters.push(index);
-    }
+    core.log.adopt_client(index, &core.clients[index as usize].writes);
     ClientRef { core: core.id, index, id }
 }

@@ -13,13 +13,13 @@ use crate::engine::disk_waits::{Attempt, FileJob, FileKind, FileResult};
 use crate::engine::execute::{self, Call, OwnedCall};
 use crate::engine::gate::late;
 use crate::engine::spec::Run;
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::bus;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::host::{Cores, FirstHost, Host};
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::search;
 
 /// A request that waits.
@@ -91,7 +91,7 @@ impl CoreServer {
             if let Run::OnFirstCoreAfterAll { call_off, .. } = call.command.spec().run {
                 self.core.require_first().iter_mut().for_each(|core| call_off(core, &call.args));
             }
-            let scope = ReplyScope::new(&self.core, KeyScope::None);
+            let scope = ReplyScope::new(&self.core.log, KeyScope::None);
             self.attempt(call, (scope, target), None, |core, reply| execute::refuse_late(core, call, &error, reply));
         } else {
             self.run_on_first(call, target, result);

@@ -15,7 +15,7 @@ use super::{CoreServer, PREFETCH_MIN, listeners, reruns, splitting, tick, writer
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, Client, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::core::Core;
@@ -215,8 +215,8 @@ impl CoreServer {
         let has_running = self.connections.at(caller.client.index).pending.has_running();
         // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
         caller.wants_reply |= spec.is_subscription();
-        // The stamp of a request comes with its reply.
-        caller.stamp = if has_running { Stamp::UNKNOWN } else { own.writes.stamp() };
+        // The LSN of a request comes with its reply.
+        caller.lsn = if has_running { Lsn::UNKNOWN } else { own.writes.lsn() };
         caller.needs_all_keys = matches!(way, Way::WithLoan(_));
         caller.must_not_wait = caller.origin.is_migration();
         let bound = fieldsets::is_bound(spec).then(|| own.fieldsets.bind(&args));
@@ -394,7 +394,7 @@ impl CoreServer {
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
         self.core.advance_clock();
-        if may_write && self.core.journal.feeds_first_core() {
+        if may_write && self.core.log.journal.feeds_first_core() {
             // The journal goes to core 0 only at the end of the turn.
             self.mesh.count(CoreId::FIRST, 0);
         }
@@ -486,7 +486,7 @@ fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut Repl
 fn run_script(core: &mut Core, call: &Call<'_>, reply: &mut ReplyBuffer) -> Outcome {
     core.scripting.may_park = !call.caller.origin.is_migration();
     // Only a command of a transaction finds a unit open.
-    core.scripting.follows_writes = core.journal.has_open_unit();
+    core.scripting.follows_writes = core.log.journal.has_open_unit();
     execute::run(core, call, reply);
     core.scripting.may_park = false;
     core.scripting.follows_writes = false;

@@ -12,16 +12,17 @@ use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::{self, LogEntry};
 use crate::engine::core::{Core, Effect};
-use crate::engine::journal::Route;
 use crate::engine::relocation::Relocation;
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
+use crate::engine::write_log::journal::Route;
+use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::aof::{manager, writer};
 use crate::runtime::features::host::Host;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::search;
 use crate::runtime::features::{bus, busy_script, migration, relocation, replication, shutdown, snapshots};
 
@@ -67,8 +68,8 @@ impl CoreServer {
             Effect::Gone(client) => self.departures().on_departure(client, Departure::InputEnded),
             Effect::Answer { to, sequence, reply, has_run } => {
                 let scope = match has_run {
-                    true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
-                    false => ReplyScope::new(&self.core, KeyScope::None),
+                    true => ReplyScope::ANY_WRITE,
+                    false => ReplyScope::new(&self.core.log, KeyScope::None),
                 };
                 self.replies().finish(scope, ReplyTarget { client: to, sequence }, reply);
             }
@@ -109,7 +110,7 @@ impl CoreServer {
                 replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
             }
             Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
-            Effect::AskReplicas(stamp) => replication::waits::ask(self, stamp),
+            Effect::AskReplicas(lsn) => replication::waits::ask(self, lsn),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
             Effect::ForReplicas(bytes) => match &mut self.at_barrier.after_unit {
@@ -117,7 +118,9 @@ impl CoreServer {
                 None if self.core.has_half_done_script() => self.busy_script.for_replicas.extend(bytes),
                 None => replication::feed::append(self, bytes),
             },
-            Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
+            Effect::AwaitDurable(client) => {
+                writer::await_all_cores(self, Waiter::Client(client.id), Durability::Durable)
+            }
             Effect::DiskFault(fault) => writer::add_fault(self, fault),
             Effect::IndexesChanged => self.on_first(|host| search::follow_catalog(host)),
             Effect::PurgeMemory => crate::runtime::process::pages::purge(),
@@ -128,7 +131,7 @@ impl CoreServer {
                 relocation::order(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, None);
             }
             Effect::Broadcast { channel, message, is_sharded }
-                if self.core.journal.ordering.route() == Route::Direct =>
+                if self.core.log.journal.ordering.route() == Route::Direct =>
             {
                 bus::broadcast(self, channel, message, is_sharded);
             }

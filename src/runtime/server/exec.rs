@@ -19,12 +19,12 @@ use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, RunsOn};
 use crate::engine::spec::Run;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
-use crate::engine::{flush, loans, memory_limit, spanning_units, split};
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
+use crate::engine::{flush, loans, memory_limit, split};
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;
-use crate::runtime::features::replies::ReplyScope;
 
 /// A transaction that has begun to run on this core.
 pub struct RunningExec {
@@ -155,7 +155,7 @@ impl CoreServer {
         if verdict.is_ok() && self.core.view.replication.role.is_replica() && exec.queue.iter().any(promotes) {
             replication::stream::apply_before_leading(self);
         }
-        let scope = ReplyScope::new(&self.core, keys);
+        let scope = ReplyScope::new(&self.core.log, keys);
         exec.drop_needless_copy(&mut self.core);
         let ran = match verdict {
             Ok(_) => transactions::run(&mut self.core, &mut exec, &mut reply),
@@ -195,7 +195,7 @@ impl CoreServer {
         }
         // The unit reaches the log later than what stands before it, so it must select its database itself.
         replication::feed::flush_journal(self);
-        self.core.journal.begin_transaction();
+        self.core.log.journal.begin_transaction();
     }
 
     /// Ends that unit. The reply leaves when the append-only file has it.
@@ -204,15 +204,15 @@ impl CoreServer {
         if core != self.core.id {
             return self.mesh.send(core, Message::EndUnit { target, reply, for_replicas });
         }
-        self.core.journal.end_transaction();
+        self.core.log.journal.end_transaction();
         if core == CoreId::FIRST {
-            spanning_units::publish(&self.core);
+            self.core.log.publish_spanning();
         }
         if !for_replicas.is_empty() {
             replication::feed::append(self, for_replicas);
-            self.core.note_write(target.client, None);
+            self.core.dependencies().note_write(target.client, None);
         }
-        self.replies().finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
+        self.replies().finish(ReplyScope::ANY_WRITE, target, reply);
     }
 
     /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
@@ -228,7 +228,7 @@ impl CoreServer {
                 self.close_for_output(client);
             }
             let own = &self.core.clients[client.index as usize];
-            let now = Caller { stamp: own.writes.stamp(), ..own.caller(self.core.id) };
+            let now = Caller { lsn: own.writes.lsn(), ..own.caller(self.core.id) };
             let (place, sequence) = (place_of(&self.core, &pieces.exec, &queued), pieces.sequence);
             let needs_all_keys = place == RunsOn::AllKeys;
             let caller = Caller { must_not_wait: true, needs_all_keys, asking, lacks_memory, wants_reply, ..now };
@@ -282,14 +282,14 @@ impl CoreServer {
 
 /// Closes the unit of a transaction in pieces, and sends the other cores their parts (core 0).
 pub(super) fn divide_unit(server: &mut CoreServer) {
-    server.core.journal.end_transaction();
-    spanning_units::send_late_parts(&mut server.core);
+    server.core.log.journal.end_transaction();
+    loans::send_late_parts(&mut server.core);
     server.carry_out_effects();
 }
 
 /// Whether a transaction may write keys that belong in the files of several cores.
 fn spans_files(core: &Core, exec: &Exec) -> bool {
-    exec.caller.needs_all_keys && core.view.are_slots_spread() && spanning_units::has_file_per_core(core)
+    exec.caller.needs_all_keys && core.view.are_slots_spread() && core.log.has_file_per_core(&core.view)
 }
 
 /// Decides where a transaction runs. Afterwards, an objection that is left means that a watched key has changed.

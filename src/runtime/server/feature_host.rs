@@ -17,8 +17,9 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, PartialResult};
 use crate::engine::memory_limit::Charge;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::engine::{blocking, flush};
-use crate::persistence::aof::changed_slots::KeyScope;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
@@ -27,7 +28,6 @@ use crate::runtime::cores::last_stop::LastStop;
 use crate::runtime::features::host::{
     Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests,
 };
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::Connection;
@@ -125,7 +125,7 @@ impl Cores for CoreServer {
 
 impl Announcements for CoreServer {
     fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
-        let answer = reply.map(|(to, reply)| (ReplyScope::new(&self.core, KeyScope::None), to, reply));
+        let answer = reply.map(|(to, reply)| (ReplyScope::new(&self.core.log, KeyScope::None), to, reply));
         CoreServer::publish(self, updates, answer);
     }
 

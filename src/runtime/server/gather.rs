@@ -16,11 +16,11 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, OwnedCall, PartialResult};
 use crate::engine::relocation::Relocation;
 use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run, Trait};
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::engine::{flush, monitor};
-use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{loading, relocation, replication, shutdown};
 use crate::runtime::process::allocator;
 
@@ -225,7 +225,8 @@ impl CoreServer {
         gather: u32,
         share: PartialResult,
     ) {
-        self.core.depend_on_file(client, scope.keys, self.core.journal.recorded_bytes() != scope.start_position);
+        let has_recorded = scope.has_recorded(&self.core.log);
+        self.core.dependencies().depend_on_file(client, scope.keys, has_recorded);
         match self.replies().is_merged(client, to) {
             true => self.replies().send_merged(to, Message::Share { gather, share }),
             false => self.send_share(to, gather, share),
@@ -251,7 +252,7 @@ impl CoreServer {
         let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
         let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
         // The cores of the shares have told the client which files to wait for.
-        let scope = ReplyScope::new(&self.core, KeyScope::None);
+        let scope = ReplyScope::new(&self.core.log, KeyScope::None);
         if call.command.spec().run.is_for_first_core() {
             self.attempt(&call, (scope, target), None, |core, reply| execute::merge(core, &call, shares, reply));
         } else if self.core.own_client(target.client).is_some() {

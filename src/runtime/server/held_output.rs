@@ -1,9 +1,8 @@
-//! Output leaves only when what it shows cannot be lost: when the append-only files have it (`engine::file_waits`), and in
-//! `replication-mode sync` the in-sync set (`engine::commits`).
+//! Holds the output of connections until the write log's condition for it is met (`engine::write_log`).
 //!
-//! Handlers write their replies as if nothing waited. At the end of a turn, the output that it has made for a connection is held
+//! Handlers write their replies as if nothing waited. At the end of a loop iteration, the output that it has made for a connection is held
 //! as a whole, under a mark. Replies that show no data, such as that to INFO, wait only with other output of their connection.
-//! Pushes have no stamps, so those of a listener wait for all writes so far.
+//! Pushes have no LSNs, so those of a listener wait for all writes so far.
 //!
 //! Output that can never leave is not replaced by an error, which would say that its writes have not happened. Its
 //! client is closed.
@@ -15,13 +14,14 @@ use super::waiting::Waiting;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
-use crate::base::stamp::{FileBatch, FileWait};
+use crate::base::lsn::{FileLsn, ReplyCondition};
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
 use crate::engine::stalls;
+use crate::engine::write_log::{NewOutput, WriteLog};
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
 use crate::runtime::net::connection::Connection;
@@ -39,15 +39,15 @@ pub struct Awaiting {
     /// The commit point by which they were last judged, and when, in monotonic microseconds.
     judged: (CommitPoint, u64),
     /// For each core whose file they wait for, the least that lets one of them go on.
-    files: Vec<FileBatch>,
+    files: Vec<FileLsn>,
 }
 
 impl Awaiting {
-    fn await_file(&mut self, batch: FileBatch) {
-        let is_alike = |other: &&mut FileBatch| (other.core, other.is_for_read) == (batch.core, batch.is_for_read);
+    fn await_file(&mut self, lsn: FileLsn) {
+        let is_alike = |other: &&mut FileLsn| (other.core, other.is_for_read) == (lsn.core, lsn.is_for_read);
         match self.files.iter_mut().find(is_alike) {
-            Some(other) => other.number = other.number.min(batch.number),
-            None => self.files.push(batch),
+            Some(other) => other.number = other.number.min(lsn.number),
+            None => self.files.push(lsn),
         }
     }
 }
@@ -66,9 +66,9 @@ impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
     #[inline]
     pub(super) fn review_held_output(&mut self) {
-        if self.core.commits.is_on
-            || self.core.journal.has_file()
-            || !(self.awaiting.indexes.is_empty() && self.core.stamps.file_waiters.is_empty())
+        if self.core.log.is_sync_primary()
+            || self.core.log.journal.has_file()
+            || !(self.awaiting.indexes.is_empty() && self.core.log.file_waiters().is_empty())
         {
             self.with_held_output(|held| held.hold_and_release());
         }
@@ -91,15 +91,15 @@ impl CoreServer {
     #[inline]
     pub(super) fn await_files(&self) -> bool {
         let mut awaited = self.awaiting.files.iter().copied().chain(commit::awaited_file(self));
-        self.core.stamps.file_waiters.is_empty() && awaited.all(|batch| self.core.stamps.board.await_safe(batch))
+        self.core.log.file_waiters().is_empty() && awaited.all(|lsn| self.core.log.positions().await_safe(lsn))
     }
 }
 
 impl HeldOutput<'_> {
     #[inline(never)]
     fn hold_and_release(&mut self) {
-        let point = self.core.stamps.board.commit_point();
-        if self.core.commits.is_on {
+        let point = self.core.log.positions().commit_point();
+        if self.core.log.is_sync_primary() {
             for place in 0..self.connections.dirty.len() {
                 self.hold_new_output(self.connections.dirty[place], point);
             }
@@ -108,80 +108,64 @@ impl HeldOutput<'_> {
         {
             self.make_pushes_await_files();
         }
-        for place in 0..self.core.stamps.file_waiters.len() {
-            self.hold_new_output(self.core.stamps.file_waiters[place], point);
+        for place in 0..self.core.log.file_waiters().len() {
+            self.hold_new_output(self.core.log.file_waiters()[place], point);
         }
-        self.core.stamps.file_waiters.clear();
+        self.core.log.clear_file_waiters();
         self.release_output(point);
         if !self.awaiting.indexes.is_empty() {
-            self.core.stamps.board.await_commit_point();
-            self.release_output(self.core.stamps.board.commit_point());
+            self.core.log.positions().await_commit_point();
+            self.release_output(self.core.log.positions().commit_point());
         }
-        self.core.commits.is_stalled &= !self.awaiting.indexes.is_empty();
+        if self.awaiting.indexes.is_empty() {
+            self.core.stalls.set_commit_overdue(false);
+        }
     }
 
     /// Makes the new output of listeners wait as a read of all keys would. Pushes do not wait for an fsync.
     fn make_pushes_await_files(&mut self) {
-        let (cores, mut unwritten) = (self.core.view.slot_cores(), None);
-        let stamps = &mut self.core.stamps;
+        let (core, mut unwritten) = (&mut *self.core, None);
         for &index in &self.connections.dirty {
             let listener =
-                self.core.clients.get_mut(index as usize).filter(|client| gets_pushes(client) && !client.is_node());
+                core.clients.get_mut(index as usize).filter(|client| gets_pushes(client) && !client.is_node());
             if let Some(client) = listener
                 && self.connections.get(index).is_some_and(|own| !own.output.is_empty())
             {
-                let wait = *unwritten.get_or_insert_with(|| {
-                    let mut wait = FileWait::for_reads(cores, stamps.board.last_for_file());
-                    wait.first_awaited(|batch| stamps.board.is_safe(batch));
-                    wait
-                });
-                if !wait.is_empty() {
-                    client.writes.file_wait.extend(wait);
-                    stamps.file_waiters.push(index);
-                }
+                let condition = *unwritten.get_or_insert_with(|| core.log.condition_of_all_keys(&core.view));
+                core.log.add_condition(index, &mut client.writes, condition);
             }
         }
     }
 
-    /// The number up to which output may leave now.
-    fn committed(&self, point: CommitPoint) -> u64 {
-        // The turn's clock was read after its requests had arrived, so they took effect within the lease.
-        if self.core.clock.monotonic_us() / 1000 < point.lease_until_ms { point.number } else { 0 }
-    }
-
     fn hold_new_output(&mut self, index: u32, point: CommitPoint) {
-        let (committed, now_us) = (self.committed(point), self.core.clock.monotonic_us());
+        let (log, now_us) = (&self.core.log, self.core.clock.monotonic_us());
         let (Some(client), Some(connection)) =
             (self.core.clients.get_mut(index as usize), self.connections.get_mut(index))
         else {
             return;
         };
-        let files = std::mem::take(&mut client.writes.file_wait);
-        let mut mark = Mark { number: 0, files, since_us: now_us, received_bytes: client.traffic.received_bytes };
-        if self.core.commits.is_on
-            && (client.writes.is_unchecked || gets_pushes(client))
-            && !(client.is_node() || connection.output.is_empty())
-        {
-            // A stamp may come earlier than its reply.
-            client.writes.is_unchecked = !connection.pending.is_empty();
-            let own = client.writes.stamp().log;
-            mark.number =
-                if gets_pushes(client) || own == u64::MAX { self.core.stamps.board.last_for_log() } else { own.max(1) };
-            if point.lacks_copies && client.writes.has_unanswered_write() {
+        let mut condition = client.writes.take_file_condition();
+        if log.is_sync_primary() && !(client.is_node() || connection.output.is_empty()) {
+            let output = NewOutput { has_pushes: gets_pushes(client), is_incomplete: !connection.pending.is_empty() };
+            condition.commit = log.commit_for(&mut client.writes, output);
+            if condition.commit > 0 && point.lacks_copies && client.writes.has_unanswered_write() {
                 return self.close_uncommitted(index, Guard::UnknownOutcome);
             }
         }
-        let file = mark.files.first_awaited(|batch| self.core.stamps.board.is_safe(batch));
-        match file.is_some() || mark.number > committed || mark.number > 0 && connection.has_held_output() {
-            true => connection.hold_output(mark),
-            false => client.writes.committed = client.writes.committed.max(mark.number),
+        let file = condition.files.first_awaited(|lsn| log.positions().is_safe(lsn));
+        let awaits_commit = condition.commit > 0
+            && (condition.commit > WriteLog::committed(point, now_us) || connection.has_held_output());
+        if file.is_some() || awaits_commit {
+            connection.hold_output(Mark { condition, since_us: now_us, received_bytes: client.traffic.received_bytes });
+        } else {
+            client.writes.note_released(&condition);
         }
         let Some(held) = connection.held.as_mut().filter(|held| held.is_waiting()) else {
             return self.waiting().end_for_release(index);
         };
         if !std::mem::replace(&mut held.is_listed, true) {
             self.awaiting.indexes.push(index);
-            file.into_iter().for_each(|batch| self.awaiting.await_file(batch));
+            file.into_iter().for_each(|lsn| self.awaiting.await_file(lsn));
         }
         // The stream of a primary has its own limit for a slow disk.
         if held.is_full() && !client.is_upstream {
@@ -192,13 +176,13 @@ impl HeldOutput<'_> {
 
     fn release_output(&mut self, point: CommitPoint) {
         let now_us = self.core.clock.monotonic_us();
-        let has_file_advanced = self.awaiting.files.iter().any(|batch| self.core.stamps.board.is_safe(*batch));
+        let has_file_advanced = self.awaiting.files.iter().any(|lsn| self.core.log.positions().is_safe(*lsn));
         if !has_file_advanced && self.awaiting.judged.0 == point && now_us < self.awaiting.judged.1 + REVIEW_US {
             return;
         }
         self.awaiting.judged = (point, now_us);
         self.awaiting.files.clear();
-        self.core.commits.is_stalled = false;
+        self.core.stalls.set_commit_overdue(false);
         let mut indexes = std::mem::take(&mut self.awaiting.indexes);
         indexes.retain(|index| self.release_output_of(*index, point));
         self.awaiting.indexes = indexes;
@@ -206,7 +190,8 @@ impl HeldOutput<'_> {
 
     /// Returns whether output of the connection still waits.
     fn release_output_of(&mut self, index: u32, point: CommitPoint) -> bool {
-        let (committed, now_us) = (self.committed(point), self.core.clock.monotonic_us());
+        let now_us = self.core.clock.monotonic_us();
+        let committed = WriteLog::committed(point, now_us);
         let connection = self.connections.get_mut(index).filter(|connection| !connection.is_shut);
         let Some(held) = connection.and_then(|connection| connection.held.as_mut()) else { return false };
         let client = &mut self.core.clients[index as usize];
@@ -224,14 +209,14 @@ impl HeldOutput<'_> {
             return false;
         }
         let mut has_released = false;
-        while let Some(mark) = held.oldest().filter(|mark| mark.number <= committed) {
-            if let Some(batch) = mark.files.first_awaited(|batch| self.core.stamps.board.is_safe(batch)) {
-                self.awaiting.await_file(batch);
+        while let Some(mark) = held.oldest().filter(|mark| mark.condition.commit <= committed) {
+            if let Some(lsn) = mark.condition.files.first_awaited(|lsn| self.core.log.positions().is_safe(lsn)) {
+                self.awaiting.await_file(lsn);
                 break;
             }
-            if mark.number > 0 {
+            if mark.condition.commit > 0 {
                 self.core.stats.commit_waits.record(now_us.saturating_sub(mark.since_us) * 1000);
-                client.writes.committed = client.writes.committed.max(mark.number);
+                client.writes.note_released(&mark.condition);
             }
             held.release_oldest();
             has_released = true;
@@ -239,7 +224,9 @@ impl HeldOutput<'_> {
         held.is_listed = held.is_waiting();
         held.counted_until_us.take_if(|_| !held.is_listed);
         let (is_listed, is_full) = (held.is_listed, held.is_full());
-        self.core.commits.is_stalled |= held.awaits_commit() && !has_released && waited_us > STALL_US;
+        if held.awaits_commit() && !has_released && waited_us > STALL_US {
+            self.core.stalls.set_commit_overdue(true);
+        }
         if has_released {
             self.connections.mark_dirty(index);
             if !is_full {
@@ -251,17 +238,19 @@ impl HeldOutput<'_> {
 
     /// This node no longer leads an in-sync set. Closes the clients that may get a reply or a push which is not true.
     pub(super) fn on_set_left(&mut self) {
-        let board = &self.core.stamps.board;
-        let point = board.commit_point();
-        if self.core.view.cluster.sync == SyncRole::Off && self.committed(point) > 0 {
+        let positions = self.core.log.positions();
+        let point = positions.commit_point();
+        if self.core.view.cluster.sync == SyncRole::Off
+            && WriteLog::committed(point, self.core.clock.monotonic_us()) > 0
+        {
             return;
         }
         // After a handover, all that has run is committed, and later requests wait at the gate.
-        let is_handover = self.core.stalls.has(Guard::Handover) && point.number >= board.last_for_log();
+        let is_handover = self.core.stalls.has(Guard::Handover) && point.number >= positions.last_replication_lsn();
         let is_doubtful = |client: &Client, connection: &Connection| {
             let is_administering = client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
             let has_data_requests = connection.pending.len() > usize::from(is_administering);
-            let has_new_output = client.writes.is_unchecked && !connection.output.is_empty();
+            let has_new_output = client.writes.has_unchecked_reply() && !connection.output.is_empty();
             connection.awaits_commit() || !is_handover && (has_data_requests || has_new_output || gets_pushes(client))
         };
         let clients = self.core.clients.iter().filter(|(_, client)| !client.is_node());
@@ -302,7 +291,7 @@ impl HeldOutput<'_> {
         let now_us = self.core.clock.monotonic_us();
         let Some(connection) = self.connections.get_mut(index).filter(|connection| !connection.is_shut) else { return };
         // Nothing leaves behind this, even if more replies come before the socket is shut down.
-        connection.hold_output(Mark { number: u64::MAX, since_us: now_us, ..Mark::default() });
+        connection.hold_output(Mark { condition: ReplyCondition::never(), since_us: now_us, received_bytes: 0 });
         self.uncommitted.push((index, guard));
     }
 

@@ -26,7 +26,6 @@ use crate::engine::blocking;
 use crate::engine::core::Core;
 use crate::engine::loans::{self, Loan};
 use crate::runtime::cores::loans::{Parcel, Turn};
-use crate::runtime::features::aof::writer;
 use crate::runtime::features::replication;
 
 /// What waits on one core for a loan.
@@ -150,7 +149,7 @@ impl CoreServer {
             self.send_all();
             if self.core.view.config.cluster_enabled {
                 // For what the borrower adds to this core's file. Its replies wait for this batch.
-                self.core.open_file_batch();
+                self.core.log.open_file_batch();
             }
             let loan = self.mesh.loans.is_lender(&handover).then(|| Loan::take(&mut self.core));
             self.mesh.loans.arrive(handover, loan.map(|loan| self.parcel(loan)), now_us);
@@ -168,7 +167,7 @@ impl CoreServer {
                 self.enter_place(stamp + 1, false);
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
-                    writer::on_keys_arrived(self);
+                    self.core.log.on_keys_arrived();
                     self.at_barrier.has_lent |= self.core.is_at_barrier;
                     self.on_script_news(borrower, parcel.script);
                 }
@@ -211,7 +210,7 @@ impl CoreServer {
             self.core.blocked.retry_unserved();
             if !lenders.is_empty() {
                 loans::borrow(&mut self.core, lenders, std::mem::take(&mut loans));
-                writer::on_keys_arrived(self);
+                self.core.log.on_keys_arrived();
             }
             self.run_queue(limit_ns != u64::MAX);
             if !lenders.is_empty() {

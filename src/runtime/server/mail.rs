@@ -19,7 +19,6 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::scripting::cache;
-use crate::engine::spanning_units;
 use crate::engine::spec::Flags;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
@@ -63,7 +62,7 @@ impl CoreServer {
         let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
         if self.mesh.records.has_published() {
-            self.mesh.collect_records(|from, record| self.core.journal.ordering.add_record(from, record));
+            self.mesh.collect_records(|from, record| self.core.log.journal.ordering.add_record(from, record));
         }
         // The requests may have been sent since this turn began.
         self.core.begin_requests();
@@ -100,12 +99,12 @@ impl CoreServer {
         if envelope.confirms_envelopes() {
             self.tallies[from.index()].clear();
         }
-        let Envelope { stamps, replies, requests, messages, checked_version, ticket, .. } = envelope;
+        let Envelope { lsns, replies, requests, messages, checked_version, ticket, .. } = envelope;
         let ticket = ticket.as_deref().expect("an envelope is sent with a ticket");
         let source = Source { from, stamp, ticket, checked_version: *checked_version };
         self.enter_time(stamp, ticket.has_pinned());
         self.backlog.place_ns = stamp;
-        stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
+        lsns.iter().for_each(|lsn| self.core.dependencies().receive(*lsn));
         replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
         let mut begin = 0;
         for Letter { requests_before, due, message, .. } in messages.drain(..) {
@@ -239,7 +238,7 @@ impl CoreServer {
             Message::Busy(news) => self.on_script_news(from, news),
             Message::BeginUnit => self.begin_unit(self.core.id),
             Message::DivideUnit => exec::divide_unit(self),
-            Message::UnitPart(bytes) => spanning_units::add_late_part(&mut self.core, &bytes),
+            Message::UnitPart(bytes) => self.core.log.add_late_part(&bytes),
             Message::EndUnit { target, reply, for_replicas } => {
                 self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);
                 self.end_unit(self.core.id, target, reply);

@@ -4,8 +4,8 @@ use super::message::Message;
 use crate::base::guards::Guard;
 use crate::config::Config;
 use crate::engine::core::Core;
-use crate::engine::journal::Journal;
 use crate::engine::stalls::Stalls;
+use crate::engine::write_log::journal::Journal;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
 use crate::runtime::cores::mesh::Mesh;
@@ -28,7 +28,7 @@ impl Merging {
     /// Whether records or messages wait here for the watermark.
     #[inline]
     pub fn has_waiting(&self, core: &Core, mesh: &Mesh<Message>) -> bool {
-        !self.messages.is_empty() || core.journal.ordering.is_merging() || mesh.records.has_published()
+        !self.messages.is_empty() || core.log.journal.ordering.is_merging() || mesh.records.has_published()
     }
 
     /// Announces that the watermark must wake this core, unless it polls. Returns false if something can be released already.
@@ -38,7 +38,8 @@ impl Merging {
             return mesh.records.is_polling();
         }
         mesh.order.await_watermark(true);
-        let firsts = [self.messages.first().map(|(timestamp, _)| timestamp), core.journal.ordering.first_unmerged()];
+        let firsts =
+            [self.messages.first().map(|(timestamp, _)| timestamp), core.log.journal.ordering.first_unmerged()];
         firsts.into_iter().flatten().min().is_none_or(|first| first.ns > mesh.order.watermark())
     }
 
@@ -48,16 +49,17 @@ impl Merging {
         // Somebody waits for the merge: a message, a reply, or a client in WAIT. Or it is behind.
         mesh.records.plan_poll(|| {
             !self.messages.is_empty()
-                || core.journal.ordering.unmerged_bytes() > SECTION_BYTES
-                || core.commits.is_on
-                || core.journal.has_file() && !core.view.config.cluster_enabled
+                || core.log.journal.ordering.unmerged_bytes() > SECTION_BYTES
+                || core.log.is_sync_primary()
+                || core.log.journal.has_file() && !core.view.config.cluster_enabled
                 || core.node.as_ref().is_some_and(|node| node.replication.replicas.is_awaited())
         })
     }
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub fn confirm_envelopes(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
-        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.view.config) {
+        if self.messages.len_bytes() + core.log.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.view.config)
+        {
             mesh.confirm();
         }
     }

@@ -26,7 +26,7 @@ impl CoreServer {
     pub(super) fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
         let limit_ns = self.backlog.limit_ns();
         let timestamp = if timestamp.ns > limit_ns { Timestamp::after(limit_ns) } else { timestamp };
-        self.core.journal.ordering.enter(timestamp, part_of);
+        self.core.log.journal.ordering.enter(timestamp, part_of);
         if let Some(delta) = delta_mut(&mut self.core.keyspace) {
             delta.place = timestamp;
         }
@@ -81,26 +81,24 @@ impl CoreServer {
     /// Sends a message that must follow what all cores have done up to this core's place in the order.
     pub(super) fn send_in_order(&mut self, to: CoreId, message: Message) {
         match self.core.view.are_slots_spread() {
-            true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
+            true => self.mesh.send_in_order(to, self.core.log.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),
         }
     }
 
-    /// Sends the collected envelopes, and shows how far this core has come. The stamps of writes go with them, so that no
-    /// reply arrives before its stamp.
+    /// Sends the collected envelopes, and shows how far this core has come. The LSNs of writes go with them, so that no
+    /// reply arrives before its LSN.
     #[inline]
     pub(crate) fn send_envelopes(&mut self) {
         if self.mesh.order.linked_slots().is_linker() || self.core.keyspace.has_new_links() {
             self.publish_links();
         }
-        if !self.core.stamps.unsent.is_empty() {
-            self.core.stamps.unsent.drain(..).for_each(|stamp| self.mesh.send_stamp(stamp));
+        self.core.log.send_lsns(|lsn| self.mesh.send_lsn(lsn));
+        if self.core.log.journal.has_records() {
+            self.mesh.publish_records(self.core.log.journal.take_records());
         }
-        if self.core.journal.has_records() {
-            self.mesh.publish_records(self.core.journal.take_records());
-        }
-        self.mesh.to_wake.extend(std::mem::take(&mut self.core.stamps.to_wake));
+        self.mesh.to_wake.extend(self.core.log.take_cores_to_wake());
         let next_ns =
             if self.core.view.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
@@ -130,17 +128,23 @@ impl CoreServer {
     /// Releases the records, and then the messages, which count on all of them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
         let mut worked = false;
-        if self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
+        if self.core.log.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
             worked = true;
             let bytes_max = if self.merging.messages.is_empty() { SECTION_BYTES } else { usize::MAX };
-            self.core.journal.merge_up_to(watermark, bytes_max);
+            self.core.log.journal.merge_up_to(watermark, bytes_max);
             replication::feed::feed_log(self);
-            while let Some((source, stamp)) = self.core.journal.ordering.next_merged_batch() {
-                replication::waits::on_batch_merged(self, source, stamp);
+            while let Some((source, lsn)) = self.core.log.next_merged_batch(&self.core.view) {
+                replication::waits::on_batch_logged(self, source, lsn);
             }
         }
         if self.core.id == CoreId::FIRST {
-            limit_writers(&mut self.core.stalls, &self.core.journal, &self.core.view.config, &mut self.mesh, watermark);
+            limit_writers(
+                &mut self.core.stalls,
+                &self.core.log.journal,
+                &self.core.view.config,
+                &mut self.mesh,
+                watermark,
+            );
         }
         while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;

@@ -85,7 +85,7 @@ impl Pushes<'_> {
 
     fn send(&mut self, core: CoreId, push: Message) {
         match self.is_merged(core) {
-            true => self.mesh.send_in_order(core, self.core.journal.ordering.timestamp(), push),
+            true => self.mesh.send_in_order(core, self.core.log.journal.ordering.timestamp(), push),
             false => self.mesh.send(core, push),
         }
     }

@@ -16,13 +16,12 @@ use crate::base::slot::SlotSet;
 use crate::engine::client::WaitState;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
-use crate::engine::file_waits::keys_of;
 use crate::engine::loans;
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::ReplyScope;
+use crate::engine::write_log::keys_of;
 use crate::resp::{ReplyBuffer, SHARED_BYTES_MIN};
 use crate::runtime::cores::batch::{ReplyHead, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
-use crate::runtime::features::replies::ReplyScope;
 
 /// The parts of a core that replies need. Nothing here runs a request.
 pub struct Replies<'a> {
@@ -45,24 +44,8 @@ impl CoreServer {
 impl Replies<'_> {
     /// Gives a client the reply to a request that has run, and tells it what that reply must wait for.
     pub fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        let core = &mut *self.core;
-        let has_recorded = core.journal.recorded_bytes() != scope.start_position;
-        if has_recorded {
-            // Its unit may have ended later than its handlers, in another batch.
-            match scope.keys {
-                KeyScope::Write(slot) => core.note_write(target.client, slot),
-                KeyScope::Script => core.note_write(target.client, None),
-                _ => core.note_writer(target.client),
-            }
-        }
-        core.depend_on_file(target.client, scope.keys, has_recorded);
-        if let Some(files) = &core.journal.ordering.lent_files {
-            let written = files.written();
-            core.depend_on_files_of(target.client, written, false);
-            // The reply may also show earlier changes of the other lenders.
-            let others = loans::lenders(core).filter(|lender| !written.contains(*lender)).collect();
-            core.depend_on_files_of(target.client, others, !core.view.reads_await_disk());
-        }
+        let lenders = loans::lenders(self.core);
+        self.core.dependencies().end_request(target.client, scope, lenders);
         self.answer(target, reply);
     }
 
@@ -211,7 +194,7 @@ impl Replies<'_> {
 
     /// Sends a message to the merge of a core, at this core's place in the order.
     pub fn send_merged(&mut self, to: CoreId, message: Message) {
-        self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message);
+        self.mesh.send_in_order(to, self.core.log.journal.ordering.timestamp(), message);
     }
 
     /// Sends a reply that must not overtake pushes.
@@ -246,5 +229,5 @@ pub fn is_complete_at_once(call: &Call<'_>) -> bool {
 
 /// The scope of the reply to a call that is about to run.
 pub fn scope_of_call(core: &Core, call: &Call<'_>) -> ReplyScope {
-    ReplyScope::new(core, keys_of(call))
+    ReplyScope::new(&core.log, keys_of(call))
 }

@@ -75,7 +75,7 @@ impl Briefing {
             monitors: core.monitors.clone(),
             hot_keys: blank_session(core),
             stalls: core.stalls,
-            receipts: core.stamps.receipts.clone(),
+            receipts: core.log.replicas().to_vec(),
         }
     }
 
@@ -94,7 +94,7 @@ impl Briefing {
         core.monitors.clone_from(&self.monitors);
         hot_keys::replace(core, self.hot_keys.clone());
         core.stalls.adopt_client_pause(&self.stalls);
-        core.stamps.receipts.clone_from(&self.receipts);
+        core.log.on_replicated(self.receipts.clone());
     }
 }
 

@@ -46,7 +46,7 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
     }
     if pending.is_empty() {
         let client = &core.clients[index as usize];
-        let awaits_file = !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
+        let awaits_file = client.writes.awaits_file() || held.as_ref().is_some_and(|held| held.awaits_file());
         let must_wait = awaits_file && order::conflict(core, client, args) == Some(PipelineOrder::FenceAfterReplies);
         return must_wait.then_some(Until::OutputIsReleased);
     }

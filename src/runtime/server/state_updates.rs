@@ -13,9 +13,9 @@ use crate::cluster::view::GroupRole;
 use crate::config::{AppendFsync, Config};
 use crate::engine::blocking;
 use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::write_log::ReplyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{replication, shutdown};
 use crate::runtime::process::{allocator, log};
 
@@ -126,7 +126,7 @@ impl CoreServer {
     pub fn apply_state_update(&mut self, update: StateUpdate) {
         if matches!(update, StateUpdate::Replication(_) | StateUpdate::Migration(_)) {
             // A transaction in pieces may have asked for a failover, which counts on the writes so far being in the log.
-            self.core.journal.break_unit();
+            self.core.log.journal.break_unit();
         }
         if matches!(update, StateUpdate::Replication(_) | StateUpdate::Cluster(_) | StateUpdate::Disk(_)) {
             // The other cores get what the primary has sent so far before the update, too.
@@ -150,12 +150,12 @@ impl CoreServer {
             replication::feed::flush_journal(self);
         }
         let was_failing_over = self.core.view.replication.is_failing_over;
-        let led_set = self.core.commits.is_on;
+        let led_set = self.core.log.is_sync_primary();
         let group_role = self.core.view.cluster.group;
         let old_view = self.core.view.cluster.shared_part();
         self.core.apply(update);
         self.mesh.drop_from(CoreId::FIRST, old_view);
-        if led_set && !self.core.commits.is_on {
+        if led_set && !self.core.log.is_sync_primary() {
             self.with_held_output(|held| held.on_set_left());
         }
         if group_role != GroupRole::Replica && ![group_role, GroupRole::Serving].contains(&self.core.view.cluster.group)

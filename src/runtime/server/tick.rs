@@ -53,7 +53,7 @@ impl CoreServer {
         }
         resting::tick(self);
         self.mesh.release_spares();
-        self.core.journal.trim(self.core.view.config.hz.clamp(1, 500) as usize);
+        self.core.log.journal.trim(self.core.view.config.hz.clamp(1, 500) as usize);
         self.mesh.limit_queues(transit_bytes_max(&self.core.view.config, self.core.view.active_cores));
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));

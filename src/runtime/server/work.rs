@@ -19,14 +19,14 @@ use crate::engine::large_writes;
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group, Trait};
 use crate::engine::transactions::Exec;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
-use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
-use crate::runtime::features::replies::ReplyScope;
 
 /// What a client wants a core to do.
 pub enum Work {
@@ -237,7 +237,7 @@ impl Work {
             .any(|(spec, args)| spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args)));
         let reads = |spec: &CommandSpec| spec.flags.has(Flags::READONLY) || spec.runs_script();
         // With an in-sync set, a read must not show old values of slots that their target already serves.
-        let may_be_stale = core.commits.is_on && self.commands().any(|(spec, _)| reads(spec));
+        let may_be_stale = core.log.is_sync_primary() && self.commands().any(|(spec, _)| reads(spec));
         core.stalls.pauses_late(writes, core.clock.unix())
             || (writes || may_be_stale) && core.view.migration.held.is_some()
     }
@@ -456,7 +456,7 @@ impl CoreServer {
         match work {
             Work::Call { mut call, sequence, peer } => {
                 // The gate has accepted a split request as a whole. The cores learn of a changed user at different times.
-                let may_run = |is_open| match self.core.journal.ordering.is_in_part() {
+                let may_run = |is_open| match self.core.log.journal.ordering.is_in_part() {
                     true => Ok(is_open),
                     false => accounts::admit_again(&mut self.core, &call.as_call()).map(|()| is_open),
                 };
@@ -477,7 +477,7 @@ impl CoreServer {
     fn refuse_call(&mut self, call: &Call<'_>, sequence: u32, error: &CommandError) {
         // A redirection may lead to keys that have just left, so it waits like any reply about an open slot.
         let is_slot_open = call.caller.is_slot_open || matches!(error, CommandError::Moved { .. });
-        let scope = ReplyScope::new(&self.core, if is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
+        let scope = ReplyScope::new(&self.core.log, if is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
         let mut reply = Box::new(ReplyBuffer::new());
         execute::refuse_late(&mut self.core, call, error, &mut reply);
         self.replies().finish(scope, ReplyTarget { client: call.caller.client, sequence }, reply);

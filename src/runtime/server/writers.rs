@@ -13,7 +13,7 @@ use crate::runtime::features::replication::throttle;
 /// Whether a client may have to wait because of what it has written. The fast path takes no writes then.
 #[inline]
 pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
-    core.journal.feeds_first_core() && (mesh.is_full(CoreId::FIRST) || core.stalls.slows_records())
+    core.log.journal.feeds_first_core() && (mesh.is_full(CoreId::FIRST) || core.stalls.slows_records())
         || core.stalls.lacks_room()
         || search::is_behind(&core.keyspace)
 }
@@ -23,7 +23,7 @@ pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
 pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> {
     stalls::update(host.core_mut());
     let has_outrun_indexes = search::slows_writer(&mut host.core_mut().keyspace);
-    if host.core().journal.feeds_first_core() {
+    if host.core().log.journal.feeds_first_core() {
         if throttle::slows_writer(host, caller.client.id) {
             return Some(Until::WritesAreAllowed);
         }

@@ -286,8 +286,12 @@ impl Share {
             own_expiries: core.own_expiries.len(),
             migrate_sockets: core.key_moves.sockets_count,
             append: AppendFigures {
-                syncs_delayed: core.append_figures.syncs_delayed.saturating_sub(core.stats.syncs_delayed_before_reset),
-                ..core.append_figures
+                syncs_delayed: core
+                    .log
+                    .file_stats()
+                    .syncs_delayed
+                    .saturating_sub(core.stats.syncs_delayed_before_reset),
+                ..*core.log.file_stats()
             },
             scripts: core.scripting.figures(),
             databases: (0..core.keyspace.databases())

@@ -7,7 +7,7 @@
 //!
 //! Each part is a transaction with this line in it. A count of 0 stands at the start of a file that builds on the unit, and
 //! has no part of it. A crash can leave a unit with parts missing. Then each file ends before its first line with that number
-//! or a higher one. No reply has left for anything behind these lines (`engine::file_waits`). Other servers skip them.
+//! or a higher one. No reply has left for anything behind these lines (`engine::write_log`). Other servers skip them.
 //!
 //! `settled` says that later writes build on the units up to that number as they are, whole or not.
 

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use crate::base::timestamp::Timestamp;
-use crate::engine::stamps::ClientStamp;
+use crate::engine::write_log::ClientLsn;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
 use crate::runtime::cores::loans::Handover;
 use crate::runtime::cores::order::Ticket;
 use crate::runtime::process::allocator::{counted, counted_list};
 
-/// An empty envelope keeps room for so many messages and stamps.
+/// An empty envelope keeps room for so many messages and LSNs.
 const KEPT_MESSAGES_COUNT: usize = 64;
-const KEPT_STAMPS_COUNT: usize = 256;
+const KEPT_LSNS_COUNT: usize = 256;
 
 /// What the mesh must know about the messages that it carries.
 pub trait Mail {
@@ -46,7 +46,7 @@ pub struct Letter<M> {
     pub message: M,
 }
 
-/// Everything that one core sends to another at the end of a turn. The receiver takes stamps and replies first, and then
+/// Everything that one core sends to another at the end of a turn. The receiver takes LSNs and replies first, and then
 /// requests and messages in the order in which they were added.
 pub struct Envelope<M> {
     /// The last cut that the sender had begun when it sent the envelope.
@@ -64,7 +64,7 @@ pub struct Envelope<M> {
     /// The memory that changes its core with the envelope.
     pub(super) counted_bytes: i64,
     /// For the clients of the receiver whose writes the sender has recorded.
-    pub stamps: Vec<ClientStamp>,
+    pub lsns: Vec<ClientLsn>,
     pub replies: ReplyBatch,
     pub requests: RequestBatch,
     pub messages: Vec<Letter<M>>,
@@ -80,7 +80,7 @@ impl<M> Default for Envelope<M> {
             queued_bytes: 0,
             confirmed_bytes: 0,
             counted_bytes: 0,
-            stamps: Vec::new(),
+            lsns: Vec::new(),
             replies: ReplyBatch::default(),
             requests: RequestBatch::default(),
             messages: Vec::new(),
@@ -96,7 +96,7 @@ impl<M: Mail> Envelope<M> {
 
     /// Whether the receiver need not be woken for it.
     pub(super) fn is_quiet(&self) -> bool {
-        let has_only_messages = self.requests.is_empty() && self.replies.is_empty() && self.stamps.is_empty();
+        let has_only_messages = self.requests.is_empty() && self.replies.is_empty() && self.lsns.is_empty();
         has_only_messages
             && self.handover.is_none()
             && self.confirmed_bytes == 0
@@ -107,8 +107,8 @@ impl<M: Mail> Envelope<M> {
     fn clear(&mut self) {
         (self.confirmed_bytes, self.ticket, self.handover) = (0, None, None);
         self.counted_bytes = 0;
-        self.stamps.clear();
-        self.stamps.shrink_to(KEPT_STAMPS_COUNT);
+        self.lsns.clear();
+        self.lsns.shrink_to(KEPT_LSNS_COUNT);
         self.replies.clear();
         self.requests.clear();
         self.messages.clear();
@@ -118,7 +118,7 @@ impl<M: Mail> Envelope<M> {
     /// Notes the memory of the envelope and its content, and returns it.
     pub(super) fn weigh(&mut self) -> i64 {
         let messages_bytes: i64 = self.messages.iter().map(|letter| letter.message.counted_bytes()).sum();
-        let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.stamps);
+        let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.lsns);
         self.counted_bytes = counted(size_of::<Self>()) + batches_bytes + counted_list(&self.messages) + messages_bytes;
         self.counted_bytes
     }

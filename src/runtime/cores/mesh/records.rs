@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use super::queue::{self, Receiver, Sender};
 use super::{Mail, Mesh};
 use crate::base::core_id::CoreId;
-use crate::engine::journal::Record;
+use crate::engine::write_log::journal::Record;
 use crate::runtime::cores::order::SharedSet;
 use crate::runtime::process::allocator::measure;
 

@@ -7,7 +7,7 @@ use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES, 
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::Timestamp;
 use crate::engine::execute::Call;
-use crate::engine::stamps::ClientStamp;
+use crate::engine::write_log::ClientLsn;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{Admission, Position, ReplyTarget, RequestBatch};
 
@@ -78,10 +78,10 @@ impl<M: Mail> Mesh<M> {
         bytes
     }
 
-    /// Tells a client of another core the stamp of its writes.
+    /// Tells a client of another core the LSN of its writes.
     #[inline]
-    pub fn send_stamp(&mut self, stamp: ClientStamp) {
-        self.envelope(stamp.client.core, Content::Other).stamps.push(stamp);
+    pub fn send_lsn(&mut self, lsn: ClientLsn) {
+        self.envelope(lsn.client.core, Content::Other).lsns.push(lsn);
     }
 
     /// Whether messages for `core` have been collected in this turn.

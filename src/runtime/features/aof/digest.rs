@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use super::Folder;
 use crate::base::core_id::CoreId;
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::engine::core::Core;
 use crate::persistence::rdb::Checksum;
 
@@ -30,9 +30,9 @@ pub fn of(folder: &Folder) -> io::Result<u64> {
 
 /// The digest of this node's files, after all cores have stopped writing. `None` unless the files have all writes.
 pub fn at_end(core: &Core, folder: &Folder) -> Option<u64> {
-    let last_batch = core.stamps.board.last_for_file();
-    let has_written_it = |index| core.stamps.board.last_safe(CoreId::new(index)) >= last_batch;
-    let is_written = last_batch == Stamp::UNRECORDED || (0..core.view.facts.cores_count).any(has_written_it);
+    let last_batch = core.log.positions().last_file_lsn();
+    let has_written_it = |index| core.log.positions().last_safe(CoreId::new(index)) >= last_batch;
+    let is_written = last_batch == Lsn::UNRECORDED || (0..core.view.facts.cores_count).any(has_written_it);
     let are_complete =
         is_written && core.view.records_in_files() && !core.awaits_base() && core.view.disk.refusal.is_none();
     are_complete.then(|| of(folder).ok())?

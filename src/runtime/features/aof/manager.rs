@@ -11,7 +11,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
 };
-use crate::persistence::aof::orders::{AppendFile, FileReport, Order, RecorderMessage, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, FileMessage, FileReport, Order, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::disk::{self, Queue, Task};
@@ -66,14 +66,14 @@ impl Feature for ManagerDriver {
             }
             return;
         }
-        let figures = host.core().append_figures;
+        let figures = *host.core().log.file_stats();
         report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
         if retired::have_all_ended(host) {
             let needless = std::mem::take(&mut state_mut(host).needless);
             disk::remove(host, needless);
         }
         if !host.core().awaits_base() {
-            writer::end_waits_for_base(host);
+            writer::on_base_settled(host);
         }
         advance(host);
         step(host, Files::begin_due_rewrite);
@@ -111,7 +111,7 @@ impl Feature for ManagerDriver {
                 }
             });
         }
-        if writer::is_all_durable(host) {
+        if host.core().log.writer().is_all_durable() {
             host.last_stop().report_clean_stop();
         }
     }
@@ -138,7 +138,7 @@ pub fn start(host: &mut impl FirstHost, folder: Folder, files: Vec<AppendFile>) 
     let facts = adopt(host, folder);
     step(host, |machine, cx| machine.start(cx, facts));
     for (index, file) in files.into_iter().enumerate() {
-        writer::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
+        writer::tell(host, CoreId::new(index), FileMessage::Open(Box::new(file)));
     }
 }
 
@@ -277,12 +277,12 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Files, &mut Contex
 fn carry_out(host: &mut impl FirstHost, action: Action) {
     match action {
         Action::Order { core, begun_at, order } => {
-            writer::tell(host, core, RecorderMessage::Order { begun_at, order });
+            writer::tell(host, core, FileMessage::Order { begun_at, order });
         }
         Action::GiveSpareFile { core, begun_at, succession } => {
             let file = state_mut(host).folder.as_mut().and_then(|folder| folder.take_spare_file(core));
             let file = Box::new(file.expect("spare files are handed out before the next job"));
-            writer::tell(host, core, RecorderMessage::Order { begun_at, order: Order::File { file, succession } });
+            writer::tell(host, core, FileMessage::Order { begun_at, order: Order::File { file, succession } });
         }
         Action::OpenFolder(number) => open_for_rewrite(host, number),
         Action::Work(job) => begin_job(host, job),
@@ -298,7 +298,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         }
         Action::GiveUpSnapshot => snapshots::cancel(host, Outcome::GivenUp),
         Action::TakeSnapshotBack => snapshots::take_back(host, |purpose| purpose == SaveFor::Rewrite),
-        Action::BaseIsNamed => writer::end_waits_for_base(host),
+        Action::BaseIsNamed => writer::on_base_settled(host),
         Action::PublishRefusal => host.publish_refusal(),
     }
 }

@@ -22,7 +22,6 @@ pub mod marker;
 pub mod offset_file;
 pub mod offset_marks;
 mod owner;
-mod receipts;
 pub mod relay;
 pub mod successors;
 mod tail;

@@ -9,8 +9,9 @@ use crate::base::hex::HexId;
 use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::cluster::machine::Fact;
 use crate::cluster::view::SyncRole;
-use crate::engine::journal::Route;
+use crate::engine::write_log::journal::Route;
 use crate::persistence::aof::format::{OffsetMark, ReachMark};
+use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::{FirstHost, Host};
@@ -74,7 +75,7 @@ pub fn hurry(host: &mut impl Host) {
 /// Adds a mark to the writes of this turn, if one is due.
 #[inline]
 pub(super) fn end_turn(host: &mut impl Host) {
-    let (now_ms, has_writes) = (host.now_ms(), !host.core().journal.is_empty());
+    let (now_ms, has_writes) = (host.now_ms(), !host.core().log.journal.is_empty());
     let marks = writer::offset_marks(host);
     if has_writes && now_ms >= marks.next_ms || marks.is_hurried {
         (marks.next_ms, marks.is_hurried) = (now_ms + INTERVAL_MS, false);
@@ -106,7 +107,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
         && marks.floor.is_none_or(|(last, is_waiting)| last != mark && !is_waiting)
     {
         marks.floor = Some((mark, true));
-        writer::await_safe(host, Waiter::Floor);
+        writer::await_all_cores(host, Waiter::Floor, Durability::Safe);
     }
 }
 
@@ -114,7 +115,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
 fn mark_upper_end(host: &mut impl FirstHost) {
     let present = present_mark(host);
     let is_exact = host.core().view.cluster.sync == SyncRole::Primary;
-    let batch = host.core().stamps.board.last_for_file();
+    let batch = host.core().log.positions().last_file_lsn();
     let replication = &host.node().replication;
     let stream_end = replication.place_of_all();
     let is_primary = replication.upstream.is_none();
@@ -135,7 +136,7 @@ fn mark_upper_end(host: &mut impl FirstHost) {
     marks.reach = Some(Reach { mark, batch, is_idle: recent_bytes == 0 && offset >= stream_end });
     if last.is_none_or(|last| last.mark != mark) {
         marks.is_urgent = is_primary;
-        host.core_mut().journal.annotate(mark.to_string());
+        host.core_mut().log.journal.annotate(mark.to_string());
     }
 }
 
@@ -157,7 +158,8 @@ fn stream_offset(host: &impl FirstHost) -> u64 {
 /// Begins a mark if there have been writes since the last one, or if the history has another id.
 fn mark_lower_end(host: &mut impl FirstHost) {
     let is_linked = host.node().replication.upstream.as_ref().is_none_or(|upstream| upstream.is_linked());
-    let (mark, is_alone, batch) = (present_mark(host), records_alone(host), host.core().stamps.board.last_for_file());
+    let (mark, is_alone, batch) =
+        (present_mark(host), records_alone(host), host.core().log.positions().last_file_lsn());
     let marks = writer::offset_marks(host);
     marks.have_files_changed |= is_linked && mark.is_some();
     let Some(mark) = mark.filter(|_| marks.have_files_changed) else {
@@ -168,8 +170,8 @@ fn mark_lower_end(host: &mut impl FirstHost) {
     }
     (marks.last, marks.awaiting) = (Some((mark.id, batch)), (!is_alone).then_some(mark));
     match is_alone {
-        true => host.core_mut().journal.annotate(mark.to_string()),
-        false => writer::await_durable(host, Waiter::OffsetMark),
+        true => host.core_mut().log.journal.annotate(mark.to_string()),
+        false => writer::await_all_cores(host, Waiter::OffsetMark, Durability::Durable),
     }
 }
 
@@ -177,14 +179,14 @@ fn mark_lower_end(host: &mut impl FirstHost) {
 pub(super) fn on_files_synced(host: &mut impl FirstHost) {
     let Some(mark) = writer::offset_marks(host).awaiting.take() else { return };
     match present_mark(host).is_some_and(|now| now.id == mark.id) {
-        true => host.core_mut().journal.annotate(mark.to_string()),
+        true => host.core_mut().log.journal.annotate(mark.to_string()),
         false => writer::offset_marks(host).last = None,
     }
 }
 
 /// Whether all writes up to the replication offset are in core 0's journal.
 fn records_alone(host: &impl FirstHost) -> bool {
-    let ordering = &host.core().journal.ordering;
+    let ordering = &host.core().log.journal.ordering;
     ordering.route() == Route::Direct && !ordering.is_merging() && !host.core().view.are_slots_spread()
 }
 

@@ -1,6 +1,6 @@
 //! Names the content of this node's data files at its start and at its end, for the rules about clones (core 0).
 
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::cluster::clones::FilesVersion;
 use crate::config::Config;
 use crate::replication::history::HistoryFacts;
@@ -17,7 +17,7 @@ pub fn at_start(loaded: Option<HistoryFacts>, config: &Config) -> FilesVersion {
 
 /// The version of the files that the node leaves behind. `digest` is that of its append-only files, if they have all writes.
 pub fn at_end(host: &impl FirstHost, loaded: Option<HistoryFacts>, digest: Option<u64>) -> FilesVersion {
-    let has_appended = host.core().stamps.board.last_for_file() > Stamp::UNRECORDED;
+    let has_appended = host.core().log.positions().last_file_lsn() > Lsn::UNRECORDED;
     match digest {
         Some(digest) => FilesVersion::AppendOnly(digest),
         None if loaded.is_some() || has_appended || host.node().persistence.saving.has_begun_any() => {

@@ -628,7 +628,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
         // Before any packet tells that this node has lost its lease.
         let lease =
             host.node().cluster.as_deref().map(|cluster| cluster.machine().in_sync().lease_until_ms(host.now_ms()));
-        host.core().stamps.board.limit_lease(lease.unwrap_or(0));
+        host.core_mut().log.limit_lease(lease.unwrap_or(0));
     }
     let mut dropped = None;
     for action in actions {

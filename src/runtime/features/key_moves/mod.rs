@@ -6,12 +6,12 @@ mod links;
 
 use std::convert::Infallible;
 
-use super::replies::ReplyScope;
 use super::{Feature, Host};
 use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
 use crate::engine::scheduler::{TimeSlice, Urgency};
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::runtime::net::dial::Dialer;
@@ -116,9 +116,9 @@ fn go_on_moving(host: &mut impl Host) -> bool {
 fn answer_ended(host: &mut impl Host) -> bool {
     let mut has_ended = false;
     while let Some((number, moved, outcome)) = host.state_mut::<KeyMovesDriver>().mover.next_ended() {
-        let scope = ReplyScope::new(host.core(), KeyScope::None);
+        let scope = ReplyScope::new(&host.core().log, KeyScope::None);
         let answer = key_moves::end(host.core_mut(), number, &moved, outcome);
-        host.core_mut().note_change(None);
+        host.core_mut().log.note_change(None);
         host.finish_request(scope, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply);
         has_ended = true;
     }
@@ -137,7 +137,7 @@ pub fn dump(host: &mut impl Host, slice: TimeSlice) {
     while mover.dump_step(core, links) && slice.lasts(&core.nanos) {}
     // Keys may have been found to have expired.
     core.settle();
-    core.journal.close_unit();
+    core.log.journal.close_unit();
 }
 
 /// RESTORE makes values only while they may become keys.

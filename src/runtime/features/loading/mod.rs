@@ -297,8 +297,8 @@ fn tell_of_journal(host: &mut impl Host, number: u64) {
     }
     host.abort_script();
     let is_flushing = host.has_pending(Pending::Flush);
-    let figures = host.core().append_figures;
-    let is_written = !is_flushing && host.core().journal.is_drained() && figures.buffer_bytes == 0;
+    let figures = *host.core().log.file_stats();
+    let is_written = !is_flushing && host.core().log.journal.is_drained() && figures.buffer_bytes == 0;
     if is_written || figures.is_failing {
         state_mut(host).awaits_journal = None;
         LoadingDriver::send_in_order(host, CoreId::FIRST, LoadingMessage::JournalWritten { number, is_written });
@@ -419,7 +419,7 @@ fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
     let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
         return step(host, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
     };
-    let are_the_same = order.saves || order.append_only && host.core().journal.has_file();
+    let are_the_same = order.saves || order.append_only && host.core().log.journal.has_file();
     if !are_the_same {
         emit_on_first(host, NodeEvent::DataDiverges);
     }

@@ -237,7 +237,7 @@ impl Part {
         if self.rules.drops_expired && item.expiry.is_some_and(|expiry| expiry < core.keyspace.now()) {
             // With DEBUG RELOAD NOFLUSH there may be another.
             if core.keyspace.inspect(db, key, Lookup::Quiet).is_none() {
-                core.journal.record_left_out(item.db, key.bytes, core.view.config.lazyfree_lazy_expire);
+                core.log.journal.record_left_out(item.db, key.bytes, core.view.config.lazyfree_lazy_expire);
             }
             return Fate::Expired;
         }

@@ -277,7 +277,7 @@ fn is_informed(host: &mut impl Host, target: HexId, knows_map: bool) -> bool {
 pub(super) fn ask_granted_target(host: &mut impl FirstHost, job: HexId, job_state: State, target: Option<HexId>) {
     let Some(target) = target.filter(|_| job_state == State::FailoverGranted) else { return };
     let since_ms = host.now_ms().saturating_sub(TICK_MS);
-    if host.core().commits.is_on {
+    if host.core().log.is_sync_primary() {
         // No answer of the target proves anything, because its proposal may still be chosen.
         return step(host, job, Event::Target(TargetFacts { answered_ms: 0, has_failed: true }));
     }

@@ -393,7 +393,7 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
             }
             Act::Close => close(host, job),
             Act::Claim => claims::claim(host, job),
-            Act::Reclaim if host.core().commits.is_on => export::revoke_grant(host, job),
+            Act::Reclaim if host.core().log.is_sync_primary() => export::revoke_grant(host, job),
             Act::Reclaim => claims::begin(host, job, claims::Change::Reclaim),
             Act::Drop => import::undo(host, job),
             Act::TellEnd => import::record_end(host, job),

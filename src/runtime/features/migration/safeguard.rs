@@ -28,6 +28,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::error::CommandError;
 use crate::engine::gate::rules::lacks_replicas;
 use crate::engine::node::{FirstCore, Node};
+use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
 use crate::replication::machine::common_offset;
@@ -152,7 +153,7 @@ fn wait(host: &mut impl FirstHost, name: HexId, purpose: Purpose, syncs: bool, t
     };
     state_mut(host).safeguards.push(safeguard);
     if awaits_fsync {
-        writer::fsync_now(host, Waiter::Import(name));
+        writer::await_all_cores(host, Waiter::Import(name), Durability::DurableNow);
     }
     MigrationDriver::send_to_all(host, || Said::Feed { name, to_save: to_save.clone() });
 }

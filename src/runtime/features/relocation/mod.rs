@@ -18,9 +18,9 @@ use crate::cluster::migration::End;
 use crate::cluster::view::SlotOwners;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::journal::JournalReader;
 use crate::engine::relocation::orders::{Action, Context, Orders};
 use crate::engine::relocation::{self, Layout, Moved, Relocation, Transfers};
+use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::aof::orders::SwitchKind;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::foreign_blocks;
@@ -251,15 +251,15 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     }
     if is_taker && has_file {
         writer::switch_file(host, SwitchKind::HandOver(number));
-        host.core_mut().note_new_keys();
+        host.core_mut().log.note_new_keys();
     } else if is_taker || id == CoreId::FIRST {
-        writer::on_keys_arrived(host);
+        host.core_mut().log.on_keys_arrived();
     }
 }
 
 /// Whether each core records in a file of its own, so that a slot changes its file with its core.
 fn has_own_file(core: &Core) -> bool {
-    core.view.cluster.enabled && core.journal.is_for(JournalReader::File)
+    core.view.cluster.enabled && core.log.journal.is_for(JournalReader::File)
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------

@@ -18,13 +18,13 @@ use crate::engine::client::{Caller, Endpoint};
 use crate::engine::core::Core;
 use crate::engine::emptied_documents;
 use crate::engine::execute::{self, Call};
-use crate::engine::journal::JournalReader;
 use crate::engine::monitor;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
 use crate::engine::table::CommandId;
+use crate::engine::write_log::journal::JournalReader;
 use crate::keyspace::Key;
 use crate::persistence::aof::format::{CommandReader, Step, UnitMark};
 use crate::replication::log::Block;
@@ -209,11 +209,11 @@ fn run_commands(
         host.core().prefetch_keys(usize::from(commands[0].db), keys);
         for (&Routed { start, command, slot, db, mark }, args) in split {
             // The batches of one block have the same number, so the file gets their commands in the primary's order.
-            let journal = &mut host.core_mut().journal;
+            let journal = &mut host.core_mut().log.journal;
             journal.ordering.enter(Timestamp { step: start as u32, ..journal.ordering.timestamp() }, None);
             if mark != Mark::Alone && !is_open {
                 is_open = true;
-                host.core_mut().journal.begin_transaction();
+                host.core_mut().log.journal.begin_transaction();
             }
             if is_open && !batch.spanning.is_empty() {
                 mark_part(host.core_mut(), &batch.spanning, start, db);
@@ -222,7 +222,7 @@ fn run_commands(
             let outcome = call(host, &Call { command, caller, slot, args }, batch.peer.as_deref(), scratch);
             if mark == Mark::Last || is_open && outcome.is_err() {
                 is_open = false;
-                host.core_mut().journal.end_transaction();
+                host.core_mut().log.journal.end_transaction();
             }
             if !is_open && host.core().blocked.has_ready() {
                 host.serve_blocked_clients();
@@ -237,11 +237,11 @@ fn run_commands(
 #[cold]
 pub(super) fn mark_part(core: &mut Core, spanning: &[SpanningUnit], start: usize, db: u16) {
     if let Ok(index) = spanning.binary_search_by_key(&start, |part| part.start)
-        && core.journal.is_for(JournalReader::File)
+        && core.log.journal.is_for(JournalReader::File)
     {
-        core.journal.record_for_file(db, spanning[index].mark.to_string().as_bytes());
+        core.log.journal.record_for_file(db, spanning[index].mark.to_string().as_bytes());
         // The commands may have no effect, but the other parts need this one.
-        core.open_file_batch();
+        core.log.open_file_batch();
     }
 }
 

@@ -1,8 +1,8 @@
-//! Finds the commit point of `replication-mode sync` (`replication::machine::commit`), and enters it on the board.
+//! Finds the commit point of `replication-mode sync` (`replication::machine::commit`), and gives it to the write log.
 
 use super::{ReplicationDriver, ReplicationMessage, publish_role, state, state_mut, step};
 use crate::base::core_id::CoreId;
-use crate::base::stamp::FileBatch;
+use crate::base::lsn::FileLsn;
 use crate::cluster::machine::{Event as ClusterEvent, ReplicaFacts};
 use crate::cluster::view::SyncRole;
 use crate::persistence::state::WriteRefusal;
@@ -15,7 +15,7 @@ use crate::runtime::features::{Driver, FirstHost, Host, bus};
 
 /// A term begins. Everything that this core has must reach all members before it is shown.
 pub(super) fn begin_term(host: &mut impl Host, term: CommitTerm) {
-    let number = host.core_mut().depend_on_all_keys();
+    let number = host.core_mut().log.depend_on_all_keys();
     ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::TermBegun { term, number });
 }
 
@@ -29,27 +29,30 @@ pub(super) fn is_active(host: &impl Host) -> bool {
 
 /// The batch in this node's files that the commit point waits for. Always `None` on the other cores.
 #[inline]
-pub fn awaited_file(host: &impl Host) -> Option<FileBatch> {
+pub fn awaited_file(host: &impl Host) -> Option<FileLsn> {
     state(host).machines.commit.first_unwritten()
 }
 
-/// Reads from the board which batches this node's files have.
+/// Reads which batches this node's files have.
 #[inline]
 pub(super) fn follow_files(host: &mut impl Host) {
     let (core, own) = host.split::<ReplicationDriver>();
-    own.machines.commit.forget_written(|batch| core.stamps.board.is_safe(batch));
+    own.machines.commit.forget_written(|batch| core.log.positions().is_safe(batch));
 }
 
 /// Follows the node's role, and begins a term when all cores have that role. Returns true if it has.
 #[inline]
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
-    (host.core().commits.is_on || is_active(host)) && follow_role(host)
+    (host.core().log.is_sync_primary() || is_active(host)) && follow_role(host)
 }
 
 fn follow_role(host: &mut impl FirstHost) -> bool {
     let core = host.core();
-    let (role, term, last) =
-        (core.view.cluster.sync, (core.commits.term, core.view.replication.term), core.stamps.board.last_for_log());
+    let (role, term, last) = (
+        core.view.cluster.sync,
+        (core.log.sync_term(), core.view.replication.term),
+        core.log.positions().last_replication_lsn(),
+    );
     let is_settled = !host.is_publishing() && !core.view.disk.loading && !core.view.replication.role.is_replica();
     let cores_count = core.view.facts.cores_count;
     let commit = &mut state_mut(host).machines.commit;
@@ -70,14 +73,14 @@ fn follow_role(host: &mut impl FirstHost) -> bool {
     true
 }
 
-/// Enters the commit point. The append-only file has had this turn, and no output of it has left.
+/// Publishes the commit point. The append-only file has had this turn, and no output of it has left.
 pub(super) fn advance(host: &mut impl FirstHost) {
     let now_ms = host.now_ms();
     let (mut core, own) = host.split_first::<ReplicationDriver>();
-    let (machines, is_on) = (&mut own.machines, core.commits.is_on);
+    let (machines, is_on) = (&mut own.machines, core.log.is_sync_primary());
     let is_draining = matches!(machines.commit.stage, CommitStage::Draining(_));
-    let is_current = machines.commit.is_in_term((core.commits.term, core.view.replication.term));
-    let lacked_copies = core.stamps.board.commit_point().lacks_copies;
+    let is_current = machines.commit.is_in_term((core.log.sync_term(), core.view.replication.term));
+    let lacked_copies = core.log.positions().commit_point().lacks_copies;
     let node = core.node_mut();
     let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return };
     if !(is_draining || is_on && is_current) {
@@ -95,11 +98,8 @@ pub(super) fn advance(host: &mut impl FirstHost) {
         return;
     };
     let point = CommitPoint { number, lease_until_ms: machine.in_sync().lease_until_ms(now_ms), lacks_copies };
-    let board = &host.core().stamps.board;
-    if point != board.commit_point() {
-        let waiting = board.enter_commit_point(point);
-        waiting.iter().for_each(|core| ReplicationDriver::send(host, core, ReplicationMessage::Committed));
-    }
+    let waiting = host.core_mut().log.on_committed(point);
+    waiting.iter().for_each(|core| ReplicationDriver::send(host, core, ReplicationMessage::Committed));
     if !was_serving && !is_draining {
         state_mut(host).is_term_new = true;
     }
@@ -125,8 +125,8 @@ fn may_hand_over(host: &impl Host) -> bool {
 }
 
 fn is_all_committed(host: &impl Host) -> bool {
-    let board = &host.core().stamps.board;
-    board.commit_point().number >= board.last_for_log()
+    let positions = host.core().log.positions();
+    positions.commit_point().number >= positions.last_replication_lsn()
 }
 
 fn tell_cluster(host: &mut impl FirstHost) {
@@ -143,7 +143,7 @@ fn tell_cluster(host: &mut impl FirstHost) {
 
 /// Writes have stopped for a replica that takes over. It is told when no reply waits any more, so that no client is closed.
 pub(super) fn hand_over_when_committed(host: &mut impl FirstHost) {
-    match host.core().commits.is_on {
+    match host.core().log.is_sync_primary() {
         true => state_mut(host).machines.commit.delays_handover = true,
         false => _ = bus::step(host, ClusterEvent::WritesHeld),
     }

@@ -1,6 +1,6 @@
 //! From the journals of the cores to the log, and from the log to the connections of replicas.
 //!
-//! Core 0's journal has the units of all cores in one order (`engine::journal`). The log keeps slices of it. Core 0 gives
+//! Core 0's journal has the units of all cores in one order (`engine::write_log::journal`). The log keeps slices of it. Core 0 gives
 //! the connections of replicas as much of that as their sockets take.
 
 use slab::Slab;
@@ -13,7 +13,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::config::{Config, OutputLimit};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::journal::{JournalReader, Route};
+use crate::engine::write_log::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::link_share::StreamProgress;
@@ -27,17 +27,18 @@ use crate::runtime::features::{Driver, FirstHost, Host, snapshots};
 /// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
 pub fn flush_journal(host: &mut impl Host) {
-    if host.core().journal.has_unfed() {
+    if host.core().log.journal.has_unfed() {
         feed_log(host);
     }
-    if host.core().stamps.has_open_batch() {
+    if host.core().log.has_open_batch() {
         waits::end_batch(host);
     }
 }
 
 /// Gives the log what core 0's journal has for it.
 pub fn feed_log(host: &mut impl Host) {
-    let Core { node: Some(node), journal, .. } = host.core_mut() else { return };
+    let Core { node: Some(node), log, .. } = host.core_mut() else { return };
+    let journal = &mut log.journal;
     let (books, is_merged) = (&mut node.replication, journal.ordering.route() != Route::Direct);
     journal.feed(|units| match is_merged {
         // Nothing that follows a flush is recorded before the log has that flush.
@@ -50,9 +51,9 @@ pub fn feed_log(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().view.replication.feeds {
         throttle::count_published(host, bytes.len());
-        match host.core().journal.ordering.route() {
+        match host.core().log.journal.ordering.route() {
             Route::Direct => host.on_first(|host| append_now(host, &bytes)),
-            Route::LogMerged | Route::AllMerged => host.core_mut().journal.record_for_merged_log(&bytes),
+            Route::LogMerged | Route::AllMerged => host.core_mut().log.journal.record_for_merged_log(&bytes),
         }
     }
 }
@@ -79,8 +80,8 @@ pub fn keep_from_start(host: &mut impl Host) {
 /// It speaks for the `resting` cores too, which have no keys.
 pub fn core_flushed(host: &mut impl Host, db: Option<u16>, resting: CoreSet) {
     // It may have been within a transaction of the primary.
-    host.core_mut().journal.break_unit();
-    if db.is_none() && host.core().journal.is_for(JournalReader::File) {
+    host.core_mut().log.journal.break_unit();
+    if db.is_none() && host.core().log.journal.is_for(JournalReader::File) {
         writer::switch_file(host, SwitchKind::Flush);
     }
     flush_journal(host);
@@ -97,7 +98,7 @@ pub(super) fn flush_passed(host: &mut impl FirstHost, cores: CoreSet, term: u64,
         let is_said = books.feeds_log();
         cores.iter().for_each(|core| books.intake.pass_flush(&mut books.log, core.index(), db, is_said));
         // The flush may select a database.
-        return host.core_mut().journal.restart();
+        return host.core_mut().log.journal.restart();
     }
     // This node has changed its role since, so no log has the flush.
     stream::apply_now(host);

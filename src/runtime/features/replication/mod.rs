@@ -42,6 +42,7 @@ use crate::base::guards::Guard;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
+use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
@@ -230,7 +231,7 @@ impl Feature for ReplicationDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.machines.waits.are_receipts_stale
-            || host.core().stamps.has_open_batch()
+            || host.core().log.has_open_batch()
             || own.arrivals.has_work()
             || own.dealer.queue.has_work()
             || stream::has_buffered_work(host)
@@ -316,7 +317,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
     match action {
         Action::Send(client, bytes) => {
             if host.core_mut().own_client(client).is_some_and(|own| own.is_upstream) {
-                host.core_mut().acknowledge_after_files(client);
+                host.core_mut().dependencies().acknowledge_after_files(client);
             }
             host.push(client, &Bytes::from(bytes));
         }
@@ -343,8 +344,8 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::CancelAttempt => primary::cancel_attempt(host),
         Action::DiscardData => primary::discard_data(host),
         Action::CutStreamOff => stream::cut_off(host),
-        Action::AwaitDurable => writer::await_durable(host, Waiter::Primary),
-        Action::AwaitSafe => writer::await_safe(host, Waiter::Set),
+        Action::AwaitDurable => writer::await_all_cores(host, Waiter::Primary, Durability::Durable),
+        Action::AwaitSafe => writer::await_all_cores(host, Waiter::Set, Durability::Safe),
         Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
         Action::MovesEnded(hold) => holds::stop_writes(host, hold),
         Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),

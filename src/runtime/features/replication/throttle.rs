@@ -21,7 +21,7 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Counts the bytes that this core has added to the stream.
     fn position(&self, core: &Core) -> u64 {
-        core.journal.recorded_bytes() + self.published_bytes
+        core.log.journal.recorded_bytes() + self.published_bytes
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn set_limits(host: &mut impl Host, limits: Limits) {
     }
     let cores_count = core.layout().cores_with_slots(&core.view.config).len() as u64;
     let own = throttle.get_or_insert_with(|| {
-        Box::new(Throttle { seen_position: core.journal.recorded_bytes(), ..Throttle::default() })
+        Box::new(Throttle { seen_position: core.log.journal.recorded_bytes(), ..Throttle::default() })
     });
     let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
     match (&mut own.lag, limits.lag.map(|rate| rate / cores_count)) {

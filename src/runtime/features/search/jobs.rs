@@ -15,12 +15,12 @@ use crate::engine::gate::span;
 use crate::engine::memory_limit;
 use crate::engine::scheduler::TimeSlice;
 use crate::engine::search::{self, Attempt, Deferred, Errand, Halt, views};
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
+use crate::engine::write_log::ReplyScope;
 use crate::resp::RespVersion;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::FirstHost;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::process::pages;
 use crate::search::error::SearchError;
 use crate::search::job::{Answers, Job, Need, Order, Outcome, Round, Stand, Stop, Supply};
@@ -391,7 +391,7 @@ fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, req
 
     let Some((order, client)) = own.zip(client) else { return };
     if layout.is_none() {
-        search::note_viewed(host.core_mut(), client);
+        host.core_mut().dependencies().note_read_of_all_cores(client);
     }
     for (owner, order) in std::iter::repeat_n(order, cores_count).enumerate() {
         SearchDriver::send(host, CoreId::new(owner), SearchMessage::Order(number, Box::new(order), client));
@@ -450,6 +450,6 @@ fn end(host: &mut impl FirstHost, number: u64, result: Result<Outcome, Stop>) {
     let Some(Requester { call, target, attempt, forwarded_in }) = remove(host, number) else { return };
     let reply = search::reply_of(&mut host.first_core(), result, attempt, call.caller.resp, forwarded_in);
     let reply = search::count_call(host.core_mut(), &call.as_call(), attempt, reply);
-    host.finish_request(ReplyScope::new(host.core(), KeyScope::None), target, reply);
+    host.finish_request(ReplyScope::new(&host.core().log, KeyScope::None), target, reply);
     host.carry_out_effects();
 }

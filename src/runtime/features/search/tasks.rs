@@ -9,7 +9,7 @@ use crate::engine::core::Core;
 use crate::engine::memory_limit::{self, LARGE_WORK_BYTES};
 use crate::engine::scheduler::TimeSlice;
 use crate::engine::search::{self, Task, runners};
-use crate::persistence::aof::changed_slots::KeyScope;
+use crate::engine::write_log::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
 use crate::runtime::process::pages;
@@ -178,8 +178,12 @@ fn end(
     result: Result<Share, Failure>,
 ) {
     let (core, deletes) = (host.core_mut(), task.deletes());
-    search::note_shown(core, client);
-    core.depend_on_file(client, if deletes { KeyScope::Write(None) } else { KeyScope::Read(None) }, deletes);
+    core.dependencies().note_read(client, None);
+    core.dependencies().depend_on_file(
+        client,
+        if deletes { KeyScope::Write(None) } else { KeyScope::Read(None) },
+        deletes,
+    );
     if let Task::Fetch(mut fetch, runner) = task {
         fetch.failure = fetch.failure.or(result.err());
         fetch.memory_bytes = memory_bytes;

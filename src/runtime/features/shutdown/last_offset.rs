@@ -100,7 +100,7 @@ impl LastOffset {
 
 fn begin_round(host: &mut impl FirstHost, end: FilesEnd) -> Round {
     // A primary does not know which database its stream has selected. So whatever follows the offset selects one.
-    host.core_mut().journal.restart();
+    host.core_mut().log.journal.restart();
     state_mut(host).rounds_count += 1;
     let number = state_mut(host).rounds_count;
     ShutdownDriver::send_to_all(host, || ShutdownMessage::WriteJournal(number));
@@ -111,10 +111,10 @@ fn begin_round(host: &mut impl FirstHost, end: FilesEnd) -> Round {
 #[cold]
 pub(super) fn report_if_written(host: &mut impl Host, round: u64) {
     let core = host.core();
-    let figures = core.append_figures;
-    let is_written = core.journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
+    let figures = *core.log.file_stats();
+    let is_written = core.log.journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
     // A replica may have got such changes with a snapshot, and the files may lack them.
-    let is_whole = !(core.debug.has_changed_data || core.scripting.has_muted_calls || core.stamps.has_local_writes);
+    let is_whole = !(core.debug.has_changed_data || core.scripting.has_muted_calls || core.log.has_local_writes());
     if is_written && !host.has_pending(Pending::Flush) {
         state_mut(host).round_to_answer = None;
         feed::flush_journal(host);

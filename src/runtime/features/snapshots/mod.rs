@@ -32,9 +32,9 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::journal::JournalReader;
 use crate::engine::memory_limit::CutContents;
 use crate::engine::scheduler::{TimeSlice, Urgency};
+use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
@@ -225,12 +225,12 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
     host.begin_cut(cut);
     let (core, own) = host.split::<SnapshotsDriver>();
     if cut.plan.feeds {
-        if !core.journal.is_fed() {
+        if !core.log.journal.is_fed() {
             core.set_journal(JournalReader::Log, true);
         }
         core.view.begin_feeding();
         // A replica that begins with this snapshot has selected no database.
-        core.journal.restart();
+        core.log.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
         core.ledger.offer_cut_contents(CutContents {
             uses_other_databases: core.keyspace.uses_other_databases(),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::UNANSWERED_BYTES_MAX;
-use crate::base::stamp::FileWait;
+use crate::base::lsn::ReplyCondition;
 use crate::resp::ReplyBuffer;
 
 /// No further request of a client begins while more of its output than this waits.
@@ -12,9 +12,7 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// What a stretch of output waits for.
 #[derive(Clone, Copy, Default)]
 pub struct Mark {
-    /// The batch of writes that must be committed before it leaves, or 0.
-    pub number: u64,
-    pub files: FileWait,
+    pub condition: ReplyCondition,
     /// Since when it waits, in monotonic microseconds.
     pub since_us: u64,
     /// How many bytes the client had sent by then.
@@ -40,10 +38,11 @@ impl HeldOutput {
     /// Takes all of `output`, which must not leave before `mark` allows it.
     pub(super) fn hold(&mut self, output: &mut ReplyBuffer, mark: Mark) {
         let bytes = output.len_bytes();
-        match self.marks.back_mut().filter(|(last, _)| last.number >= mark.number && mark.files.is_empty()) {
+        let ReplyCondition { commit, files } = mark.condition;
+        match self.marks.back_mut().filter(|(last, _)| last.condition.commit >= commit && files.is_empty()) {
             Some((_, last_bytes)) => *last_bytes += bytes,
             None => {
-                self.uncommitted_count += usize::from(mark.number > 0);
+                self.uncommitted_count += usize::from(commit > 0);
                 self.marks.push_back((mark, bytes));
             }
         }
@@ -57,7 +56,7 @@ impl HeldOutput {
     /// Lets the oldest stretch leave.
     pub fn release_oldest(&mut self) {
         if let Some((mark, bytes)) = self.marks.pop_front() {
-            self.uncommitted_count -= usize::from(mark.number > 0);
+            self.uncommitted_count -= usize::from(mark.condition.commit > 0);
             move_bytes(&mut self.waiting, &mut self.released, bytes);
         }
     }

@@ -30,7 +30,7 @@ use self::pace::DiskPace;
 use crate::base::folder::reason;
 use crate::persistence::aof::books::TailStatus;
 use crate::persistence::aof::format::FileEnd;
-use crate::persistence::aof::recorder::Unwritten;
+use crate::persistence::aof::writer::Unwritten;
 use crate::runtime::features::disk::Job;
 
 /// The core uses the pages for so long after it has asked for a touch. For each touch, replies wait for about three writes.

@@ -15,8 +15,7 @@ use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::spec::Trait;
 use crate::engine::table::table;
-use crate::engine::{accounts, flush, monitor, spanning_units};
-use crate::persistence::aof::format::UnitMark;
+use crate::engine::{accounts, flush, monitor};
 use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
@@ -67,7 +66,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
                 break;
             }
             Ok(group) => {
-                if spanning_units::has_file_per_core(host.core()) && stream.spans_cores(&routes) {
+                if host.core().log.has_file_per_core(&host.core().view) && stream.spans_cores(&routes) {
                     number_spanning_units(host, &stream);
                 }
                 halt = deal_group(host, client, &stream, begin, &mut scratch).err();
@@ -142,10 +141,7 @@ fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
         }
         if starts.len() > 1 {
             let core = host.core_mut();
-            core.journal.ordering.units_count += 1;
-            spanning_units::publish(core);
-            let (run, number) = (spanning_units::run_of(core), core.journal.ordering.units_count);
-            let mark = UnitMark { run, number, parts_count: Some(starts.len()) };
+            let mark = core.log.begin_spanning(starts.len(), &core.view);
             dealer(host).spanning.extend(starts.into_iter().map(|start| SpanningUnit { start, mark }));
         }
     }
@@ -189,7 +185,7 @@ fn deal_group(
         }
         if item.in_transaction && !is_open {
             is_open = true;
-            host.core_mut().journal.begin_transaction();
+            host.core_mut().log.journal.begin_transaction();
         }
         let outcome = match item.action {
             Action::Data(Destination::Core { command, core, .. }) if core.index() >= first_core => {
@@ -205,7 +201,7 @@ fn deal_group(
         };
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
-            host.core_mut().journal.end_transaction();
+            host.core_mut().log.journal.end_transaction();
             dealer(host).lists.end_transaction();
         }
         if !is_open && host.core().blocked.has_ready() {

@@ -34,7 +34,6 @@ use crate::cluster::machine::{Event as ClusterEvent, FailoverKind};
 use crate::cluster::view::SlotOwners;
 use crate::engine::primary_stream::Stream;
 use crate::engine::replay::Routes;
-use crate::engine::spanning_units;
 use crate::replication::upstream::Halt;
 use crate::runtime::features::host::Pending;
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
@@ -345,7 +344,8 @@ pub(super) fn fail(host: &mut impl FirstHost, origin: StreamGeneration, halt: Ha
         return;
     }
     current.failures_count += 1;
-    spanning_units::settle(host.core_mut());
+    let core = host.core_mut();
+    core.log.settle_spanning(&core.view);
     discard(host);
     step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
     if host.node().replication.upstream.is_some() {

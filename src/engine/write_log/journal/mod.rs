@@ -44,8 +44,8 @@ pub use self::records::Record;
 pub use self::savepoint::Savepoint;
 use self::stream::{Readers, Stream, pieces_with};
 pub use self::taps::{Tap, TapOutput};
-use super::client::Caller;
-use crate::persistence::aof::recorder::Source;
+use crate::engine::client::Caller;
+use crate::persistence::aof::writer::Source;
 use crate::replication::log::Block;
 use crate::resp::{wire_bytes, write_request};
 
@@ -78,9 +78,9 @@ pub struct Journal {
     aside: Option<(Vec<u8>, OpenUnit)>,
     /// A transaction runs: what its commands record is one unit.
     held: bool,
-    pub(super) taps: Vec<Tap>,
+    pub(in crate::engine) taps: Vec<Tap>,
     /// Those of the cores whose keys this one has borrowed.
-    pub(super) borrowed_taps: Vec<Tap>,
+    pub(in crate::engine) borrowed_taps: Vec<Tap>,
     /// The bytes that this core itself has ever recorded, wherever they have gone.
     recorded_bytes: u64,
     pub ordering: Ordering,
@@ -199,7 +199,7 @@ impl Journal {
     }
 
     /// Nothing is recorded until the next call with `false`, through `Core::suspend_journal`.
-    pub(super) fn suspend(&mut self, suspended: bool) {
+    pub(in crate::engine) fn suspend(&mut self, suspended: bool) {
         assert!(self.unit.commands == 0, "recording begins and ends between units");
         self.is_suspended = suspended;
         self.restart();
@@ -275,7 +275,11 @@ impl Journal {
 
     /// Adds what a call has changed. A muted one goes to the taps alone: it moves with its slot all the same.
     #[inline]
-    pub(super) fn record_of_call<'a>(&mut self, caller: &Caller, words: impl ExactSizeIterator<Item = &'a [u8]>) {
+    pub(in crate::engine) fn record_of_call<'a>(
+        &mut self,
+        caller: &Caller,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) {
         match caller.is_muted {
             true => self.tap_words(caller.db, words),
             false => self.record(caller.db, words),
@@ -297,7 +301,7 @@ impl Journal {
     }
 
     /// As [`Journal::begin_transaction`], within one perhaps: whether it is, so that whoever began it ends it.
-    pub(super) fn hold(&mut self) -> bool {
+    pub(in crate::engine) fn hold(&mut self) -> bool {
         std::mem::replace(&mut self.held, true)
     }
 
@@ -314,7 +318,7 @@ impl Journal {
     /// Takes the unit under way out of the journal, so that readers can take the units before it. Taps get each command
     /// at once, so it is not hidden from them.
     #[cold]
-    pub(super) fn put_unit_aside(&mut self) {
+    pub(in crate::engine) fn put_unit_aside(&mut self) {
         if self.unit.commands > 0 {
             let (bytes, aside) =
                 self.aside.get_or_insert((Vec::new(), OpenUnit { db: self.unit.db, ..OpenUnit::default() }));
@@ -330,7 +334,7 @@ impl Journal {
 
     /// Makes what was put aside the beginning of the unit under way.
     #[cold]
-    pub(super) fn bring_unit_back(&mut self) {
+    pub(in crate::engine) fn bring_unit_back(&mut self) {
         let Some((mut bytes, mut aside)) = self.aside.take().filter(|_| self.is_kept()) else { return };
         if self.unit.commands > 0 {
             write_select(&mut bytes, usize::from(self.unit.db));
@@ -475,6 +479,6 @@ fn write_select(into: &mut Vec<u8>, db: usize) {
 }
 
 /// The command that removes a key, at once or with its value freed later.
-pub(super) fn removal(in_background: bool) -> &'static [u8] {
+pub(in crate::engine) fn removal(in_background: bool) -> &'static [u8] {
     if in_background { b"UNLINK" } else { b"DEL" }
 }

@@ -13,8 +13,8 @@ use super::records::{Entry, Kind, Record};
 use super::stream::{Readers, Stream};
 use super::{EXEC, MULTI};
 use crate::base::core_id::CoreId;
+use crate::base::lsn::Lsn;
 use crate::base::number::parse_i64;
-use crate::base::stamp::Stamp;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::base::vectors;
 
@@ -195,7 +195,7 @@ pub(super) struct Merge {
     request: Vec<(Entry, Bytes)>,
     pub output: Output,
     /// The batches of writes that have been released whole, with their cores.
-    pub ended_batches: VecDeque<(CoreId, Stamp)>,
+    pub ended_batches: VecDeque<(CoreId, Lsn)>,
 }
 
 impl Merge {
@@ -286,7 +286,7 @@ impl Merge {
                 }
                 self.queued_bytes -= queue.slices.pop_front_if(|_| unit.ends_slice).map_or(0, |slice| slice.len());
             }
-            Some(Record::BatchEnd(_, stamp)) => self.ended_batches.push_back((core, stamp)),
+            Some(Record::BatchEnd(_, lsn)) => self.ended_batches.push_back((core, lsn)),
             Some(Record::Slice(_)) | None => unreachable!("the core has a record with a timestamp"),
         }
         match queue.head() {

@@ -7,7 +7,7 @@ use super::records::{Entry, Kind, Record};
 use super::stream::Readers;
 use super::{Journal, LentFiles};
 use crate::base::core_id::CoreId;
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::base::timestamp::{PartOf, Timestamp};
 
 /// How the units of a core reach their readers.
@@ -32,9 +32,9 @@ pub struct Ordering {
     /// Only core 0's gets any records.
     pub(super) merge: Merge,
     /// While this core has borrowed the keys of cores with their own files, and until the unit of that loan has ended.
-    pub lent_files: Option<LentFiles>,
+    pub(in crate::engine::write_log) lent_files: Option<LentFiles>,
     /// How many units have spanned the files of several cores. Only core 0 counts them.
-    pub units_count: u64,
+    pub(in crate::engine::write_log) units_count: u64,
 }
 
 impl Ordering {
@@ -74,7 +74,7 @@ impl Ordering {
     }
 
     /// Takes the next batch of writes that the merge has released whole, with its core.
-    pub fn next_merged_batch(&mut self) -> Option<(CoreId, Stamp)> {
+    pub(in crate::engine::write_log) fn next_merged_batch(&mut self) -> Option<(CoreId, Lsn)> {
         self.merge.ended_batches.pop_front()
     }
 
@@ -136,10 +136,10 @@ impl Journal {
         self.stream.close_with(commands.len(), Vec::new());
     }
 
-    /// Tells the merge that the batch of writes with this stamp has no more units.
-    pub fn record_batch_end(&mut self, stamp: Stamp) {
+    /// Tells the merge that the batch of writes with this LSN has no more units.
+    pub(in crate::engine::write_log) fn record_batch_end(&mut self, lsn: Lsn) {
         self.stream.seal();
-        self.stream.for_merge.push(Record::BatchEnd(self.ordering.timestamp, stamp));
+        self.stream.for_merge.push(Record::BatchEnd(self.ordering.timestamp, lsn));
     }
 
     /// Whether there is something for core 0's merge.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::stream::Readers;
-use crate::base::stamp::Stamp;
+use crate::base::lsn::Lsn;
 use crate::base::timestamp::{PartOf, Timestamp};
 
 /// What the bytes of a unit are.
@@ -43,8 +43,8 @@ pub enum Record {
     /// The bytes of the units that follow.
     Slice(Bytes),
     Unit(Unit),
-    /// The batch of writes with this stamp (`engine::stamps`) has no more units.
-    BatchEnd(Timestamp, Stamp),
+    /// The batch of writes with this LSN has no more units.
+    BatchEnd(Timestamp, Lsn),
 }
 
 impl Record {

@@ -51,7 +51,7 @@ impl Journal {
 
     /// Whether the call that has just run has recorded anything. Must be asked once for each call.
     #[inline]
-    pub(in crate::engine) fn take_has_recorded(&mut self) -> bool {
+    pub(in crate::engine::write_log) fn take_has_recorded(&mut self) -> bool {
         std::mem::take(&mut self.unit.is_closed_early) | self.has_open_unit()
     }
 }

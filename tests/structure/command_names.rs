@@ -13,12 +13,12 @@ const PLACES: [&str; 4] = ["engine/", "runtime/", "admin/dashboard/data/console.
 const OTHER_USES: &[(&str, &str, &str)] = &[
     (
         "admin/dashboard/data/console.rs",
-        "DBSIZE COMMAND INFO AUTH CLIENT script|kill function|kill migrate",
-        "requests that it sends, and commands that it must know before it may ask the node",
+        "DBSIZE COMMAND INFO AUTH CLIENT script|kill function|kill migrate command type",
+        "requests that it sends, words of replies, and commands that it must know before it may ask the node",
     ),
     (
         "admin/dashboard/data/limits.rs",
-        "readonly pubsub ft.aggregate ft.profile",
+        "readonly pubsub ft.aggregate ft.profile geosearch georadius",
         "flags, and queries whose options it reads",
     ),
     ("engine/accounts/group.rs", "set", "a word of the log"),
@@ -30,7 +30,7 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("engine/flush.rs", "FLUSHALL", "a record that it writes"),
     ("engine/gate/rules.rs", "set get", "requests that it makes up, to ask whether the node reads and writes"),
     ("engine/write_log/journal/lent_files.rs", "SELECT", "the framing of records"),
-    ("engine/write_log/journal/mod.rs", "DEL UNLINK", "records that it writes"),
+    ("engine/write_log/journal/mod.rs", "DEL UNLINK SELECT", "records that it writes"),
     ("engine/write_log/journal/stream.rs", "SELECT", "the framing of records"),
     ("engine/key_moves/confirmation.rs", "DISCARD CLUSTER", "requests that it sends"),
     ("engine/key_moves/dialogue.rs", "AUTH SELECT", "requests that it sends"),
@@ -60,13 +60,13 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("runtime/features/migration/request.rs", "CLUSTER", "a request that it sends"),
     ("runtime/features/replication/cluster.rs", "REPLCONF", "a record that it writes"),
     ("runtime/features/replication/indexing.rs", "MULTI EXEC", "the framing of records"),
-    ("runtime/features/replication/link/mod.rs", "sync", "the name of a file in memory"),
+    ("runtime/features/replication/link/mod.rs", "sync memory", "a file in memory, and a word of the log"),
     ("runtime/features/replication/stream/dealing.rs", "select", "a request that it shows to monitors"),
     ("runtime/features/shutdown/handover.rs", "CLUSTER FAILOVER", "a request that it sends"),
     ("runtime/mod.rs", "cluster", "a mode, in the log"),
     ("runtime/net/dial.rs", "AUTH", "a request that it sends"),
     ("runtime/net/listen.rs", "cluster", "a port, in the log"),
-    ("runtime/process/log/line.rs", "debug info", "levels of the log"),
+    ("runtime/process/log/line.rs", "debug info role", "levels and a field of the log"),
     ("runtime/server/exec.rs", "exec", "a request that it shows to monitors"),
 ];
 
@@ -105,8 +105,8 @@ fn no_command_is_matched_by_name() {
         // The lines of tests are empty in `code`.
         let lines = text.lines().zip(source.code.lines()).filter(|(_, code)| !code.is_empty());
         for (line, _) in lines.filter(|(line, _)| !line.trim_start().starts_with("//")) {
-            let is_allowed =
-                |word: &str| allowed.split(' ').any(|own| own == word) && (may_compare || !line.contains(".name"));
+            let reads_name = line.split(".name").skip(1).any(|rest| !rest.starts_with(char::is_alphabetic));
+            let is_allowed = |word: &str| allowed.split(' ').any(|own| own == word) && (may_compare || !reads_name);
             if line.split('"').any(|word| is_name(word) && !is_allowed(word)) || compares_name(line) && !may_compare {
                 found.push(format!("{}: {}", source.path, line.trim()));
             }

@@ -35,7 +35,9 @@ use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags, Trait};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
-use crate::resp::{Args, ArgsBuf};
+use crate::engine::core::Core;
+use crate::engine::execute::{self, Call};
+use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 use crate::script::{Digest, FunctionFlags, Shebang};
 use reach::Profile;
 
@@ -178,4 +180,15 @@ impl Scripting {
         self.cache.flush();
         self.discard_machine();
     }
+}
+
+/// Runs a request that runs a script. A slow script may be suspended, unless the steps of a migration count on its end.
+#[inline]
+pub fn run_request(core: &mut Core, call: &Call<'_>, reply: &mut ReplyBuffer) {
+    core.scripting.may_park = !call.caller.origin.is_migration();
+    // Only a command of a transaction finds a unit open.
+    core.scripting.follows_writes = core.log.journal.has_open_unit();
+    execute::run(core, call, reply);
+    core.scripting.may_park = false;
+    core.scripting.follows_writes = false;
 }

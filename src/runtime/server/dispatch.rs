@@ -27,7 +27,7 @@ use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
 use crate::engine::spec::{CommandSpec, Flags, Group, Run, Trait};
 use crate::engine::split::{self, Join};
-use crate::engine::{fieldsets, monitor};
+use crate::engine::{fieldsets, monitor, scripting};
 use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Admission, ReplyTarget};
@@ -470,7 +470,12 @@ enum Outcome {
 fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut ReplyBuffer) -> Outcome {
     let spec = call.command.spec();
     if spec.runs_script() {
-        return run_script(core, call, reply);
+        scripting::run_request(core, call, reply);
+        return match () {
+            () if core.scripting.attempt.take_undone() => Outcome::Undone,
+            () if core.has_parked_script() => Outcome::Suspended,
+            () => Outcome::Ended,
+        };
     }
     if matches!(spec.run, Run::OnEveryCore { .. }) {
         execute::run_alone(core, call, reply);
@@ -480,21 +485,6 @@ fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut Repl
         return Outcome::Blocked;
     }
     Outcome::Ended
-}
-
-#[inline(always)]
-fn run_script(core: &mut Core, call: &Call<'_>, reply: &mut ReplyBuffer) -> Outcome {
-    core.scripting.may_park = !call.caller.origin.is_migration();
-    // Only a command of a transaction finds a unit open.
-    core.scripting.follows_writes = core.log.journal.has_open_unit();
-    execute::run(core, call, reply);
-    core.scripting.may_park = false;
-    core.scripting.follows_writes = false;
-    match () {
-        () if core.scripting.attempt.take_undone() => Outcome::Undone,
-        () if core.has_parked_script() => Outcome::Suspended,
-        () => Outcome::Ended,
-    }
 }
 
 /// Notes in a client that it has sent this command.

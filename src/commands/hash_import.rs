@@ -5,7 +5,6 @@
 use super::data::hashes::limits;
 use crate::engine::context::{Context, DataContext};
 use crate::engine::fieldsets::{self, NO_SUCH_FIELDSET, VALUES_AT};
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
 use crate::keyspace::hash::Hash;
 use crate::resp::Args;
@@ -35,7 +34,7 @@ fn discard_all(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 /// of the old value, so that replicas and files need no fieldset.
 fn set(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     // A request from a file or from another node has not been bound.
-    if !cx.applies(Check::StrictArguments) {
+    if !cx.has_strict_arguments() {
         return Err(NO_SUCH_FIELDSET);
     }
     let names = fieldsets::names(args)?;

@@ -145,7 +145,7 @@ impl<'a> DataContext<'a> {
     /// The budget that a handler checks before it copies or indexes a whole value. `None` if the command must not fail,
     /// because it has run before, or other writes depend on it.
     pub fn work_budget(&self) -> Option<&'a WorkBudget> {
-        Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && self.applies(Check::WorkLimits))
+        Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && self.has_work_limits())
     }
 
     /// Whether CLIENT REPLY BOUNDED applies to a read of one key. A command that builds its reply apart stops by itself.
@@ -209,10 +209,28 @@ impl<'a> DataContext<'a> {
         self.caller.origin.is_script()
     }
 
-    /// Whether this check applies to the origin of the command.
-    #[inline(always)]
-    pub fn applies(&self, check: Check) -> bool {
-        self.caller.origin.applies(check)
+    /// Whether the handler refuses all arguments that are invalid today ([`Check::StrictArguments`]).
+    #[inline]
+    pub fn has_strict_arguments(&self) -> bool {
+        self.caller.origin.applies(Check::StrictArguments)
+    }
+
+    /// Whether the limits on the size of a value apply ([`Check::SizeLimits`]).
+    #[inline]
+    pub fn has_size_limits(&self) -> bool {
+        self.caller.origin.applies(Check::SizeLimits)
+    }
+
+    /// Whether the handler may refuse work that takes too much memory or time ([`Check::WorkLimits`]).
+    #[inline]
+    pub fn has_work_limits(&self) -> bool {
+        self.caller.origin.applies(Check::WorkLimits)
+    }
+
+    /// Whether the command runs for the first time, and so causes its consequences ([`Check::Consequences`]).
+    #[inline]
+    pub fn causes_consequences(&self) -> bool {
+        self.caller.origin.applies(Check::Consequences)
     }
 
     /// The most bytes that a command may make a string grow to. A replayed command has passed the `proto-max-bulk-len` of
@@ -221,12 +239,12 @@ impl<'a> DataContext<'a> {
     pub fn string_bytes_max(&self) -> u64 {
         const REPLAYED_BYTES_MAX: u64 = 4 << 30;
         let limit = self.config.proto_max_bulk_len;
-        if self.applies(Check::SizeLimits) { limit } else { limit.max(REPLAYED_BYTES_MAX) }
+        if self.has_size_limits() { limit } else { limit.max(REPLAYED_BYTES_MAX) }
     }
 
     /// The keyspace, and what decides whether a command may make a large allocation in it.
     pub fn keyspace_with_room(&mut self) -> (&mut Keyspace, Room<'_>) {
-        let config = Some(self.config).filter(|_| self.applies(Check::WorkLimits));
+        let config = Some(self.config).filter(|_| self.has_work_limits());
         let room = Room::new(config, self.keyspace, self.memory, &mut **self.ledger);
         (self.keyspace, room)
     }
@@ -241,7 +259,7 @@ impl<'a> DataContext<'a> {
     /// expired, as it also does in `import-mode`.
     #[inline]
     pub fn removes_expired(&self) -> bool {
-        self.decides_expiry && self.applies(Check::Expiry) && !self.config.import_mode
+        self.decides_expiry && self.caller.origin.applies(Check::Expiry) && !self.config.import_mode
     }
 
     /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing

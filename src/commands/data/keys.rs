@@ -7,7 +7,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Disposal, Lookup, ValueKind};
@@ -26,7 +25,7 @@ fn unlink(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> CommandResult {
     let is_spelled_as_move = cx.is_spelled_as_move(args);
-    let has_moved = is_spelled_as_move && !cx.applies(Check::Consequences);
+    let has_moved = is_spelled_as_move && !cx.causes_consequences();
     let mut removed = 0;
     cx.for_each_key(args, 1, |cx, _, key| {
         if cx.keyspace.remove(cx.db(), key, disposal) {

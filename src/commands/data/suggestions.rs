@@ -3,7 +3,6 @@
 use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::suggestions::{FUZZY_BYTES_MAX, Suggestions, TEXT_BYTES_MAX};
 use crate::resp::Args;
@@ -25,14 +24,13 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             _ => return Err(CommandError::quoting("Unknown argument `", option, "`")),
         }
     }
-    let score = parse_f64(&args[3])
-        .map(|score| score as f32)
-        .filter(|score| score.is_finite() || !cx.applies(Check::StrictArguments));
+    let score =
+        parse_f64(&args[3]).map(|score| score as f32).filter(|score| score.is_finite() || !cx.has_strict_arguments());
     let score = score.ok_or(CommandError::text_static("ERR invalid score"))?;
     let text = &args[2];
     // Redis adds nothing for such a text, but passes the command on.
     let is_too_long = text.len() > TEXT_BYTES_MAX;
-    if is_too_long && cx.applies(Check::SizeLimits) {
+    if is_too_long && cx.has_size_limits() {
         return Err(too_many("bytes in a suggestion", TEXT_BYTES_MAX));
     }
     let db = cx.db();

@@ -76,8 +76,6 @@ pub(super) struct Run {
     account: Option<AccountRef>,
     /// Its client while it stands still, and the client of a transaction that it is part of while it runs.
     other_guest: Option<Box<Client>>,
-    /// Likewise the origin of its commands, or that of the script itself.
-    other_origin: Origin,
     used_slots: UsedSlots,
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
@@ -137,7 +135,6 @@ impl Run {
             caller,
             account: has_rules.then(|| core.accounts.get(caller.user).clone()),
             other_guest: Some(client),
-            other_origin: origin,
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
@@ -157,15 +154,15 @@ impl Run {
         })
     }
 
-    /// The script is about to go on: its client is in place of the caller's.
-    pub fn enter(&mut self, core: &mut Core) {
-        std::mem::swap(&mut core.running.origin, &mut self.other_origin);
+    /// The script is about to go on: its client is in place of the caller's. Returns the origin for [`Run::leave`].
+    pub fn enter(&mut self, core: &mut Core) -> Origin {
         std::mem::swap(&mut core.running.guest, &mut self.other_guest);
+        std::mem::replace(&mut core.running.origin, self.caller.origin)
     }
 
     /// The script stands still, or is done.
-    pub fn leave(&mut self, core: &mut Core) {
-        std::mem::swap(&mut core.running.origin, &mut self.other_origin);
+    pub fn leave(&mut self, core: &mut Core, outer: Origin) {
+        core.running.origin = outer;
         core.scripting.published.clear();
         std::mem::swap(&mut core.running.guest, &mut self.other_guest);
     }

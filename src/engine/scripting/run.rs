@@ -116,7 +116,7 @@ impl Script {
     /// Goes on, with `supply`, until the script is done or [`now_us`] has come to `until_us`. A script that
     /// [may not be suspended](Run::may_be_suspended) goes on to its end.
     pub fn go_on(&mut self, core: &mut Core, supply: Supply, until_us: Option<u64>) -> Came {
-        self.run.enter(core);
+        let outer = self.run.enter(core);
         let was_held = core.log.journal.hold();
         let came = match (self.detour.take(), supply) {
             (None, supply) => self.serve(core, supply, until_us),
@@ -129,7 +129,7 @@ impl Script {
         if !was_held {
             core.log.journal.end_transaction();
         }
-        self.run.leave(core);
+        self.run.leave(core, outer);
         if self.run.has_written() {
             core.dependencies().note_writing_script(self.run.caller());
         }

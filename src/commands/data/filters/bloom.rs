@@ -10,7 +10,6 @@ use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
 use crate::keyspace::modules::bloom::{BloomFilter, Layer, Shape};
 use crate::keyspace::modules::{ChunkError, Dumped, FilterError};
@@ -92,7 +91,7 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     match result.ok_or(NOT_FOUND)? {
         // Redis passes the command on although it has refused the item too.
-        Err(FilterError::Full) if !cx.applies(Check::SizeLimits) => cx.reply.boolean(false),
+        Err(FilterError::Full) if !cx.has_size_limits() => cx.reply.boolean(false),
         result => cx.reply.boolean(result.map_err(refusal)?),
     }
     Ok(())

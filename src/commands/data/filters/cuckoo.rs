@@ -10,7 +10,6 @@ use crate::base::number::parse_i64;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
 use crate::keyspace::modules::cuckoo::{CuckooFilter, Shape};
 use crate::keyspace::modules::{Dumped, FilterError};
@@ -88,8 +87,7 @@ fn add_all(
     if is_new {
         create_filter(cx, args, shape.ok_or(NOT_FOUND)?)?;
     }
-    let tables_max =
-        if is_new || !cx.applies(Check::SizeLimits) { usize::MAX } else { cx.config.cf_max_expansions as usize };
+    let tables_max = if is_new || !cx.has_size_limits() { usize::MAX } else { cx.config.cf_max_expansions as usize };
     let results = edit(cx, args, "cf.add", |filter: &mut CuckooFilter, has_room| {
         if filter.tables_count() >= tables_max {
             return (None, false);

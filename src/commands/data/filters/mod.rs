@@ -14,7 +14,6 @@ use crate::commands::data::arguments::position;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Collection;
 use crate::keyspace::modules::{Dumped, FilterError, HasRoom};
@@ -159,11 +158,7 @@ fn next_chunk(filter: &impl Dumped, iterator: i64) -> Option<(i64, Vec<u8>)> {
 
 /// On a replica or in a file, an item that finds no memory must fail the whole command. Otherwise it would be lost unseen.
 fn check_replayed(cx: &DataContext<'_>, error: Option<FilterError>) -> CommandResult {
-    if error == Some(FilterError::NoMemory) && !cx.applies(Check::WorkLimits) {
-        Err(CommandError::OutOfMemory)
-    } else {
-        Ok(())
-    }
+    if error == Some(FilterError::NoMemory) && !cx.has_work_limits() { Err(CommandError::OutOfMemory) } else { Ok(()) }
 }
 
 /// The offset of a chunk that SCANDUMP has returned with this iterator.

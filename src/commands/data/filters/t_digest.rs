@@ -8,7 +8,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Keys, Run};
 use crate::keyspace::modules::t_digest::{COMPRESSION_MAX, Distribution, TDigest};
 use crate::resp::Args;
@@ -34,7 +33,7 @@ fn compression_at(cx: &DataContext<'_>, args: &Args<'_>, index: usize) -> Result
         ..=0 => Err(error("ERR T-Digest: compression parameter needs to be a positive integer")),
         given => u32::try_from(given)
             .ok()
-            .filter(|given| *given <= COMPRESSION_MAX || !cx.applies(Check::SizeLimits))
+            .filter(|given| *given <= COMPRESSION_MAX || !cx.has_size_limits())
             .ok_or_else(|| {
                 CommandError::formatted(format!(
                     "ERR T-Digest: compression parameter must be at most {COMPRESSION_MAX}"

@@ -5,7 +5,6 @@ use crate::base::number::{parse_f64, parse_i64};
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
 use crate::keyspace::modules::top_k::{DEPTH_MAX, LEADERS_MAX, Shape, TopK};
 use crate::resp::{Args, Reply};
@@ -27,7 +26,7 @@ fn up_to(max: u32, word: &[u8]) -> Option<u32> {
 
 fn shape(cx: &DataContext<'_>, args: &Args<'_>) -> Result<Shape, CommandError> {
     let positive = |at: usize, max, invalid| up_to(max, &args[at]).filter(|number| *number > 0).ok_or(error(invalid));
-    let limit = |of_clients| if cx.applies(Check::SizeLimits) { of_clients } else { u32::MAX };
+    let limit = |of_clients| if cx.has_size_limits() { of_clients } else { u32::MAX };
     let k = positive(2, limit(LEADERS_MAX), "TopK: invalid k")?;
     if args.len() == 3 {
         return Ok(Shape { k, width: 8, depth: 7, decay: 0.9 });

@@ -9,7 +9,6 @@ use crate::commands::data::expire::Conditions;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::keyspace::hash::FIELD_EXPIRY_MAX;
 use crate::resp::Args;
 
@@ -41,7 +40,7 @@ impl Unit {
             return Err(error("ERR invalid expire time, must be >= 0"));
         }
         let expiry = UnixMillis(number.saturating_mul(self.millis()).saturating_add(self.start(cx.keyspace.now())));
-        if expiry > FIELD_EXPIRY_MAX && cx.applies(Check::StrictArguments) {
+        if expiry > FIELD_EXPIRY_MAX && cx.has_strict_arguments() {
             return Err(CommandError::InvalidExpire(command));
         }
         Ok(expiry.min(FIELD_EXPIRY_MAX))

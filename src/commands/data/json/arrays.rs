@@ -6,7 +6,6 @@ use super::targets::{Growth, Update, copies, reply_length};
 use super::{PathText, integer, parse_value};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::{Editor, Json, Step};
 use crate::resp::{Args, Reply};
@@ -72,7 +71,7 @@ pub fn pop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let index = args
         .get(3)
         .map_or(Ok(-1), integer)
-        .or_else(|error| if cx.applies(Check::StrictArguments) { Err(error) } else { Ok(-1) })?;
+        .or_else(|error| if cx.has_strict_arguments() { Err(error) } else { Ok(-1) })?;
     // Empty arrays do not change, but have a result.
     let mut results = Vec::new();
     let update = Update::plan(cx, args, text, Growth::default(), |value, _| {

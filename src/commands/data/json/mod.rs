@@ -18,7 +18,6 @@ use crate::base::number::parse_i64;
 use crate::commands::data::footprints;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::json::path::{Budget, Exhausted, Path, PathError, is_legacy, with_root};
 use crate::keyspace::modules::json::{Document, Json, Parsed, Strictness, parse};
@@ -107,7 +106,7 @@ fn integer(argument: &[u8]) -> Result<i64, CommandError> {
 }
 
 fn strictness(cx: &DataContext<'_>) -> Strictness {
-    if cx.applies(Check::StrictArguments) { Strictness::Client } else { Strictness::Stored }
+    if cx.has_strict_arguments() { Strictness::Client } else { Strictness::Stored }
 }
 
 /// Reads an argument as JSON. `code` stands before the error: Redis has none for most commands.
@@ -117,7 +116,7 @@ fn parse_value(cx: &DataContext<'_>, text: &[u8], code: &str) -> Result<Parsed, 
 
 /// The budget of a command, before its documents are known.
 fn budget(cx: &DataContext<'_>) -> Budget {
-    if cx.applies(Check::WorkLimits) { Budget::BASE } else { Budget::UNLIMITED }
+    if cx.has_work_limits() { Budget::BASE } else { Budget::UNLIMITED }
 }
 
 /// Reads the document at a key. Returns the reply too, because the document borrows the context.

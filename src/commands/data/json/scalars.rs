@@ -6,7 +6,6 @@ use super::{PathText, parse_value, shown};
 use crate::base::hash::HashMap;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::{Document, Json, Number};
 use crate::resp::{Args, Reply, RespVersion};
@@ -52,7 +51,7 @@ impl Operation {
 
 /// JSON.NUMINCRBY key path value, and its like. In RESP2 the reply is the text of the results.
 pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation) -> CommandResult {
-    let (text, is_replayed) = (PathText::at(args, 2), !cx.applies(Check::StrictArguments));
+    let (text, is_replayed) = (PathText::at(args, 2), !cx.has_strict_arguments());
     // As in Redis, a wrong operand is an error only if there is a number to change.
     let operand = parse_value(cx, &args[3], "ERR ")
         .and_then(|parsed| parsed.document.view().number().ok_or(CommandError::text_static("bad input number")));

@@ -7,7 +7,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
 use crate::keyspace::modules::json::{Document, Editor, Entries, Json, Location, Parsed, Step, Strictness};
@@ -270,9 +269,7 @@ fn plan_several(
         let draft = drafts.get_mut(key);
         let placement = match &draft {
             // Redis finds all paths before the first change, and skips one that an earlier value has made invalid.
-            Some(draft) if !cx.applies(Check::StrictArguments) => {
-                find(draft.as_ref().map(Document::view)).unwrap_or(None)
-            }
+            Some(draft) if !cx.has_strict_arguments() => find(draft.as_ref().map(Document::view)).unwrap_or(None),
             Some(draft) => find(draft.as_ref().map(Document::view))?,
             None => before_write(cx, key, find)?,
         };

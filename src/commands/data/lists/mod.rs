@@ -12,7 +12,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Edit;
 use crate::keyspace::list::{End, Incoming, Item, List, ListLimits, Side};
@@ -181,7 +180,7 @@ fn lset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// LREM key count element: removes the first `count` of them, the last ones when negative, all when 0; how many it removed.
 fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     // Redis 7 takes any count, so its stream and older files can have it.
-    let count = if cx.applies(Check::StrictArguments) { negatable(&args[2]) } else { integer(&args[2]) }?;
+    let count = if cx.has_strict_arguments() { negatable(&args[2]) } else { integer(&args[2]) }?;
     let (nearest, max) = match usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) {
         0 => (End::Front, usize::MAX),
         max if count < 0 => (End::Back, max),

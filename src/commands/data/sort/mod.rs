@@ -20,7 +20,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::{End, Incoming, List};
 use crate::keyspace::listpack::Digits;
@@ -235,7 +234,7 @@ impl Weights<'_> {
 /// The numbers that elements, or the values that a pattern leads to, spell; 0 where there is no value.
 fn numbers(cx: &mut DataContext<'_>, elements: &Texts, by: Option<&Pattern<'_>>) -> Result<Vec<f64>, CommandError> {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
-    let (mut all_spelled, is_replayed) = (true, !cx.applies(Check::StrictArguments));
+    let (mut all_spelled, is_replayed) = (true, !cx.has_strict_arguments());
     let mut number = |text: &[u8]| {
         let number = parse_f64(text).or_else(|| spelled(text).filter(|_| is_replayed));
         all_spelled &= number.is_some();

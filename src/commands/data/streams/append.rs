@@ -11,7 +11,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::stream::{IdText, Log, NODE_BYTES_MAX, NodeLimits, Stream, StreamId, id_of_content};
 use crate::resp::Args;
@@ -22,7 +21,7 @@ fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
     let config = cx.config;
     let limits = NodeLimits { bytes: config.stream_node_max_bytes, entries: config.stream_node_max_entries };
-    let options = Options::parse(args, Command::Add, limits.entries, !cx.applies(Check::StrictArguments))?;
+    let options = Options::parse(args, Command::Add, limits.entries, !cx.has_strict_arguments())?;
     let first_word = options.id_at + 1;
     let words_count = args.len().saturating_sub(first_word);
     if words_count < 2 || !words_count.is_multiple_of(2) {
@@ -85,8 +84,7 @@ fn add_with_redis_8_options(
         let of_content = || Cow::Owned(id_of_content(words.clone()).to_vec());
         (&args[places.producer_at], places.id_at.map_or_else(of_content, |at| Cow::Borrowed(&args[at])))
     });
-    let (retention, now_ms, is_replayed) =
-        (default_retention(cx), super::now_ms(cx), !cx.applies(Check::StrictArguments));
+    let (retention, now_ms, is_replayed) = (default_retention(cx), super::now_ms(cx), !cx.has_strict_arguments());
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
     let stream = entry.collection::<Stream>()?;
@@ -181,8 +179,7 @@ fn choose_id(log: &Log, wanted: Option<AddedId>, now_ms: i64) -> Result<StreamId
 /// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]: how many entries went.
 fn xtrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
-    let options =
-        Options::parse(args, Command::Trim, cx.config.stream_node_max_entries, !cx.applies(Check::StrictArguments))?;
+    let options = Options::parse(args, Command::Trim, cx.config.stream_node_max_entries, !cx.has_strict_arguments())?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
     let (mut removals, mut exact) = (Removals::default(), None);
@@ -230,7 +227,7 @@ fn xdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn xsetid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let last_id = ids::strict(&args[2], 0)?;
     // Redis 7.0 lets the last id go below a deleted one, so its stream and its files can have that.
-    let may_go_back = !cx.applies(Check::StrictArguments);
+    let may_go_back = !cx.has_strict_arguments();
     let (entries_added, max_deleted_id) = setid_options(args, if may_go_back { StreamId::MAX } else { last_id })?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);

@@ -8,7 +8,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Entry, Group, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, Reply};
@@ -20,7 +19,7 @@ fn xclaim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
-    let (journals, is_replayed) = (cx.journals(), !cx.applies(Check::StrictArguments));
+    let (journals, is_replayed) = (cx.journals(), !cx.has_strict_arguments());
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);

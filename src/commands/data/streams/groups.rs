@@ -7,7 +7,6 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Group, Stream, StreamId};
 use crate::resp::Args;
@@ -72,7 +71,7 @@ impl Options {
 
 /// XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count].
 fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (mut options, is_replayed) = (Options::parse(args, true)?, !cx.applies(Check::StrictArguments));
+    let (mut options, is_replayed) = (Options::parse(args, true)?, !cx.has_strict_arguments());
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
     let stream = entry.collection::<Stream>()?;
@@ -106,7 +105,7 @@ fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// XGROUP SETID key group id | $ [ENTRIESREAD count].
 fn setid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (mut options, is_replayed) = (Options::parse(args, false)?, !cx.applies(Check::StrictArguments));
+    let (mut options, is_replayed) = (Options::parse(args, false)?, !cx.has_strict_arguments());
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
     let Stream { log, groups } = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?;

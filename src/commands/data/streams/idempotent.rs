@@ -6,7 +6,6 @@ use super::{ids, now_ms};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::stream::{Retention, Stream};
 use crate::resp::Args;
@@ -78,7 +77,7 @@ fn xidmprecord(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if idempotent_id.is_empty() {
         return Err(CommandError::text_static("ERR idempotent ID must be non-empty"));
     }
-    let (default, now_ms, is_replayed) = (default_retention(cx), now_ms(cx), !cx.applies(Check::StrictArguments));
+    let (default, now_ms, is_replayed) = (default_retention(cx), now_ms(cx), !cx.has_strict_arguments());
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
     let log = &mut entry.collection_mut::<Stream>()?.ok_or(CommandError::NoSuchKey)?.log;

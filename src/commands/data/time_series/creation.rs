@@ -8,7 +8,6 @@ use crate::config::time_series::{DefaultRule, is_chunk_size};
 use crate::config::{Config, DuplicatePolicy, SeriesEncoding};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::time_series::{Grid, Labels, Limits, Rule, Settings, TimeSeries, find_word, wrong_arity};
 use crate::keyspace::{Key, Lookup};
@@ -64,7 +63,7 @@ pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, 
         // Without cluster mode, a confined write has passed the gate before the policy was set.
         if !(cx.config.cluster_enabled || cx.is_confined()) || Key::new(&name).slot == key.slot {
             destinations.push((name, destination_labels(cx, &labels, rule)?, *rule));
-        } else if cx.config.cluster_enabled && cx.applies(Check::StrictArguments) {
+        } else if cx.config.cluster_enabled && cx.has_strict_arguments() {
             return Err(error("ERR TSDB: with ts-compaction-policy, the key of a new series needs a hash tag"));
         }
     }
@@ -126,7 +125,7 @@ fn parse_options(
     }
     if let Some(rest) = behind("CHUNK_SIZE") {
         let bytes = rest.get(0).and_then(parse_i64).ok_or(error("ERR TSDB: Couldn't parse CHUNK_SIZE"))?;
-        if !(is_chunk_size(bytes) || !cx.applies(Check::SizeLimits) && u32::try_from(bytes).is_ok()) {
+        if !(is_chunk_size(bytes) || !cx.has_size_limits() && u32::try_from(bytes).is_ok()) {
             return Err(error("ERR TSDB: CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]"));
         }
         settings.chunk_bytes = bytes as u32;
@@ -155,7 +154,7 @@ fn parse_labels(cx: &DataContext<'_>, words: &[&[u8]]) -> Result<Labels, Command
     let is_sound = |[name, value]: &[&[u8]; 2]| {
         !name.is_empty() && !value.is_empty() && memchr::memchr3(b'(', b')', b',', value).is_none()
     };
-    if cx.applies(Check::StrictArguments) && !words.as_chunks().0.iter().all(is_sound) {
+    if cx.has_strict_arguments() && !words.as_chunks().0.iter().all(is_sound) {
         return Err(error("ERR TSDB: Couldn't parse LABELS"));
     }
     Labels::new(words, limits(cx)).ok_or_else(|| {

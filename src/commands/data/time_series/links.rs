@@ -10,7 +10,6 @@ use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::Key;
 use crate::keyspace::modules::time_series::{Change, Grid, Rule, TimeSeries, Update, parse_aggregation, wrong_arity};
@@ -66,7 +65,7 @@ pub fn delete_rule(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let source = cx.key(&args[1]);
     let destination = cx.key(&args[2]);
     // A primary may have had a rule that this node lacks.
-    if cx.applies(Check::StrictArguments) && !is_in_force(cx, source, destination) {
+    if cx.has_strict_arguments() && !is_in_force(cx, source, destination) {
         existing(cx, source)?;
         return Err(CommandError::text_static("ERR TSDB: compaction rule does not exist"));
     }
@@ -132,7 +131,7 @@ pub fn source_in_force(cx: &mut DataContext<'_>, destination: Key<'_>) -> Option
 /// The rule could not follow.
 #[cold]
 pub fn check_rename(cx: &mut DataContext<'_>, from: Key<'_>, to: Key<'_>) -> CommandResult {
-    let is_checked = !cx.config.cluster_enabled && cx.applies(Check::StrictArguments) && from.slot == to.slot;
+    let is_checked = !cx.config.cluster_enabled && cx.has_strict_arguments() && from.slot == to.slot;
     let is_elsewhere = |key| Key::new(key).slot != from.slot;
     if is_checked && existing(cx, from).is_ok_and(|series| series.linked_keys().any(is_elsewhere)) {
         return Err(CommandError::text_static(

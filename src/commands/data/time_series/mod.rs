@@ -15,7 +15,6 @@ use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::time_series::{Direction, Limits, Refusal, TimeSeries};
 use crate::keyspace::{Key, Lookup, Value};
@@ -48,13 +47,13 @@ fn edit(cx: &mut DataContext<'_>, key: Key<'_>, change: &mut dyn FnMut(&mut Time
 
 /// A primary or a file may have more than a client may ask for.
 fn limits(cx: &DataContext<'_>) -> Limits {
-    if cx.applies(Check::SizeLimits) { Limits::OF_CLIENTS } else { Limits::STORED }
+    if cx.has_size_limits() { Limits::OF_CLIENTS } else { Limits::STORED }
 }
 
 /// Whether a replayed command names a key that this node lacks. Redis does not pass on the series that its
 /// `ts-compaction-policy` creates.
 fn is_only_on_primary(cx: &mut DataContext<'_>, key: Key<'_>) -> bool {
-    !cx.applies(Check::StrictArguments) && cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_none()
+    !cx.has_strict_arguments() && cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_none()
 }
 
 fn notify(cx: &mut DataContext<'_>, event: &'static str, key: &[u8]) {

@@ -6,7 +6,6 @@ use crate::base::number::{parse_f64, parse_i64};
 use crate::config::DuplicatePolicy;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::Key;
 use crate::keyspace::modules::time_series::{
@@ -87,7 +86,7 @@ pub fn remove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     );
     let (from, to) = parse_bounds(&args[2], &args[3]).map_err(refused)?;
     let key = cx.key(&args[1]);
-    let checked_rules = if cx.applies(Check::StrictArguments) { links::rules_in_force(cx, key) } else { Vec::new() };
+    let checked_rules = if cx.has_strict_arguments() { links::rules_in_force(cx, key) } else { Vec::new() };
     let floor = if is_only_on_primary(cx, key) { 0 } else { existing(cx, key)?.floor() };
     if checked_rules.iter().any(|rule| rule.is_trimmed(from, floor)) {
         return Err(UNKNOWN_BUCKET);
@@ -117,7 +116,7 @@ pub fn add_to_newest(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'stati
     let time = find_word(args, 3, "TIMESTAMP").map_or(Some(&b"*"[..]), |at| args.get(at + 1)).ok_or(BAD_TIME)?;
     let newest = found.flatten().unwrap_or_default();
     // Redis passes the command on without its time, and its clock may be ahead of this node's.
-    let time = if cx.applies(Check::StrictArguments) {
+    let time = if cx.has_strict_arguments() {
         parse_time(cx, time)?
     } else {
         parse_time(cx, time).unwrap_or(0).max(newest.time)
@@ -125,7 +124,7 @@ pub fn add_to_newest(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'stati
     if time < newest.time {
         return Err(TOO_EARLY);
     }
-    if newest.value.is_nan() && cx.applies(Check::StrictArguments) {
+    if newest.value.is_nan() && cx.has_strict_arguments() {
         return Err(NOT_A_NUMBER);
     }
     if found.is_none() {
@@ -148,7 +147,7 @@ fn add_sample(
     sample: Sample,
     policy: Option<DuplicatePolicy>,
 ) -> Result<Option<Added>, CommandError> {
-    let is_replayed = !cx.applies(Check::StrictArguments);
+    let is_replayed = !cx.has_strict_arguments();
     let mut entry = cx.keyspace.write(cx.db(), key);
     let Some(series) = entry.collection_mut::<TimeSeries>().map_err(|_| NO_SERIES)? else { return Ok(None) };
     let policy = policy.or(series.settings().duplicate_policy).unwrap_or(cx.config.ts_duplicate_policy);
@@ -170,8 +169,7 @@ fn reply_time(cx: &mut DataContext<'_>, added: Added, sample: Sample) {
 }
 
 fn parse_sample(cx: &DataContext<'_>, time: &[u8], value: &[u8]) -> Result<Sample, CommandError> {
-    let value =
-        parse_value(value).or_else(|| Some(accepted_value(value).filter(|_| !cx.applies(Check::StrictArguments))?.0));
+    let value = parse_value(value).or_else(|| Some(accepted_value(value).filter(|_| !cx.has_strict_arguments())?.0));
     let value = value.ok_or(CommandError::text_static("ERR TSDB: invalid value"))?;
     Ok(Sample { time: parse_time(cx, time)?, value })
 }

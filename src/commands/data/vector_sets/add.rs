@@ -6,7 +6,6 @@ use super::{
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::vector_set::{
     DIMENSIONS_MAX, LINKS_COUNT_MAX, PROJECTION_ENTRIES_MAX, Quantization, Shape, VectorSet,
@@ -30,7 +29,7 @@ pub fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let addition = Addition::parse(args)?;
     let db = cx.db();
     let key = cx.key(&args[1]);
-    let has_limit = cx.applies(Check::SizeLimits);
+    let has_limit = cx.has_size_limits();
     let (keyspace, mut room) = cx.keyspace_with_room();
     let mut entry = keyspace.write(db, key);
     let is_new = if let Some(set) = entry.collection_mut::<VectorSet>()? {

@@ -9,11 +9,10 @@ use nix::unistd::{AccessFlags, eaccess};
 use slotcore::acl::DEFAULT_USER;
 use slotcore::admin::{self, ConsoleUse};
 use slotcore::base::version::{COMMIT, IS_DIRTY, REDIS_VERSION, VERSION};
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::config::{Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables};
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::spec::Trait;
-use slotcore::engine::table;
 use slotcore::runtime;
 use slotcore::runtime::process::restart::Invocation;
 use slotcore::tls::{self, Credentials};
@@ -81,7 +80,7 @@ fn main() -> ExitCode {
         Some(b"top") => return ExitCode::from(admin::top(&arguments[1..])),
         Some(b"announce") => return ExitCode::from(admin::announce(&arguments[1..])),
         Some(b"cluster") => {
-            let commands: Vec<&str> = FAMILIES.iter().copied().flatten().map(|spec| spec.name).collect();
+            let commands: Vec<&str> = ROWS.specs().map(|spec| spec.name).collect();
             return ExitCode::from(admin::run(&arguments[1..], &commands));
         }
         _ if arguments.iter().any(|word| word == b"--sentinel") => return fail(NO_SENTINEL),
@@ -145,7 +144,7 @@ fn main() -> ExitCode {
 
 /// What the row of a command tells the dashboard's console, which cannot import the rows.
 fn console_use_of(name: &str) -> ConsoleUse {
-    match FAMILIES.iter().copied().flatten().find(|spec| spec.name == name) {
+    match ROWS.specs().find(|spec| spec.name == name) {
         Some(spec) if spec.has(Trait::SetsUpConnection) => ConsoleUse::NeedsConnection,
         Some(spec) if spec.has(Trait::OnlyReports) => ConsoleUse::OnlyReports,
         _ => ConsoleUse::ByFlags,
@@ -252,7 +251,7 @@ fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String, Option<V
         options: &arguments.options,
     };
     let loaded = load(sources).map_err(|error| error.to_string())?;
-    table::build(FAMILIES, &loaded.config).map_err(|error| error.to_string())?;
+    ROWS.build_table(&loaded.config).map_err(|error| error.to_string())?;
     // Only now are the names of commands known.
     let users = loaded.config.users_with(&loaded.aclfile_rows, check_rule).map_err(|error| error.to_string())?;
     let file = arguments.file.as_deref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));

@@ -9,13 +9,13 @@ use std::hint::black_box;
 use criterion::Criterion;
 use slotcore::acl::{DEFAULT_USER, User, Users};
 use slotcore::base::core_id::CoreId;
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::config::Config;
 use slotcore::engine::client::{Client, Endpoint, NO_DESCRIPTOR};
 use slotcore::engine::core::Core;
 use slotcore::engine::execute::{self, Call};
 use slotcore::engine::gate::{self, fast_path::FastPath, late};
-use slotcore::engine::table::{self, table};
+use slotcore::engine::table::table;
 use slotcore::keyspace::Key;
 use slotcore::resp::{ArgsBuf, Lookahead, Reply, ReplyBuffer, RequestParser, RespVersion, write_request};
 use slotcore::runtime::detached_core;
@@ -92,7 +92,7 @@ fn measure<R>(criterion: &mut Criterion, name: &str, mut stage: impl FnMut() -> 
 /// A core with one client, at index 0.
 fn core_with_client() -> Core {
     let config = Config::default();
-    table::build(FAMILIES, &config).expect("no command is renamed");
+    ROWS.build_table(&config).expect("no command is renamed");
     let mut core = detached_core(config, Users::from([(DEFAULT_USER.to_vec(), User::unrestricted(b""))]));
     let nowhere = || Endpoint::Unix(String::new());
     let client = Client::new(1, 0, NO_DESCRIPTOR, nowhere(), nowhere(), core.clock.monotonic());

@@ -14,7 +14,8 @@ use crate::engine::client::{CloseReason, check_name};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::{Args, RespVersion};
 
 /// Works before AUTH and while the node loads, runs a script or has lost its primary; never from a script.
@@ -22,7 +23,7 @@ const ALWAYS: Flags =
     Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE).and(Flags::FAST);
 
-const CONNECTION: CommandSpec = CommandSpec {
+const CONNECTION: CommandRow = CommandRow {
     name: "",
     arity: Arity::AtLeast(1),
     flags: ALWAYS,
@@ -36,8 +37,8 @@ const CONNECTION: CommandSpec = CommandSpec {
     run: Run::OnConnection(ping),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "ping",
         flags: Flags::FAST.and(Flags::UNORDERED),
         traits: &[Trait::AllowedWhileSubscribed, Trait::ChecksHealth, Trait::OnlyReports],
@@ -45,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "[message]",
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "echo",
         arity: Arity::Exactly(2),
         flags: ANY_TIME.and(Flags::UNORDERED),
@@ -55,7 +56,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(echo),
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "select",
         arity: Arity::Exactly(2),
         flags: ANY_TIME.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
@@ -65,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(select),
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "auth",
         arity: Arity::AtLeast(2),
         traits: &[Trait::SecretArguments],
@@ -75,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(auth),
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "hello",
         traits: &[Trait::SecretLogin],
         since: "6.0.0",
@@ -84,14 +85,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(hello),
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "quit",
         traits: &[Trait::NeverQueued, Trait::ClosesConnection, Trait::AllowedWhileSubscribed],
         summary: "Closes the connection once its replies are sent.",
         run: Run::OnConnection(quit),
         ..CONNECTION
     },
-    CommandSpec {
+    CommandRow {
         name: "reset",
         arity: Arity::Exactly(1),
         traits: &[Trait::NeverQueued, Trait::ResetsConnection, Trait::AllowedWhileSubscribed],

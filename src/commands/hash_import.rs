@@ -5,7 +5,8 @@
 use super::data::hashes::limits;
 use crate::engine::context::{Context, DataContext};
 use crate::engine::fieldsets::{self, NO_SUCH_FIELDSET, VALUES_AT};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::hash::Hash;
 use crate::resp::Args;
 
@@ -73,7 +74,7 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const HIMPORT: CommandSpec = CommandSpec {
+const HIMPORT: CommandRow = CommandRow {
     name: "himport",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -89,9 +90,9 @@ const HIMPORT: CommandSpec = CommandSpec {
 
 const USES_FIELDSETS: Flags = Flags::FIELDSETS.and(Flags::NOSCRIPT);
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     HIMPORT,
-    CommandSpec {
+    CommandRow {
         name: "himport|prepare",
         arity: Arity::AtLeast(4),
         flags: USES_FIELDSETS.and(Flags::DENYOOM),
@@ -102,7 +103,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(prepare),
         ..HIMPORT
     },
-    CommandSpec {
+    CommandRow {
         name: "himport|set",
         arity: Arity::AtLeast(5),
         flags: USES_FIELDSETS.and(Flags::WRITE).and(Flags::DENYOOM),
@@ -113,7 +114,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(set),
         ..HIMPORT
     },
-    CommandSpec {
+    CommandRow {
         name: "himport|discard",
         arity: Arity::Exactly(3),
         flags: USES_FIELDSETS,
@@ -124,7 +125,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(discard),
         ..HIMPORT
     },
-    CommandSpec {
+    CommandRow {
         name: "himport|discardall",
         arity: Arity::Exactly(2),
         flags: USES_FIELDSETS,
@@ -134,7 +135,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(discard_all),
         ..HIMPORT
     },
-    CommandSpec {
+    CommandRow {
         name: "himport|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),

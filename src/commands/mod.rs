@@ -1,6 +1,6 @@
 //! The handlers of all commands, by family, each with its rows of the command table.
 //!
-//! A new command needs one row next to its handler. A new family needs one line in [`FAMILIES`]. The `engine` checks and
+//! A new command needs one row next to its handler. A new family needs one line in `FAMILIES`. The `engine` checks and
 //! runs requests by these rows, and knows no handler by name.
 
 pub mod acl;
@@ -23,6 +23,7 @@ mod transactions;
 use crate::engine::client_figures;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
+use crate::engine::row::{CommandRow, Rows, rows_count};
 use crate::engine::spec::{CommandResult, CommandSpec, Part};
 use crate::resp::Args;
 
@@ -49,8 +50,11 @@ fn answer_ok(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult 
     Ok(())
 }
 
-/// The command table, by family.
-pub const FAMILIES: &[&[CommandSpec]] = &[
+/// The rows of all commands, from which the node builds its table.
+pub static ROWS: Rows<{ rows_count(FAMILIES) }> = Rows::new(FAMILIES, &cluster::bundle::ROW);
+
+/// The rows by family.
+const FAMILIES: &[&[CommandRow]] = &[
     connection::COMMANDS,
     acl::COMMANDS,
     clients::COMMANDS,

@@ -13,7 +13,8 @@ use crate::engine::origin::Check;
 use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
 use crate::engine::pubsub::{publish, publish_in_shard, update_client, write_confirmation};
 use crate::engine::routing;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Trait};
 use crate::resp::{Args, write_request};
 
 /// Messages change no data and have no place in a file, but replicas are sent all of them. In a cluster they go over the bus, once:
@@ -183,7 +184,7 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const LISTENING: CommandSpec = CommandSpec {
+const LISTENING: CommandRow = CommandRow {
     name: "",
     arity: Arity::AtLeast(2),
     flags: Flags::PUBSUB.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
@@ -197,7 +198,7 @@ const LISTENING: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-const TELLING: CommandSpec = CommandSpec {
+const TELLING: CommandRow = CommandRow {
     arity: Arity::Exactly(3),
     flags: Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::MAY_REPLICATE),
     complexity: "O(N + M) in the number of subscribers and of patterns",
@@ -205,14 +206,14 @@ const TELLING: CommandSpec = CommandSpec {
     ..LISTENING
 };
 
-const ASKING: CommandSpec =
-    CommandSpec { flags: Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE), since: "2.8.0", ..LISTENING };
+const ASKING: CommandRow =
+    CommandRow { flags: Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE), since: "2.8.0", ..LISTENING };
 
 /// A shard channel has a slot, as a key has.
 const SHARD_CHANNELS: Keys = Keys::Range { first: 1, last: -1, step: 1, access: Access::NOT_KEY };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "subscribe",
         traits: &[Trait::Subscribes],
         summary: "Listens to channels.",
@@ -222,7 +223,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "unsubscribe",
         arity: Arity::AtLeast(1),
         summary: "Stops listening to channels.",
@@ -233,7 +234,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "psubscribe",
         traits: &[Trait::Subscribes, Trait::TakesPatterns],
         summary: "Listens to all channels that fit a pattern.",
@@ -244,7 +245,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "punsubscribe",
         arity: Arity::AtLeast(1),
         summary: "Stops listening to patterns.",
@@ -255,7 +256,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "ssubscribe",
         traits: &[Trait::Subscribes],
         keys: SHARD_CHANNELS,
@@ -268,7 +269,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "sunsubscribe",
         // The slot may have just left. A redirection would be taken for the reply to the client's next request.
         flags: LISTENING.flags.and(Flags::ANY_NODE),
@@ -283,13 +284,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "publish",
         summary: "Sends a message to the listeners of a channel.",
         run: Run::OnOwner(publish_command),
         ..TELLING
     },
-    CommandSpec {
+    CommandRow {
         name: "spublish",
         keys: Keys::At(1, Access::NOT_KEY),
         since: "7.0.0",
@@ -299,7 +300,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(spublish),
         ..TELLING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub",
         flags: Flags::NONE,
         since: "2.8.0",
@@ -308,7 +309,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         ..LISTENING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|channels",
         traits: &[Trait::OnlyReports],
         summary: "Lists the channels with subscribers.",
@@ -317,7 +318,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(|cx, args| channels(cx, args, Kind::Channel)),
         ..ASKING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|help",
         flags: Flags::LOADING.and(Flags::STALE),
         arity: Arity::Exactly(2),
@@ -328,7 +329,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(help),
         ..ASKING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|numpat",
         arity: Arity::Exactly(2),
         traits: &[Trait::OnlyReports],
@@ -338,7 +339,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(patterns_count),
         ..ASKING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|numsub",
         traits: &[Trait::OnlyReports],
         summary: "Counts the subscribers of channels.",
@@ -347,7 +348,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(|cx, args| subscribers(cx, args, Kind::Channel)),
         ..ASKING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|shardchannels",
         traits: &[Trait::OnlyReports],
         since: "7.0.0",
@@ -357,7 +358,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(|cx, args| channels(cx, args, Kind::Shard)),
         ..ASKING
     },
-    CommandSpec {
+    CommandRow {
         name: "pubsub|shardnumsub",
         traits: &[Trait::OnlyReports],
         since: "7.0.0",

@@ -5,7 +5,8 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::loans;
 use crate::engine::memory_limit;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::engine::transactions::{out_of_memory, plan};
 use crate::keyspace::Lookup;
 use crate::resp::Args;
@@ -84,7 +85,7 @@ pub(super) fn forget_watches(cx: &mut Context<'_>) {
     }
 }
 
-const TRANSACTION: CommandSpec = CommandSpec {
+const TRANSACTION: CommandRow = CommandRow {
     name: "",
     arity: Arity::Exactly(1),
     flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::ALLOW_BUSY),
@@ -98,8 +99,8 @@ const TRANSACTION: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "multi",
         flags: TRANSACTION.flags.and(Flags::UNORDERED),
         traits: &[Trait::BeginsTransaction, Trait::NeverQueued],
@@ -107,7 +108,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(multi),
         ..TRANSACTION
     },
-    CommandSpec {
+    CommandRow {
         name: "exec",
         flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::SKIP_SLOWLOG),
         traits: &[Trait::RunsTransaction, Trait::NeverQueued],
@@ -116,7 +117,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(exec),
         ..TRANSACTION
     },
-    CommandSpec {
+    CommandRow {
         name: "discard",
         traits: &[Trait::NeverQueued],
         since: "2.0.0",
@@ -125,7 +126,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(discard),
         ..TRANSACTION
     },
-    CommandSpec {
+    CommandRow {
         name: "watch",
         arity: Arity::AtLeast(2),
         traits: &[Trait::NeverQueued, Trait::Watches],
@@ -137,7 +138,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(watch),
         ..TRANSACTION
     },
-    CommandSpec {
+    CommandRow {
         name: "unwatch",
         since: "2.2.0",
         summary: "Forgets the keys that are watched.",

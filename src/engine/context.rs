@@ -2,7 +2,7 @@
 //!
 //! The handler of a data command gets a [`DataContext`]: keys, settings, time, random numbers and the reply. It cannot
 //! reach clients, the cluster or replication. Other handlers get a [`Context`], with the whole core, or on core 0 a
-//! [`FirstContext`], which also has the node's state. The command's row says which one it is (`spec::Run`).
+//! [`FirstContext`], which also has the node's state. The command's row says which one it is (`row::Run`).
 
 use std::ops::DerefMut;
 

@@ -18,9 +18,10 @@ use super::migration::{Order, bundle};
 use super::origin::{Check, Origin};
 use super::own_expiries;
 use super::routing;
+use super::row::{Handler, Run, handler_of};
 use super::scripting::attempt;
 use super::slot_usage::SlotCost;
-use super::spec::{CommandResult, Flags, Group, Handler, Part, Run};
+use super::spec::{CommandResult, Flags, Group, Part};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::account::Account;
@@ -129,7 +130,7 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
 #[inline(always)]
 fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
     let spec = call.command.spec();
-    match spec.run {
+    match *handler_of(call.command) {
         Run::OnKeys(handler) if spec.flags.has_any(Flags::REPLICATES) => {
             cx.reply.allocate();
             let _scope = Account::Data.enter();
@@ -243,7 +244,7 @@ fn end_import(core: &mut Core, call: &Call<'_>) {
 
 /// Runs one core's share of a command that runs on every core. `merge` counts the call.
 pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
-    let (Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. }) = call.command.spec().run else {
+    let (Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. }) = *handler_of(call.command) else {
         unreachable!("only rows that say so have parts")
     };
     let mut scratch = ReplyBuffer::new();
@@ -275,7 +276,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
 pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<PartialResult>, output: &mut ReplyBuffer) {
     let slowest_ns = shares.iter().map(|share| share.duration_ns).max().unwrap_or(0);
     let parts: Result<Vec<Part>, CommandError> = shares.into_iter().map(|share| share.part).collect();
-    timed(core, call, slowest_ns, output, true, |cx| match call.command.spec().run {
+    timed(core, call, slowest_ns, output, true, |cx| match *handler_of(call.command) {
         Run::OnEveryCore { merge, .. } => merge(cx, &call.args, parts?),
         Run::OnFirstCoreAfterAll { merge, call_off, .. } => cx.on_first(|cx| {
             let parts = parts.inspect_err(|_| call_off(&mut cx.core, &call.args))?;
@@ -310,7 +311,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
     emptied_documents::make_way(core, call);
     let reply = Reply::new(scratch, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
-    let outcome = match call.command.spec().run {
+    let outcome = match *handler_of(call.command) {
         Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. } => part(&mut cx, &call.args).map(|_| ()),
         _ => handle(&mut cx, call),
     };

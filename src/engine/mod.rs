@@ -1,7 +1,7 @@
 //! What runs commands on one core: the gate, execution, the journal, transactions, blocking, tracking and scripts.
 //!
 //! The runtime passes each request of a client as `Args`. `gate::check` checks the request and chooses the core that
-//! runs it. On that core, `execute::run` calls the handler that the command's row names (`spec`). The handlers and their
+//! runs it. On that core, `execute::run` calls the handler that the command's row names (`row`). The handlers and their
 //! rows are in `commands`.
 
 pub mod accounts;
@@ -48,6 +48,7 @@ mod redact;
 pub mod relocation;
 pub mod replay;
 pub mod routing;
+pub mod row;
 pub mod scheduler;
 pub mod scripting;
 pub mod search;

@@ -6,7 +6,7 @@
 use super::error::CommandError;
 use super::gate::span::{self, Span};
 use super::keys;
-use super::spec::{CommandSpec, Flags, Keys, Run, Trait};
+use super::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
@@ -63,9 +63,9 @@ impl Routes {
             return Ok(Destination::Nowhere);
         }
         match spec.run {
-            Run::OnKeys(_) | Run::OnOwner(_) => self.owner(command, spec, args),
-            Run::OnFirstCore(_) => Ok(Destination::Core { command, core: CoreId::FIRST, slot: None }),
-            Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => Ok(Destination::EveryCore(command)),
+            RunKind::OnKeys | RunKind::OnOwner => self.owner(command, spec, args),
+            RunKind::OnFirstCore => Ok(Destination::Core { command, core: CoreId::FIRST, slot: None }),
+            RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll => Ok(Destination::EveryCore(command)),
             _ => Err(format!("the command '{}' cannot be run without a client", spec.name)),
         }
     }
@@ -75,7 +75,7 @@ impl Routes {
     pub fn destination_of_write(&self, args: &Args<'_>) -> Option<Destination> {
         let command = table().find(args.get(0)?)?;
         let spec = command.spec();
-        let is_write = spec.flags.has(Flags::WRITE) && matches!(spec.run, Run::OnKeys(_) | Run::OnOwner(_));
+        let is_write = spec.flags.has(Flags::WRITE) && matches!(spec.run, RunKind::OnKeys | RunKind::OnOwner);
         if is_write && spec.arity.accepts(args.len()) { self.owner(command, spec, args).ok() } else { None }
     }
 

@@ -1,6 +1,6 @@
-//! The rows of the command table. The gate, COMMAND, the ACL categories, the search for keys and the tests use them.
+//! The facts of a command's row. The gate, COMMAND, the ACL categories, the search for keys and the tests use them.
 //!
-//! Each row is in the file of its family, below the handlers. A subcommand has its own row, named `container|sub`,
+//! Each row (`row`) is in the file of its family, below the handlers. A subcommand has its own row, named `container|sub`,
 //! after the row of its container.
 
 pub mod footprint;
@@ -11,9 +11,7 @@ use std::ops::BitOr;
 
 use self::footprint::Footprint;
 pub use self::traits::Trait;
-use super::context::{Context, DataContext, FirstContext};
 use super::error::CommandError;
-use super::node::FirstCore;
 use crate::acl::KeyUse;
 use crate::base::sorting::CompactSort;
 use crate::keyspace::modules::ModuleKind;
@@ -21,25 +19,10 @@ use crate::resp::Args;
 
 /// `Ok` if the handler has written its reply. Otherwise the error is the reply.
 pub type CommandResult = Result<(), CommandError>;
-/// Runs to the end without waiting. Time and random numbers come from the context.
-pub type Handler = fn(&mut Context<'_>, &Args<'_>) -> CommandResult;
-/// A handler that needs nothing but keys, settings, time and random numbers.
-pub type DataHandler = fn(&mut DataContext<'_>, &Args<'_>) -> CommandResult;
-/// A handler that needs the node's state.
-pub type FirstHandler = fn(&mut FirstContext<'_>, &Args<'_>) -> CommandResult;
-/// Prepares a command on core 0 before the other cores do their shares. They get what it publishes before they begin.
-/// Not called if core 0 is the only core.
-pub type PrepareHandler = fn(&mut FirstCore<'_>, &Args<'_>);
-/// Does one core's share of a command that runs on every core.
-pub type PartHandler = fn(&mut Context<'_>, &Args<'_>) -> Result<Part, CommandError>;
-/// Writes the reply from all shares, which come in the order of the cores' numbers.
-pub type MergeHandler = fn(&mut Context<'_>, &Args<'_>, Vec<Part>) -> CommandResult;
-/// A [`MergeHandler`] that needs the node's state.
-pub type FirstMergeHandler = fn(&mut FirstContext<'_>, &Args<'_>, Vec<Part>) -> CommandResult;
 /// Finds the keys of a command if their positions depend on its arguments. Adds the argument indexes to the list.
 pub type KeyFinder = fn(&Args<'_>, &mut Vec<usize>) -> Result<(), CommandError>;
 
-/// One row of the command table.
+/// The facts of one row of the command table.
 #[derive(Clone, Copy)]
 pub struct CommandSpec {
     /// Lower case. `container|sub` for a subcommand.
@@ -55,52 +38,37 @@ pub struct CommandSpec {
     pub complexity: &'static str,
     /// The arguments, written as in the manual: `key [NX | XX] [EX seconds | KEEPTTL] [member ...]`.
     pub syntax: &'static str,
-    pub run: Run,
+    pub run: RunKind,
 }
 
-/// Where a command runs, and what its handler may use.
-#[derive(Clone, Copy)]
-pub enum Run {
-    /// The command needs a subcommand.
+/// Where a command runs, and what its handler may use. `row::Run` explains each case, and has the handlers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunKind {
     Container,
-    /// The command may have a subcommand. Alone, it runs on the connection's core (COMMAND).
-    ContainerOr(Handler),
-    /// On the connection's core. The command uses the client, or what every core has.
-    OnConnection(Handler),
-    /// A data command, on the core that owns the slot of its keys.
-    OnKeys(DataHandler),
-    /// A data command without keys, on the connection's core (OBJECT HELP).
-    Anywhere(DataHandler),
-    /// On the core that owns the slot of the keys. The command needs more than a data command (EVAL, WATCH, MIGRATE).
-    OnOwner(Handler),
-    /// On core 0, which owns what exists once per node: the configuration, the state of the cluster, the shutdown.
-    OnFirstCore(FirstHandler),
-    /// On every core that has clients or slots. The connection's core merges the shares.
-    OnEveryCore { part: PartHandler, merge: MergeHandler },
-    /// On core 0, after every core has done its share. For what exists once per node and depends on all cores. Where there are several,
-    /// `prepare` comes first, and `call_off` undoes that when a core has refused its share.
-    OnFirstCoreAfterAll {
-        prepare: PrepareHandler,
-        call_off: PrepareHandler,
-        part: PartHandler,
-        merge: FirstMergeHandler,
-    },
+    ContainerOr,
+    OnConnection,
+    OnKeys,
+    Anywhere,
+    OnOwner,
+    OnFirstCore,
+    OnEveryCore,
+    OnFirstCoreAfterAll,
 }
 
-impl Run {
+impl RunKind {
     /// Whether the command has subcommands.
     pub const fn is_container(self) -> bool {
-        matches!(self, Run::Container | Run::ContainerOr(_))
+        matches!(self, RunKind::Container | RunKind::ContainerOr)
     }
 
     /// Whether the command runs on the core that owns its keys.
     pub const fn is_for_owner(self) -> bool {
-        matches!(self, Run::OnKeys(_) | Run::OnOwner(_))
+        matches!(self, RunKind::OnKeys | RunKind::OnOwner)
     }
 
     /// Whether core 0 makes the reply, which may have to wait for other cores.
     pub const fn is_for_first_core(self) -> bool {
-        matches!(self, Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. })
+        matches!(self, RunKind::OnFirstCore | RunKind::OnFirstCoreAfterAll)
     }
 }
 
@@ -562,7 +530,7 @@ impl CommandSpec {
             by_flags.into_iter().filter_map(|(applies, name)| applies.then_some(name)).collect();
         if has(Flags::SORTS) {
             categories.extend(["@set", "@sortedset", "@list"]);
-        } else if !matches!(self.run, Run::Container) && !self.is_about_connection() {
+        } else if !matches!(self.run, RunKind::Container) && !self.is_about_connection() {
             categories.extend(self.group.category());
         }
         categories.compact_sort_by_key(|category| CATEGORIES.iter().position(|known| known == category));

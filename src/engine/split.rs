@@ -10,7 +10,7 @@ use super::accounts::rights::Request;
 use super::client::Client;
 use super::core::Core;
 pub use super::spec::footprint::Join;
-use super::spec::{CommandSpec, Flags, Keys, Run};
+use super::spec::{CommandSpec, Flags, Keys, RunKind};
 use super::transactions::Queued;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
@@ -45,7 +45,7 @@ pub fn can_split_transaction(core: &Core, client: &Client, queue: &[Queued]) -> 
     const MAY_WAIT: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
     let is_part = |queued: &Queued| {
         let spec = queued.command.spec();
-        let has_one_slot = matches!(spec.run, Run::OnKeys(_)) && queued.slot.is_some() && !queued.needs_all_keys;
+        let has_one_slot = matches!(spec.run, RunKind::OnKeys) && queued.slot.is_some() && !queued.needs_all_keys;
         has_one_slot && !spec.flags.has_any(MAY_WAIT) || spec.is_publish()
     };
     // The user may have changed since the commands were queued.

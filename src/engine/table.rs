@@ -6,7 +6,6 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use super::migration::bundle;
 use super::spec::{CommandSpec, Trait, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::{Args, Reply, ReplyBuffer, RespVersion};
@@ -14,18 +13,28 @@ use crate::search::catalog;
 
 /// A command: its row, and the row's place in the table. Stable for the life of the process.
 #[derive(Clone, Copy)]
-pub struct CommandId(&'static (usize, &'static CommandSpec));
+pub struct CommandId(&'static Entry);
+
+/// The facts of a row, and where the row stands.
+#[derive(Clone, Copy)]
+pub(super) struct Entry {
+    /// The number under which the command has its rights and its statistics.
+    pub index: usize,
+    /// Its number in a [`Column`]. Only that of a bundle differs from `index`.
+    pub position: usize,
+    pub spec: CommandSpec,
+}
 
 impl CommandId {
     /// The place of the row, from 0.
     #[inline]
     pub const fn index(self) -> usize {
-        self.0.0
+        self.0.index
     }
 
     #[inline]
     pub const fn spec(self) -> &'static CommandSpec {
-        self.0.1
+        &self.0.spec
     }
 }
 
@@ -43,13 +52,29 @@ impl fmt::Debug for CommandId {
     }
 }
 
-/// The rows of all commands, by family.
-pub type Families = &'static [&'static [CommandSpec]];
+/// A column of the table whose type a higher layer defines. It is set once.
+pub(super) struct Column<T: 'static>(OnceLock<&'static [T]>);
+
+impl<T> Column<T> {
+    pub const fn unset() -> Column<T> {
+        Column(OnceLock::new())
+    }
+
+    /// Takes one value for each [`Entry`]. Later calls change nothing.
+    pub fn set(&self, values: &'static [T]) {
+        self.0.get_or_init(|| values);
+    }
+
+    #[inline(always)]
+    pub fn get(&self, command: CommandId) -> &'static T {
+        &self.0.get().expect("the node builds the table when it starts")[command.0.position]
+    }
+}
 
 /// All rows and their names.
 pub struct CommandTable {
-    /// Each row with its index. They live as long as the process.
-    rows: &'static [(usize, &'static CommandSpec)],
+    /// They live as long as the process.
+    rows: &'static [Entry],
     names: Names,
     /// The names that the rows have, where some commands were given others.
     own_names: Option<Names>,
@@ -58,7 +83,7 @@ pub struct CommandTable {
     /// Each ACL category with its rows.
     categories: Vec<(&'static str, Vec<CommandId>)>,
     /// See [`CommandTable::bundle`].
-    bundle: Option<CommandId>,
+    bundle: CommandId,
 }
 
 /// A reply that follows from the table alone, in both versions of the protocol. It is made when the first client asks for it.
@@ -203,8 +228,9 @@ impl Names {
 }
 
 impl CommandTable {
-    fn new(families: Families) -> CommandTable {
-        let rows = &*Vec::from_iter(families.iter().copied().flatten().enumerate()).leak();
+    /// The last entry is that of bundles.
+    fn new(entries: &'static [Entry]) -> CommandTable {
+        let (bundle, rows) = entries.split_last().expect("there are commands");
         let names = Names::new(&names_of(rows));
         let mut categories: Vec<_> = categories().map(|name| (name, Vec::new())).collect();
         for id in rows.iter().map(CommandId) {
@@ -212,13 +238,11 @@ impl CommandTable {
             let lists = categories.iter_mut().filter(|(name, _)| own.contains(name));
             lists.for_each(|(_, list)| list.push(id));
         }
-        let syncslots = rows.iter().find(|(_, row)| row.has(Trait::MigrationProtocol));
-        let bundle = syncslots.map(|(index, _)| CommandId(Box::leak(Box::new((*index, &bundle::ROW)))));
-        CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories, bundle }
+        CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories, bundle: CommandId(bundle) }
     }
 
     /// The command as which a migration's bundle runs. No name finds it. It has the rights of CLUSTER SYNCSLOTS.
-    pub fn bundle(&self) -> Option<CommandId> {
+    pub fn bundle(&self) -> CommandId {
         self.bundle
     }
 
@@ -285,7 +309,7 @@ impl CommandTable {
         let name = container.spec().name;
         self.rows[container.index() + 1..]
             .iter()
-            .map_while(|(_, row)| row.name.strip_prefix(name)?.strip_prefix('|'))
+            .map_while(|row| row.spec.name.strip_prefix(name)?.strip_prefix('|'))
             .position(|own| own.as_bytes().eq_ignore_ascii_case(sub))
             .map(|offset| CommandId(&self.rows[container.index() + 1 + offset]))
     }
@@ -322,7 +346,7 @@ impl CommandTable {
 
     /// Every row, containers before their sub-commands.
     pub fn rows(&self) -> impl Iterator<Item = (CommandId, &'static CommandSpec)> + '_ {
-        self.rows.iter().map(|row| (CommandId(row), row.1))
+        self.rows.iter().map(|row| (CommandId(row), &row.spec))
     }
 
     /// The commands that clients can call, without sub-commands.
@@ -349,7 +373,7 @@ impl CommandTable {
 }
 
 /// The names that the rows have.
-fn names_of(rows: &'static [(usize, &'static CommandSpec)]) -> Vec<(Vec<u8>, CommandId)> {
+fn names_of(rows: &'static [Entry]) -> Vec<(Vec<u8>, CommandId)> {
     let top_level = rows.iter().map(CommandId).filter(|id| id.spec().sub_name().is_none());
     top_level.map(|id| (id.spec().name.as_bytes().to_vec(), id)).collect()
 }
@@ -359,11 +383,11 @@ static TABLE: OnceLock<CommandTable> = OnceLock::new();
 /// The one table. It never changes.
 ///
 /// # Panics
-/// [`build`] has not been called.
+/// `Rows::build_table` has not been called.
 #[inline]
 pub fn table() -> &'static CommandTable {
     #[cfg(test)]
-    TABLE.get_or_init(|| CommandTable::new(crate::commands::FAMILIES));
+    TABLE.get_or_init(|| CommandTable::new(crate::commands::ROWS.entries()));
     TABLE.get().expect("the node builds the table when it starts")
 }
 
@@ -374,8 +398,8 @@ pub fn table() -> &'static CommandTable {
 ///
 /// # Panics
 /// The table has been built before.
-pub fn build(families: Families, config: &Config) -> Result<(), ConfigError> {
-    let mut table = CommandTable::new(families);
+pub(super) fn build(entries: &'static [Entry], config: &Config) -> Result<(), ConfigError> {
+    let mut table = CommandTable::new(entries);
     let rows: Vec<_> = config.file_rows.iter().filter(|row| row.kind() == "rename-command").collect();
     if !rows.is_empty() {
         let pairs: Vec<(&[u8], &[u8])> = rows.iter().map(|row| (&row.words[1][..], &row.words[2][..])).collect();
@@ -386,8 +410,8 @@ pub fn build(families: Families, config: &Config) -> Result<(), ConfigError> {
 }
 
 /// Builds the table without `rename-command`, unless it exists. For simulations, of which a process runs many.
-pub fn build_once(families: Families) {
-    TABLE.get_or_init(|| CommandTable::new(families));
+pub(super) fn build_once(entries: &'static [Entry]) {
+    TABLE.get_or_init(|| CommandTable::new(entries));
 }
 
 #[cfg(test)]
@@ -411,7 +435,7 @@ mod tests {
 
     #[test]
     fn a_renamed_command_has_its_new_name_for_clients_and_both_in_files() {
-        let mut table = CommandTable::new(crate::commands::FAMILIES);
+        let mut table = CommandTable::new(crate::commands::ROWS.entries());
         let long = b"b840fc02d524045429941cc15f59e41cb7be6c52";
         table
             .rename(&[(b"FlushAll", b""), (b"config", long), (b"set", b"Put"), (b"put", b"set2"), (b"get", b"GET")])
@@ -425,12 +449,15 @@ mod tests {
         assert_eq!(name(table.find_full(&[&long.to_ascii_uppercase()[..], b"|get"].concat())), Some("config|get"));
         assert_eq!(name(table.find_recorded(b"flushall", None)), Some("flushall"));
         assert_eq!(name(table.find_recorded(b"Set2", Some(b"x"))), Some("set"));
-        assert_eq!(table.top_level().count() + 1, CommandTable::new(crate::commands::FAMILIES).top_level().count());
+        assert_eq!(
+            table.top_level().count() + 1,
+            CommandTable::new(crate::commands::ROWS.entries()).top_level().count()
+        );
     }
 
     #[test]
     fn nodes_say_syncslots_whatever_clients_call_cluster() {
-        let mut table = CommandTable::new(crate::commands::FAMILIES);
+        let mut table = CommandTable::new(crate::commands::ROWS.entries());
         table.rename(&[(b"cluster", b"")]).unwrap();
         let found = |sub: &[u8]| table.find_for_nodes(b"CLUSTER", Some(sub)).is_some();
         assert_eq!((found(b"SyncSlots"), found(b"reset")), (true, false));
@@ -440,7 +467,7 @@ mod tests {
     #[test]
     fn a_wrong_new_name_is_refused() {
         let rename = |old: &[u8], new: &[u8]| {
-            CommandTable::new(crate::commands::FAMILIES).rename(&[(b"ping", b"pong"), (old, new)])
+            CommandTable::new(crate::commands::ROWS.entries()).rename(&[(b"ping", b"pong"), (old, new)])
         };
         assert_eq!(rename(b"ping", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"config|get", b"x"), Err((1, "No such command in rename-command")));

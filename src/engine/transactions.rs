@@ -23,7 +23,7 @@ use super::monitor;
 use super::routing::{self, Standing};
 use super::scripting::{attempt, reach};
 use super::spec::footprint::Links;
-use super::spec::{CommandSpec, Flags, Group, Keys, Run, Trait};
+use super::spec::{CommandSpec, Flags, Group, Keys, RunKind, Trait};
 use super::table::CommandId;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::number::parse_i64;
@@ -162,7 +162,7 @@ fn may_have_several_owners(core: &Core, queue: &[Queued]) -> bool {
 pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
     let needs_first_core = |queued: &Queued| {
         let spec = queued.command.spec();
-        spec.run.is_for_first_core() || matches!(spec.run, Run::OnEveryCore { .. }) && spec.is_about_keyspace()
+        spec.run.is_for_first_core() || matches!(spec.run, RunKind::OnEveryCore) && spec.is_about_keyspace()
     };
     // FUNCTION LOAD and the writes to keys must be recorded by the same core.
     let writes_on_first = |queued: &Queued| {
@@ -220,10 +220,8 @@ pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> Core
 /// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, core 0 can have them.
 fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
     match spec.run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            core.view.cluster.enabled || !spec.is_about_keyspace()
-        }
-        Run::OnFirstCore(_) => core.view.cluster.enabled,
+        RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll => core.view.cluster.enabled || !spec.is_about_keyspace(),
+        RunKind::OnFirstCore => core.view.cluster.enabled,
         _ => false,
     }
 }
@@ -367,7 +365,7 @@ impl Exec {
 
 /// Whether a command reads or changes its client.
 pub fn is_about_connection(spec: &CommandSpec) -> bool {
-    matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
+    matches!(spec.run, RunKind::OnConnection | RunKind::ContainerOr)
         || spec.group == Group::Connection
         || spec.is_subscription()
         || spec.has(Trait::Monitors)
@@ -506,7 +504,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
         monitor::feed_script(core, &call, None);
     }
     match call.command.spec().run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, output),
+        RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll => execute::run_alone(core, &call, output),
         _ => {
             core.scripting.may_park = true;
             execute::run(core, &call, output);

@@ -1,10 +1,9 @@
 //! The entry points of slotcore, for simulated processes. They do what `src/main.rs` does, apart from what exists once
 //! per real process: its title, its log and the table of commands.
 
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::config::{Arguments, Config, Loaded, Sources, load};
 use slotcore::engine::accounts::check_rule;
-use slotcore::engine::table;
 use slotcore::runtime::process::allocator::CountingAllocator;
 use slotcore::runtime::process::log;
 use slotcore::{admin, base, runtime};
@@ -15,7 +14,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 /// Sets up what all nodes of a run share. Their logs go to standard output, which the kernel keeps apart.
 pub fn prepare() {
     base::simulated::declare_simulated_system();
-    table::build_once(FAMILIES);
+    ROWS.build_table_once();
     log::open(&Config::default()).unwrap();
 }
 
@@ -27,7 +26,7 @@ pub fn node(arguments: &[String]) -> u8 {
 
 /// Runs `slotcore cluster` with these arguments, and returns its exit code.
 pub fn cluster_tool(arguments: &[String]) -> u8 {
-    let commands: Vec<&str> = FAMILIES.iter().copied().flatten().map(|spec| spec.name).collect();
+    let commands: Vec<&str> = ROWS.specs().map(|spec| spec.name).collect();
     admin::run(&words(arguments), &commands)
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use slotcore::acl::{Dialect, Notation, User, is_valid_name, read_line, write_line};
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::config::Config;
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::accounts::rights::{Request, Rights};
@@ -15,7 +15,7 @@ use slotcore::resp::ArgsBuf;
 use slotcore::tls::{Credentials, Peer, Session};
 
 fn dialect() -> Dialect {
-    table::build_once(FAMILIES);
+    ROWS.build_table_once();
     Config::default().dialect(check_rule)
 }
 

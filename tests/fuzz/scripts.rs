@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use mlua::{Function, Lua, LuaString};
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::engine::keys::key_indexes;
 use slotcore::engine::scripting::reach::Reach;
 use slotcore::engine::table;
@@ -139,7 +139,7 @@ const ARGV: [&[u8]; 3] = [b"other", b"get", b"1"];
 /// The argument of `EVAL` or of `FUNCTION LOAD`. When it runs, it uses no more keys than `Reach` has proven.
 pub fn lua_source(data: &[u8]) {
     thread_local!(static ENGINE: RefCell<Engine> = RefCell::new(new_engine()));
-    table::build_once(FAMILIES);
+    ROWS.build_table_once();
     // One call of `string.rep` may take a gigabyte, which libFuzzer would report as a fault.
     if tokens(data).any(|token| matches!(token, Token::Word(b"rep") | Token::Text(b"rep"))) {
         return;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 
 use crate::source::sources;
 
@@ -37,7 +37,7 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("engine/key_moves/dump.rs", "RESTORE RESTORE-ASKING", "requests that it sends"),
     ("engine/key_moves/job.rs", "del DEL", "an event, and a record that it writes"),
     ("engine/keys.rs", "eval", "a guess for the prefetch, before the row is known"),
-    ("engine/migration/bundle.rs", "CLUSTER cluster|syncslots", "a request that it sends, and its row"),
+    ("engine/migration/bundle.rs", "CLUSTER", "a request that it sends"),
     ("engine/primary_stream.rs", "MULTI EXEC REPLCONF SELECT", "the framing of records"),
     ("engine/pubsub/mod.rs", "sunsubscribe", "a push that it writes"),
     ("engine/redact.rs", "auth keys", "options"),
@@ -94,7 +94,7 @@ fn compares_name(line: &str) -> bool {
 
 #[test]
 fn no_command_is_matched_by_name() {
-    let names = Vec::from_iter(FAMILIES.iter().copied().flatten().map(|spec| spec.name));
+    let names = Vec::from_iter(ROWS.specs().map(|spec| spec.name));
     let is_name = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word));
     let mut found = Vec::new();
     for source in sources().iter().filter(|source| PLACES.iter().any(|place| source.path.starts_with(place))) {

@@ -80,8 +80,17 @@ const MAY_NAME: &[(&str, &[&str])] = &[
 ];
 
 /// What the handlers of data commands may name of the engine.
-const ENGINE_FOR_DATA: &[&str] =
-    &["arguments", "blocking::Nothing", "blocking::Timeout", "blocking::Wait", "context::DataContext", "error", "spec"];
+const ENGINE_FOR_DATA: &[&str] = &[
+    "arguments",
+    "blocking::Nothing",
+    "blocking::Timeout",
+    "blocking::Wait",
+    "context::DataContext",
+    "error",
+    "row::CommandRow",
+    "row::Run",
+    "spec",
+];
 
 #[test]
 fn imports_point_one_way() {

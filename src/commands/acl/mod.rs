@@ -10,7 +10,8 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::integer;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait, category};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait, category};
 use crate::engine::table::table;
 use crate::resp::{Args, ArgsBuf};
 
@@ -20,7 +21,7 @@ const PASSWORD_BITS_MAX: i64 = 4096;
 const ANYBODY: Flags = Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE);
 const ADMIN: Flags = ANYBODY.and(Flags::ADMIN);
 
-const ACL: CommandSpec = CommandSpec {
+const ACL: CommandRow = CommandRow {
     name: "acl",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -33,13 +34,13 @@ const ACL: CommandSpec = CommandSpec {
     syntax: "",
     run: Run::Container,
 };
-const SUB: CommandSpec = CommandSpec { arity: Arity::Exactly(2), flags: ADMIN, complexity: "O(1)", ..ACL };
-const OF_ALL_USERS: CommandSpec = CommandSpec { complexity: "O(N) where N is the number of users", ..SUB };
+const SUB: CommandRow = CommandRow { arity: Arity::Exactly(2), flags: ADMIN, complexity: "O(1)", ..ACL };
+const OF_ALL_USERS: CommandRow = CommandRow { complexity: "O(N) where N is the number of users", ..SUB };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     ACL,
-    CommandSpec {
+    CommandRow {
         name: "acl|cat",
         arity: Arity::AtLeast(2),
         flags: ANYBODY,
@@ -49,7 +50,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(categories),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|deluser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -60,7 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(users::delete),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|dryrun",
         arity: Arity::AtLeast(4),
         since: "7.0.0",
@@ -69,7 +70,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(dry_run),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|genpass",
         arity: Arity::AtLeast(2),
         flags: ANYBODY,
@@ -78,7 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(generate_password),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|getuser",
         arity: Arity::Exactly(3),
         traits: &[Trait::SecretArguments],
@@ -88,20 +89,20 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(users::get),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|list",
         summary: "Returns all users as lines of an ACL file.",
         run: Run::OnConnection(users::list),
         ..OF_ALL_USERS
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|load",
         flags: ADMIN,
         summary: "Replaces all users with those of the ACL file.",
         run: Run::OnFirstCore(users::load),
         ..OF_ALL_USERS
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|log",
         arity: Arity::AtLeast(2),
         flags: ADMIN,
@@ -111,13 +112,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(log::show),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|save",
         summary: "Writes all users to the ACL file.",
         run: Run::OnFirstCore(users::save),
         ..OF_ALL_USERS
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|setuser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -128,13 +129,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(users::set),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|users",
         summary: "Lists the names of all users.",
         run: Run::OnConnection(users::names),
         ..OF_ALL_USERS
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|whoami",
         flags: ANYBODY,
         traits: &[Trait::OnlyReports],
@@ -142,7 +143,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(who_am_i),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "acl|help",
         flags: Flags::LOADING.and(Flags::STALE),
         summary: "Explains the subcommands of ACL.",

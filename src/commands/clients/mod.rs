@@ -18,14 +18,15 @@ use settings::{capabilities, get_name, id, import_source, info, no_evict, no_tou
 
 use crate::commands::answer_ok;
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE);
 /// Client libraries send these commands when they connect. A client must get that far to kill a slow script.
 const SETUP: Flags = ANY_TIME.and(Flags::ALLOW_BUSY);
 const ADMIN: Flags = ANY_TIME.and(Flags::ADMIN);
-const CLIENT: CommandSpec = CommandSpec {
+const CLIENT: CommandRow = CommandRow {
     name: "client",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -40,11 +41,11 @@ const CLIENT: CommandSpec = CommandSpec {
 };
 
 /// A sub-command without arguments that only reads its own client.
-const SUB: CommandSpec = CommandSpec { arity: Arity::Exactly(2), flags: ANY_TIME, complexity: "O(1)", ..CLIENT };
+const SUB: CommandRow = CommandRow { arity: Arity::Exactly(2), flags: ANY_TIME, complexity: "O(1)", ..CLIENT };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     CLIENT,
-    CommandSpec {
+    CommandRow {
         name: "client|id",
         flags: SETUP,
         traits: &[Trait::OnlyReports],
@@ -53,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(id),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|info",
         traits: &[Trait::OnlyReports],
         since: "6.2.0",
@@ -61,7 +62,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(info),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|list",
         arity: Arity::AtLeast(2),
         flags: ADMIN,
@@ -78,7 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: list_part, merge: list_merge },
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|kill",
         arity: Arity::AtLeast(3),
         flags: ADMIN.and(Flags::AT_BARRIER),
@@ -94,7 +95,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: kill_part, merge: kill_merge },
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|setname",
         arity: Arity::Exactly(3),
         flags: SETUP,
@@ -105,7 +106,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(set_name),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|getname",
         flags: SETUP,
         since: "2.6.9",
@@ -113,7 +114,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(get_name),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|setinfo",
         arity: Arity::Exactly(4),
         flags: SETUP,
@@ -124,7 +125,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(set_info),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|reply",
         flags: SETUP.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
@@ -135,7 +136,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(reply),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|pause",
         arity: Arity::AtLeast(3),
         flags: ADMIN.and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
@@ -145,7 +146,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: pause_part, merge: answer_ok },
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|unpause",
         flags: ADMIN.and(Flags::ANNOUNCED),
         since: "6.2.0",
@@ -154,7 +155,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: unpause_part, merge: answer_ok },
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|no-evict",
         arity: Arity::Exactly(3),
         flags: SETUP.and(Flags::ADMIN),
@@ -165,7 +166,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(no_evict),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|no-touch",
         arity: Arity::Exactly(3),
         flags: SETUP,
@@ -176,7 +177,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(no_touch),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|capa",
         arity: Arity::AtLeast(3),
         flags: ANY_TIME.and(Flags::ALLOW_BUSY),
@@ -186,7 +187,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(capabilities),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|import-source",
         arity: Arity::Exactly(3),
         since: "8.1.0",
@@ -195,7 +196,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(import_source),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|help",
         flags: Flags::LOADING.and(Flags::STALE),
         since: "5.0.0",

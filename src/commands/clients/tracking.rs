@@ -7,7 +7,8 @@ use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Part, Trait};
 use crate::engine::tracking::{Tracking, prefixes_changed, redirection};
 use crate::resp::Args;
 
@@ -238,10 +239,10 @@ fn trackinginfo(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const SUB: CommandSpec = CommandSpec { since: "6.0.0", ..super::SUB };
+const SUB: CommandRow = CommandRow { since: "6.0.0", ..super::SUB };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "client|caching",
         flags: SUB.flags.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
@@ -251,14 +252,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(caching),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|getredir",
         flags: SUB.flags.and(Flags::ALLOW_BUSY),
         summary: "Answers which client is told of changes in this one's place.",
         run: Run::OnConnection(getredir),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|tracking",
         arity: Arity::AtLeast(3),
         traits: &[Trait::SetsUpConnection],
@@ -269,7 +270,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: SUB.flags.and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
         ..SUB
     },
-    CommandSpec {
+    CommandRow {
         name: "client|trackinginfo",
         since: "6.2.0",
         summary: "Answers what CLIENT TRACKING has set.",

@@ -4,7 +4,8 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::blocking::unblock;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
 use crate::resp::Args;
 
 /// CLIENT UNBLOCK client-id [TIMEOUT | ERROR], on every core: a client waits on one of them.
@@ -26,7 +27,7 @@ fn unblock_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> Comman
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "client|unblock",
     arity: Arity::AtLeast(3),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),

@@ -2,11 +2,12 @@
 
 use super::{ANY_TIME, ROW, needs_cluster};
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Trait};
 use crate::resp::Args;
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "asking",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(Flags::CONNECTION).and(Flags::UNORDERED),
@@ -15,7 +16,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(asking),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "readonly",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(ANY_TIME).and(Flags::CONNECTION),
@@ -24,7 +25,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(readonly),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "readwrite",
         arity: Arity::Exactly(1),
         flags: Flags::FAST.and(ANY_TIME).and(Flags::CONNECTION),

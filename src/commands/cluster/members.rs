@@ -17,12 +17,13 @@ use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Part, Trait};
 use crate::replication::upstream::Halt;
 use crate::resp::Args;
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "cluster|count-failure-reports",
         arity: Arity::Exactly(3),
         flags: Flags::ADMIN.and(ANY_TIME),
@@ -32,7 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(count_failure_reports),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|failover",
         arity: Arity::AtLeast(2),
         flags: ADMIN,
@@ -42,7 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(fail_over),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|forget",
         arity: Arity::Exactly(3),
         flags: ADMIN,
@@ -51,7 +52,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(forget),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|meet",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -60,7 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(meet),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|replicas",
         arity: Arity::Exactly(3),
         flags: Flags::ADMIN.and(ANY_TIME),
@@ -72,7 +73,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(replicas),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|replicate",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -88,7 +89,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|slaves",
         arity: Arity::Exactly(3),
         flags: Flags::ADMIN.and(ANY_TIME),

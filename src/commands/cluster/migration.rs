@@ -30,13 +30,14 @@ use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
 use crate::engine::node::FirstCore;
 use crate::engine::origin::{Check, Origin};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Trait};
 use crate::engine::table::table;
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "cluster|cancelslotmigrations",
         flags: ADMIN,
         traits: &[Trait::UsesAllDatabases],
@@ -46,7 +47,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(cancel),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|getslotmigrations",
         flags: ADMIN,
         traits: &[Trait::OnlyReports],
@@ -56,7 +57,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(list),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|migrateslots",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -69,7 +70,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(migrate),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|syncslots",
         arity: Arity::AtLeast(3),
         // A word that is refused while a script takes long would be missed for ever.
@@ -468,7 +469,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Err(refusal) => return refusal,
     };
     let is_bundle = command.spec().has(Trait::MigrationProtocol) && is_word(&args[2], bundle::WORD);
-    let command = table().bundle().filter(|_| is_bundle).unwrap_or(command);
+    let command = if is_bundle { table().bundle() } else { command };
     let spec = command.spec();
     let run = |place, slot| Verdict::Run { command, place, slot, is_slot_open: false };
     let refusal = |error| Verdict::Refused { error, command: Some(command) };

@@ -3,6 +3,7 @@
 //! What there is to know of the cluster is core 0's: most handlers run there, change the `Membership` and publish the
 //! new view before their reply leaves. Keys of a slot are counted on the core that owns it.
 
+pub(super) mod bundle;
 pub mod clients;
 mod flush_slot;
 pub mod members;
@@ -24,12 +25,13 @@ use crate::cluster::state::{EpochRefusal, Reset};
 use crate::commands::data::arguments::unknown_form;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::search;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 
 /// What the rows of this family have in common.
-const ROW: CommandSpec = CommandSpec {
+const ROW: CommandRow = CommandRow {
     name: "",
     arity: Arity::Exactly(2),
     flags: Flags::STALE,
@@ -45,9 +47,9 @@ const ROW: CommandSpec = CommandSpec {
 const ADMIN: Flags = Flags::NO_ASYNC_LOADING.and(Flags::ADMIN).and(Flags::STALE);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE);
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     // It comes first, because the sub-commands of CLUSTER go on in the next families.
-    CommandSpec {
+    CommandRow {
         name: "clusterscan",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY.and(Flags::KEYSPACE).and(Flags::TOUCHES_ARBITRARY_KEYS),
@@ -59,7 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(scan::cluster_scan),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster",
         arity: Arity::AtLeast(2),
         flags: Flags::NONE,
@@ -67,7 +69,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "Depends on subcommand.",
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|addslots",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -77,7 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(slots::add_slots),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|addslotsrange",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -88,14 +90,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(slots::add_slots_range),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|bumpepoch",
         flags: ADMIN,
         summary: "Gives this node a new configuration epoch unless it has the largest.",
         run: Run::OnFirstCore(bump_epoch),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|countkeysinslot",
         arity: Arity::Exactly(3),
         traits: &[Trait::OnlyReports],
@@ -105,7 +107,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(slots::count_keys_in_slot),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|delslots",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -115,7 +117,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(slots::del_slots),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|delslotsrange",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -126,7 +128,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(slots::del_slots_range),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|flushslot",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::ADMIN).and(Flags::NO_ASYNC_LOADING).and(Flags::KEYSPACE),
@@ -139,7 +141,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(flush_slot::flush_slot),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|flushslots",
         flags: ADMIN,
         summary: "Gives up all hash slots of this node, which must be empty.",
@@ -151,7 +153,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|getkeysinslot",
         arity: Arity::Exactly(4),
         keys: Keys::SlotNumber(2),
@@ -161,7 +163,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(slots::get_keys_in_slot),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|help",
         flags: ANY_TIME,
         since: "5.0.0",
@@ -169,7 +171,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(help),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|info",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],
@@ -177,7 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(topology::info),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|keyslot",
         arity: Arity::Exactly(3),
         flags: ANY_TIME,
@@ -188,7 +190,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(key_slot_of),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|links",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],
@@ -198,7 +200,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(topology::links),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|myid",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],
@@ -206,7 +208,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(my_id),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|myshardid",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],
@@ -215,7 +217,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(my_shard_id),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|nodes",
         arity: Arity::AtLeast(2),
         flags: ANY_TIME,
@@ -226,7 +228,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(topology::nodes),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|reset",
         arity: Arity::AtLeast(2),
         flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NOSCRIPT),
@@ -241,14 +243,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|saveconfig",
         flags: ADMIN,
         summary: "Writes nodes.conf.",
         run: Run::OnFirstCore(save_config),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|set-config-epoch",
         arity: Arity::Exactly(3),
         flags: ADMIN,
@@ -257,7 +259,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(set_config_epoch),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|setslot",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -272,7 +274,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|shards",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],
@@ -282,7 +284,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(topology::shards),
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|slot-stats",
         arity: Arity::AtLeast(4),
         flags: ANY_TIME,
@@ -294,7 +296,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: slot_stats::slot_stats_part, merge: slot_stats::slot_stats },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "cluster|slots",
         flags: ANY_TIME,
         traits: &[Trait::OnlyReports],

@@ -5,7 +5,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, Lookup};
 use crate::resp::Args;
 
@@ -180,7 +181,7 @@ fn reply_expiry(cx: &mut DataContext<'_>, args: &Args<'_>, answer: impl FnOnce(U
     Ok(())
 }
 
-const EXPIRE: CommandSpec = CommandSpec {
+const EXPIRE: CommandRow = CommandRow {
     name: "expire",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::FAST),
@@ -194,7 +195,7 @@ const EXPIRE: CommandSpec = CommandSpec {
     run: Run::OnKeys(expire),
 };
 
-const TTL: CommandSpec = CommandSpec {
+const TTL: CommandRow = CommandRow {
     name: "ttl",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -208,9 +209,9 @@ const TTL: CommandSpec = CommandSpec {
     run: Run::OnKeys(ttl),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     EXPIRE,
-    CommandSpec {
+    CommandRow {
         name: "pexpire",
         since: "2.6.0",
         summary: "Sets how many milliseconds a key has to live.",
@@ -218,7 +219,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(pexpire),
         ..EXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "expireat",
         since: "1.2.0",
         summary: "Sets the Unix time in seconds at which a key expires.",
@@ -226,7 +227,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(expireat),
         ..EXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "pexpireat",
         since: "2.6.0",
         summary: "Sets the Unix time in milliseconds at which a key expires.",
@@ -235,28 +236,28 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..EXPIRE
     },
     TTL,
-    CommandSpec {
+    CommandRow {
         name: "pttl",
         since: "2.6.0",
         summary: "Returns how many milliseconds a key has to live.",
         run: Run::OnKeys(pttl),
         ..TTL
     },
-    CommandSpec {
+    CommandRow {
         name: "expiretime",
         since: "7.0.0",
         summary: "Returns the Unix time in seconds at which a key expires.",
         run: Run::OnKeys(expiretime),
         ..TTL
     },
-    CommandSpec {
+    CommandRow {
         name: "pexpiretime",
         since: "7.0.0",
         summary: "Returns the Unix time in milliseconds at which a key expires.",
         run: Run::OnKeys(pexpiretime),
         ..TTL
     },
-    CommandSpec {
+    CommandRow {
         name: "persist",
         arity: Arity::Exactly(2),
         since: "2.2.0",

@@ -7,7 +7,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, Entry, Lookup, Value};
 use crate::resp::Args;
 
@@ -199,7 +200,7 @@ fn pfselftest(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const PFADD: CommandSpec = CommandSpec {
+const PFADD: CommandRow = CommandRow {
     name: "pfadd",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -213,9 +214,9 @@ const PFADD: CommandSpec = CommandSpec {
     run: Run::OnKeys(pfadd),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     PFADD,
-    CommandSpec {
+    CommandRow {
         name: "pfcount",
         flags: Flags::READONLY.and(Flags::MAY_REPLICATE),
         keys: Keys::Range { first: 1, last: -1, step: 1, access: Access::READ_AND_CHANGE },
@@ -225,7 +226,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(pfcount),
         ..PFADD
     },
-    CommandSpec {
+    CommandRow {
         name: "pfmerge",
         flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::Into(1, Access::MERGE),
@@ -235,7 +236,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(pfmerge),
         ..PFADD
     },
-    CommandSpec {
+    CommandRow {
         name: "pfdebug",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::ADMIN),
@@ -246,7 +247,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(pfdebug),
         ..PFADD
     },
-    CommandSpec {
+    CommandRow {
         name: "pfselftest",
         arity: Arity::Exactly(1),
         flags: Flags::ADMIN,

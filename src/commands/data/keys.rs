@@ -7,7 +7,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Disposal, Lookup, ValueKind};
 use crate::resp::Args;
@@ -183,7 +184,7 @@ pub fn database(cx: &DataContext<'_>, number: i32) -> Result<usize, CommandError
     usize::try_from(number).ok().filter(|db| *db < cx.keyspace.databases()).ok_or(CommandError::InvalidDbIndex)
 }
 
-const DEL: CommandSpec = CommandSpec {
+const DEL: CommandRow = CommandRow {
     name: "del",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE,
@@ -197,7 +198,7 @@ const DEL: CommandSpec = CommandSpec {
     run: Run::OnKeys(del),
 };
 
-const EXISTS: CommandSpec = CommandSpec {
+const EXISTS: CommandRow = CommandRow {
     name: "exists",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -211,7 +212,7 @@ const EXISTS: CommandSpec = CommandSpec {
     run: Run::OnKeys(exists),
 };
 
-const RENAME: CommandSpec = CommandSpec {
+const RENAME: CommandRow = CommandRow {
     name: "rename",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE,
@@ -225,9 +226,9 @@ const RENAME: CommandSpec = CommandSpec {
     run: Run::OnKeys(rename),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     DEL,
-    CommandSpec {
+    CommandRow {
         name: "unlink",
         flags: Flags::WRITE.and(Flags::FAST),
         since: "4.0.0",
@@ -237,7 +238,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..DEL
     },
     EXISTS,
-    CommandSpec {
+    CommandRow {
         name: "type",
         arity: Arity::Exactly(2),
         keys: Keys::At(1, Access::LOOK),
@@ -247,7 +248,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(type_of),
         ..EXISTS
     },
-    CommandSpec {
+    CommandRow {
         name: "touch",
         since: "3.2.1",
         summary: "Dates the last access of keys and counts those that are there.",
@@ -255,7 +256,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..EXISTS
     },
     RENAME,
-    CommandSpec {
+    CommandRow {
         name: "renamenx",
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::Pair(1, Access::TAKE.with(&footprints::RENAMENX), Access::REPLACE),
@@ -263,7 +264,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(renamenx),
         ..RENAME
     },
-    CommandSpec {
+    CommandRow {
         name: "copy",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -276,7 +277,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "source destination [DB destination-db] [REPLACE]",
         run: Run::OnKeys(copy),
     },
-    CommandSpec {
+    CommandRow {
         name: "move",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::FAST),

@@ -2,7 +2,8 @@
 
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{AccessPolicy, KeyFacts, Lookup};
 use crate::resp::Args;
 
@@ -83,7 +84,7 @@ fn look<T>(cx: &mut DataContext<'_>, args: &Args<'_>, pick: impl FnOnce(KeyFacts
     facts
 }
 
-const OBJECT_ENCODING: CommandSpec = CommandSpec {
+const OBJECT_ENCODING: CommandRow = CommandRow {
     name: "object|encoding",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY,
@@ -97,8 +98,8 @@ const OBJECT_ENCODING: CommandSpec = CommandSpec {
     run: Run::OnKeys(encoding),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "object",
         arity: Arity::AtLeast(2),
         flags: Flags::NONE,
@@ -112,14 +113,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::Container,
     },
     OBJECT_ENCODING,
-    CommandSpec {
+    CommandRow {
         name: "object|freq",
         since: "4.0.0",
         summary: "Returns how often a key is used, on a logarithmic scale.",
         run: Run::OnKeys(freq),
         ..OBJECT_ENCODING
     },
-    CommandSpec {
+    CommandRow {
         name: "object|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),
@@ -132,13 +133,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         run: Run::Anywhere(help),
     },
-    CommandSpec {
+    CommandRow {
         name: "object|idletime",
         summary: "Returns how many seconds ago a key was last used.",
         run: Run::OnKeys(idletime),
         ..OBJECT_ENCODING
     },
-    CommandSpec {
+    CommandRow {
         name: "object|refcount",
         summary: "Returns how many references the value at a key has.",
         run: Run::OnKeys(refcount),

@@ -3,7 +3,8 @@
 use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::suggestions::{FUZZY_BYTES_MAX, Suggestions, TEXT_BYTES_MAX};
 use crate::resp::Args;
 
@@ -132,7 +133,7 @@ fn read_count(word: Option<&[u8]>) -> Result<usize, CommandError> {
     }
 }
 
-const READS: CommandSpec = CommandSpec {
+const READS: CommandRow = CommandRow {
     name: "ft.suglen",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::MODULE),
@@ -146,7 +147,7 @@ const READS: CommandSpec = CommandSpec {
     run: Run::OnKeys(count),
 };
 
-const WRITES: CommandSpec = CommandSpec {
+const WRITES: CommandRow = CommandRow {
     flags: Flags::WRITE.and(Flags::MODULE),
     keys: Keys::At(1, Access::CHANGE_AND_RETURN),
     complexity: "O(log N)",
@@ -154,9 +155,9 @@ const WRITES: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     READS,
-    CommandSpec {
+    CommandRow {
         name: "ft.sugget",
         arity: Arity::AtLeast(3),
         summary: "Returns the best suggestions that begin with a prefix.",
@@ -165,7 +166,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(get),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.sugadd",
         arity: Arity::AtLeast(4),
         flags: WRITES.flags.and(Flags::DENYOOM),
@@ -174,7 +175,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(add),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.sugdel",
         arity: Arity::Exactly(3),
         summary: "Removes a suggestion.",

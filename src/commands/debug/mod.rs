@@ -24,15 +24,14 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{
-    Arity, CommandResult, CommandSpec, Flags, Group, Keys, MergeHandler, Part, PartHandler, Run, Trait,
-};
+use crate::engine::row::{CommandRow, MergeHandler, PartHandler, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::{Args, write_request};
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "debug",
     arity: Arity::AtLeast(2),
     flags: Flags::ADMIN

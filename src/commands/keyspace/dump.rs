@@ -11,7 +11,8 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
 use crate::engine::key_moves;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Digits, Disposal, LoadedValue, Lookup, StoredAccess, stored_bytes};
@@ -191,8 +192,8 @@ fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMi
     field_expiry_commands(&args[1], expiries, &mut |words| cx.data().journal_as(words));
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "dump",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY,
@@ -205,7 +206,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key",
         run: Run::OnKeys(dump),
     },
-    CommandSpec {
+    CommandRow {
         name: "restore",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SLICED).and(Flags::BUNDLED),
@@ -218,7 +219,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
         run: Run::OnOwner(restore),
     },
-    CommandSpec {
+    CommandRow {
         name: "restore-asking",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE

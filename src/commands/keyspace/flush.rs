@@ -9,8 +9,9 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::search;
-use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::spec::{Arity, Flags, Group, Keys, Part, Trait};
 use crate::engine::tracking;
 use crate::engine::write_log::journal::JournalReader;
 use crate::keyspace::Disposal;
@@ -136,7 +137,7 @@ fn record_keys_for_file(core: &mut Core, db: u16) {
 /// remove what other clients have written there after they saw the flush on another core.
 const FLAGS: Flags = Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE);
 
-const FLUSHDB: CommandSpec = CommandSpec {
+const FLUSHDB: CommandRow = CommandRow {
     name: "flushdb",
     arity: Arity::AtLeast(1),
     flags: FLAGS,
@@ -150,9 +151,9 @@ const FLUSHDB: CommandSpec = CommandSpec {
     run: Run::OnEveryCore { part: flushdb_part, merge: answer_ok },
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     FLUSHDB,
-    CommandSpec {
+    CommandRow {
         name: "flushall",
         traits: &[Trait::Flushes, Trait::UsesAllDatabases],
         summary: "Removes all keys of all databases.",

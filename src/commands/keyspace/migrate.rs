@@ -4,7 +4,8 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::key_moves::{Login, Order};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::Lookup;
 use crate::resp::Args;
 
@@ -119,7 +120,7 @@ fn find_keys(args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "migrate",
     arity: Arity::AtLeast(6),
     flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::LATE),

@@ -8,7 +8,8 @@ use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::memory_limit;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
 use crate::keyspace::ScanCursor;
 use crate::resp::{Args, Reply, ReplyBuffer};
 
@@ -238,7 +239,7 @@ fn dbsize_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> Command
     Ok(())
 }
 
-const RANDOMKEY: CommandSpec = CommandSpec {
+const RANDOMKEY: CommandRow = CommandRow {
     name: "randomkey",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::TOUCHES_ARBITRARY_KEYS).and(Flags::BY_CORE),
@@ -252,8 +253,8 @@ const RANDOMKEY: CommandSpec = CommandSpec {
     run: Run::OnEveryCore { part: randomkey_part, merge: randomkey_merge },
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "scan",
         arity: Arity::AtLeast(2),
         since: "2.8.0",
@@ -263,7 +264,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: scan_part, merge: scan_merge },
         ..RANDOMKEY
     },
-    CommandSpec {
+    CommandRow {
         name: "keys",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::BY_CORE),
@@ -274,7 +275,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..RANDOMKEY
     },
     RANDOMKEY,
-    CommandSpec {
+    CommandRow {
         name: "dbsize",
         flags: Flags::READONLY.and(Flags::FAST).and(Flags::KEYSPACE).and(Flags::BY_CORE),
         group: Group::Server,

@@ -5,7 +5,8 @@ use crate::engine::arguments::int;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::loans;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 
 /// SWAPDB index1 index2. Core 0 runs it with all keys.
@@ -29,7 +30,7 @@ fn swapdb(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "swapdb",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE),

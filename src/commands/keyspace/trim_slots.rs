@@ -9,7 +9,8 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::tell_removals;
 use crate::engine::origin::Check;
-use crate::engine::spec::{Arity, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, Flags, Group, Keys, Part, Trait};
 use crate::keyspace::Disposal;
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::Args;
@@ -62,7 +63,7 @@ fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     Ok(Part::done())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "trimslots",
     arity: Arity::AtLeast(5),
     flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE),

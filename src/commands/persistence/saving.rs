@@ -5,13 +5,14 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::resp::Args;
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "save",
         arity: Arity::Exactly(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI).and(Flags::LATE),
@@ -24,7 +25,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         run: Run::OnFirstCore(save),
     },
-    CommandSpec {
+    CommandRow {
         name: "bgsave",
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
@@ -37,7 +38,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "[SCHEDULE | CANCEL]",
         run: Run::OnFirstCore(bgsave),
     },
-    CommandSpec {
+    CommandRow {
         name: "lastsave",
         arity: Arity::Exactly(1),
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY).and(Flags::DANGEROUS),

@@ -6,11 +6,12 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys};
 use crate::replication::failover::{Failover, Stage};
 use crate::resp::Args;
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "failover",
     arity: Arity::AtLeast(1),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ALL_CORES),

@@ -10,7 +10,8 @@ use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::replication::replicas::{SnapshotFilter, SyncRequest};
@@ -20,8 +21,8 @@ use crate::resp::Args;
 /// Longest address that REPLCONF ip-address takes (NI_MAXHOST).
 const ADDRESS_BYTES_MAX: usize = 1025;
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "psync",
         arity: Arity::AtLeast(3),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI),
@@ -34,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "replicationid offset",
         run: Run::OnConnection(psync),
     },
-    CommandSpec {
+    CommandRow {
         name: "sync",
         arity: Arity::Exactly(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI),
@@ -47,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         run: Run::OnConnection(sync),
     },
-    CommandSpec {
+    CommandRow {
         name: "replconf",
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY),

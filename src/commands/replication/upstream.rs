@@ -10,7 +10,8 @@ use crate::engine::context::FirstContext;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::node::FirstCore;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Trait};
 use crate::replication::upstream::FollowOrder;
 use crate::resp::Args;
 
@@ -155,7 +156,7 @@ fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const REPLICAOF: CommandSpec = CommandSpec {
+const REPLICAOF: CommandRow = CommandRow {
     name: "replicaof",
     arity: Arity::Exactly(3),
     flags: Flags::ADMIN
@@ -175,16 +176,16 @@ const REPLICAOF: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     REPLICAOF,
-    CommandSpec {
+    CommandRow {
         name: "slaveof",
         traits: &[Trait::ChangesRole, Trait::NeedsAllKeys],
         since: "1.0.0",
         summary: "Makes the node a replica of another one, or a primary.",
         ..REPLICAOF
     },
-    CommandSpec {
+    CommandRow {
         name: "role",
         arity: Arity::Exactly(1),
         flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY),

@@ -7,12 +7,13 @@ use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, wa
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "wait",
         arity: Arity::Exactly(3),
         flags: Flags::BLOCKING.and(Flags::CONNECTION),
@@ -25,7 +26,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "numreplicas timeout",
         run: Run::OnConnection(wait),
     },
-    CommandSpec {
+    CommandRow {
         name: "waitaof",
         arity: Arity::Exactly(4),
         flags: Flags::BLOCKING.and(Flags::CONNECTION),

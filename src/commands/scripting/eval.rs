@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::cache::{NO_SCRIPT, add, prepare_run};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
 
@@ -39,7 +40,7 @@ fn run_known(
     run(cx, args, Order { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }
 
-pub(super) const EVAL: CommandSpec = CommandSpec {
+pub(super) const EVAL: CommandRow = CommandRow {
     name: "eval",
     arity: Arity::AtLeast(3),
     flags: Flags::NOSCRIPT
@@ -58,7 +59,7 @@ pub(super) const EVAL: CommandSpec = CommandSpec {
     run: Run::OnOwner(|cx, args| evaluate(cx, args, false)),
 };
 
-pub(super) const EVAL_RO: CommandSpec = CommandSpec {
+pub(super) const EVAL_RO: CommandRow = CommandRow {
     name: "eval_ro",
     flags: Flags::NOSCRIPT
         .and(Flags::SKIP_MONITOR)
@@ -74,10 +75,10 @@ pub(super) const EVAL_RO: CommandSpec = CommandSpec {
     ..EVAL
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     EVAL,
     EVAL_RO,
-    CommandSpec {
+    CommandRow {
         name: "evalsha",
         traits: &[],
         summary: "Runs a script that the node knows, named by its SHA-1.",
@@ -85,7 +86,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnOwner(|cx, args| evaluate_known(cx, args, false)),
         ..EVAL
     },
-    CommandSpec {
+    CommandRow {
         name: "evalsha_ro",
         traits: &[],
         summary: "Runs a script that the node knows and that does not write, named by its SHA-1.",

@@ -6,10 +6,11 @@ use crate::base::glob::matches;
 use crate::engine::arguments::is_word;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::Running;
 use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
 use crate::script::{Inputs, Job};
@@ -213,7 +214,7 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const FCALL: CommandSpec = CommandSpec {
+const FCALL: CommandRow = CommandRow {
     name: "fcall",
     traits: &[Trait::CallsFunction],
     since: "7.0.0",
@@ -227,7 +228,7 @@ const FCALL: CommandSpec = CommandSpec {
 /// The gate sends FCALL to a core by the code of its function. So no FCALL may be on its way while that code changes.
 const ADDS_FUNCTIONS: Flags = Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM).and(Flags::AT_BARRIER);
 
-const FUNCTION: CommandSpec = CommandSpec {
+const FUNCTION: CommandRow = CommandRow {
     name: "function",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -241,9 +242,9 @@ const FUNCTION: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     FCALL,
-    CommandSpec {
+    CommandRow {
         name: "fcall_ro",
         flags: EVAL_RO.flags,
         traits: &[Trait::CallsFunction],
@@ -253,7 +254,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..FCALL
     },
     FUNCTION,
-    CommandSpec {
+    CommandRow {
         name: "function|load",
         arity: Arity::AtLeast(3),
         flags: ADDS_FUNCTIONS,
@@ -264,7 +265,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(load),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|delete",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT.and(Flags::WRITE),
@@ -275,7 +276,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(delete),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|flush",
         flags: Flags::NOSCRIPT.and(Flags::WRITE),
         traits: &[Trait::ChangesDefinitions],
@@ -285,7 +286,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(flush),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|list",
         flags: Flags::NOSCRIPT,
         traits: &[Trait::OnlyReports, Trait::ShowsFunctions],
@@ -295,7 +296,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(list),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|stats",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
@@ -305,7 +306,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: slow::running_part, merge: stats },
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|kill",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
@@ -314,7 +315,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: |cx, _| slow::kill(cx.core, true), merge: slow::kill_merge },
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|dump",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT,
@@ -324,7 +325,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(dump),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|restore",
         arity: Arity::AtLeast(3),
         flags: ADDS_FUNCTIONS,
@@ -335,7 +336,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(restore),
         ..FUNCTION
     },
-    CommandSpec {
+    CommandRow {
         name: "function|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),

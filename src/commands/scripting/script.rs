@@ -8,8 +8,9 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::cache;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::resp::Args;
 use crate::script::Digest;
 
@@ -100,7 +101,7 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const SCRIPT: CommandSpec = CommandSpec {
+const SCRIPT: CommandRow = CommandRow {
     name: "script",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -114,9 +115,9 @@ const SCRIPT: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     SCRIPT,
-    CommandSpec {
+    CommandRow {
         name: "script|load",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT.and(Flags::STALE),
@@ -127,7 +128,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: load_part, merge: load_merge },
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|exists",
         arity: Arity::AtLeast(3),
         flags: Flags::NOSCRIPT.and(Flags::STALE),
@@ -138,7 +139,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: exists_part, merge: exists_merge },
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|show",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT.and(Flags::STALE),
@@ -149,7 +150,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: show_part, merge: show_merge },
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|flush",
         // No script that a core has just learnt may be on its way to the others.
         flags: Flags::NOSCRIPT.and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ANNOUNCED),
@@ -159,7 +160,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: flush_part, merge: answer_ok },
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|kill",
         arity: Arity::Exactly(2),
         flags: Flags::NOSCRIPT.and(Flags::ALLOW_BUSY),
@@ -168,7 +169,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: |cx, _| slow::kill(cx.core, false), merge: slow::kill_merge },
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|debug",
         arity: Arity::Exactly(3),
         flags: Flags::NOSCRIPT,
@@ -179,7 +180,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(debug),
         ..SCRIPT
     },
-    CommandSpec {
+    CommandRow {
         name: "script|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),

@@ -15,8 +15,9 @@ use crate::engine::accounts::{self, UserId};
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::search::{self, Attempt, Errand};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::engine::table::table;
 use crate::resp::{Args, RespVersion};
 use crate::search::catalog::Version;
@@ -134,7 +135,7 @@ fn default_timeout_ms(cx: &FirstContext<'_>) -> Option<u64> {
     Some(cx.core.view.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
 }
 
-const READ: CommandSpec = CommandSpec {
+const READ: CommandRow = CommandRow {
     name: "ft.search",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING),
@@ -148,13 +149,13 @@ const READ: CommandSpec = CommandSpec {
     run: Run::OnFirstCore(queries::run),
 };
 
-const WRITE: CommandSpec =
-    CommandSpec { flags: Flags::WRITE.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING), complexity: "O(1)", ..READ };
-const SETTING: CommandSpec = CommandSpec { flags: Flags::MODULE, complexity: "O(1)", ..READ };
+const WRITE: CommandRow =
+    CommandRow { flags: Flags::WRITE.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING), complexity: "O(1)", ..READ };
+const SETTING: CommandRow = CommandRow { flags: Flags::MODULE, complexity: "O(1)", ..READ };
 const GROWS: Flags = WRITE.flags.and(Flags::DENYOOM);
 const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_MULTI).and(Flags::SKIP_MONITOR);
 
-const CREATE: CommandSpec = CommandSpec {
+const CREATE: CommandRow = CommandRow {
     name: "ft.create",
     arity: Arity::AtLeast(5),
     flags: GROWS,
@@ -164,7 +165,7 @@ const CREATE: CommandSpec = CommandSpec {
     ..WRITE
 };
 
-const ALTER: CommandSpec = CommandSpec {
+const ALTER: CommandRow = CommandRow {
     name: "ft.alter",
     arity: Arity::AtLeast(5),
     flags: GROWS,
@@ -174,7 +175,7 @@ const ALTER: CommandSpec = CommandSpec {
     ..WRITE
 };
 
-const ADD_ALIAS: CommandSpec = CommandSpec {
+const ADD_ALIAS: CommandRow = CommandRow {
     name: "ft.aliasadd",
     arity: Arity::Exactly(3),
     flags: GROWS,
@@ -185,14 +186,14 @@ const ADD_ALIAS: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     READ,
-    CommandSpec {
+    CommandRow {
         name: "ft.aggregate",
         summary: "Computes, groups and sorts the documents that match a query.",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.hybrid",
         arity: Arity::AtLeast(7),
         since: "8.4.0",
@@ -200,14 +201,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "index SEARCH query VSIM field vector [option [option ...]]",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.profile",
         arity: Arity::AtLeast(5),
         summary: "Runs a query, and also returns its times and how many documents each clause matches.",
         syntax: "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option [option ...]]",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.cursor",
         arity: Arity::AtLeast(4),
         summary: "Reads or deletes the cursor of an aggregation.",
@@ -215,7 +216,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "<READ | DEL> index cursor [COUNT count]",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.info",
         arity: Arity::Exactly(2),
         summary: "Returns the definition and the figures of an index.",
@@ -223,7 +224,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "index",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._list",
         arity: Arity::Exactly(1),
         summary: "Returns the names of all indexes.",
@@ -232,7 +233,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(definitions::list),
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.aliaslist",
         arity: Arity::Exactly(2),
         summary: "Returns the aliases of an index.",
@@ -243,7 +244,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CREATE,
     ALTER,
-    CommandSpec {
+    CommandRow {
         name: "ft.dropindex",
         arity: Arity::AtLeast(2),
         flags: WRITE.flags.and(Flags::DANGEROUS),
@@ -254,13 +255,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..WRITE
     },
     ADD_ALIAS,
-    CommandSpec {
+    CommandRow {
         name: "ft.aliasupdate",
         summary: "Gives an index another name, which another index may have had.",
         run: Run::OnFirstCore(definitions::update_alias),
         ..ADD_ALIAS
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.aliasdel",
         arity: Arity::Exactly(2),
         summary: "Removes an alias.",
@@ -268,19 +269,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(definitions::drop_alias),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.explain",
         summary: "Returns the tree of a query.",
         complexity: "O(N) in the length of the query",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.explaincli",
         summary: "Returns the tree of a query as a list of lines.",
         complexity: "O(N) in the length of the query",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.tagvals",
         arity: Arity::Exactly(3),
         summary: "Returns the different tags of a field.",
@@ -288,13 +289,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "index field",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.spellcheck",
         summary: "Suggests words for those of a query that the index lacks.",
         complexity: "O(N) in the number of words in the index",
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.synupdate",
         arity: Arity::AtLeast(4),
         flags: GROWS,
@@ -304,7 +305,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(vocabulary::add_synonyms),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.syndump",
         arity: Arity::Exactly(2),
         summary: "Returns the synonyms of an index, each with its groups.",
@@ -313,7 +314,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(vocabulary::list_synonyms),
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.dictadd",
         arity: Arity::AtLeast(3),
         flags: GROWS,
@@ -323,7 +324,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(|cx, args| vocabulary::change_dictionary(cx, args, true)),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.dictdel",
         arity: Arity::AtLeast(3),
         summary: "Removes words from a dictionary.",
@@ -332,7 +333,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(|cx, args| vocabulary::change_dictionary(cx, args, false)),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.dictdump",
         arity: Arity::Exactly(2),
         summary: "Returns the words of a dictionary.",
@@ -341,7 +342,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(vocabulary::list_dictionary),
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.config",
         arity: Arity::AtLeast(2),
         flags: Flags::NONE,
@@ -351,7 +352,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::Container,
         ..SETTING
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.config|get",
         arity: Arity::Exactly(3),
         summary: "Returns a setting of search by its name in Redis Stack, or with * all.",
@@ -359,7 +360,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(|cx, args| settings::get(cx, args, false)),
         ..SETTING
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.config|set",
         arity: Arity::AtLeast(3),
         flags: SETTING.flags.and(Flags::ADMIN).and(Flags::NOSCRIPT),
@@ -368,7 +369,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(settings::set),
         ..SETTING
     },
-    CommandSpec {
+    CommandRow {
         name: "ft.config|help",
         arity: Arity::AtLeast(2),
         summary: "Describes a setting of search, or all.",
@@ -376,7 +377,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(|cx, args| settings::get(cx, args, true)),
         ..SETTING
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._createifnx",
         summary: "Internal: FT.CREATE as Redis's files and replicas have it.",
         run: Run::OnFirstCore(|cx, args| {
@@ -384,13 +385,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         }),
         ..CREATE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._alterifnx",
         summary: "Internal: FT.ALTER as Redis's files and replicas have it.",
         run: Run::OnFirstCore(|cx, args| definitions::unless_done(cx, args, definitions::alter, "Duplicate field")),
         ..ALTER
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._aliasaddifnx",
         summary: "Internal: FT.ALIASADD as Redis's files and replicas have it.",
         run: Run::OnFirstCore(|cx, args| {
@@ -398,7 +399,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         }),
         ..ADD_ALIAS
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._aliasdelifx",
         arity: Arity::Exactly(2),
         summary: "Internal: FT.ALIASDEL as Redis's files and replicas have it.",
@@ -408,7 +409,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         }),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._dropindexifx",
         arity: Arity::AtLeast(2),
         flags: WRITE.flags.and(Flags::DANGEROUS),
@@ -419,7 +420,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         }),
         ..WRITE
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._shard",
         flags: READ.flags.and(BETWEEN_NODES),
         summary: "Internal: answers a search command of another node for this shard.",
@@ -427,7 +428,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(|cx, args| check_sender(cx, args).and_then(|()| shards::answer(cx, args))),
         ..READ
     },
-    CommandSpec {
+    CommandRow {
         name: "ft._define",
         arity: Arity::AtLeast(2),
         flags: WRITE.flags.and(BETWEEN_NODES),

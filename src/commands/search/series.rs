@@ -2,9 +2,10 @@
 
 use super::SearchCall;
 use crate::engine::context::FirstContext;
+use crate::engine::row::{CommandRow, Run};
 use crate::engine::search::{self, Errand};
 use crate::engine::series_task::{self, error_of};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::time_series::write_merged;
 use crate::resp::{Args, Reply, ReplyBuffer};
 use crate::search::job::{ClusterCall, Job, SeriesOrder};
@@ -35,7 +36,7 @@ pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> 
     SeriesOrder { command: (&call.args).into(), db, user, touches: !cx.caller.no_touch, scope: None }
 }
 
-const MRANGE: CommandSpec = CommandSpec {
+const MRANGE: CommandRow = CommandRow {
     name: "ts.mrange",
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY.and(Flags::MODULE),
@@ -53,14 +54,14 @@ const MRANGE: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     MRANGE,
-    CommandSpec {
+    CommandRow {
         name: "ts.mrevrange",
         summary: "Returns a range of each time series with certain labels, the newest sample first.",
         ..MRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.mget",
         arity: Arity::AtLeast(3),
         summary: "Returns the newest sample of each time series with certain labels.",
@@ -68,7 +69,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
         ..MRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.queryindex",
         arity: Arity::AtLeast(2),
         summary: "Returns the keys of the time series with certain labels.",

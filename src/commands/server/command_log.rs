@@ -6,7 +6,8 @@ use crate::engine::arguments::integer;
 use crate::engine::command_log::{LogEntry, LogKind};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::engine::table::table;
 use crate::resp::Args;
 
@@ -15,7 +16,7 @@ const SHOWN_COUNT: usize = 10;
 
 const ADMIN: Flags = Flags::ADMIN.and(Flags::LOADING).and(Flags::STALE);
 
-const SLOWLOG: CommandSpec = CommandSpec {
+const SLOWLOG: CommandRow = CommandRow {
     name: "slowlog",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -28,13 +29,13 @@ const SLOWLOG: CommandSpec = CommandSpec {
     syntax: "",
     run: Run::Container,
 };
-const OF_SLOWLOG: CommandSpec = CommandSpec { arity: Arity::Exactly(2), flags: ADMIN, complexity: "O(1)", ..SLOWLOG };
-const OF_COMMANDLOG: CommandSpec = CommandSpec { since: "8.1.0", ..OF_SLOWLOG };
+const OF_SLOWLOG: CommandRow = CommandRow { arity: Arity::Exactly(2), flags: ADMIN, complexity: "O(1)", ..SLOWLOG };
+const OF_COMMANDLOG: CommandRow = CommandRow { since: "8.1.0", ..OF_SLOWLOG };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     SLOWLOG,
-    CommandSpec {
+    CommandRow {
         name: "slowlog|get",
         arity: Arity::AtLeast(2),
         traits: &[Trait::OnlyReports],
@@ -44,21 +45,21 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: get_part, merge: get_merge },
         ..OF_SLOWLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "slowlog|len",
         traits: &[Trait::OnlyReports],
         summary: "Counts the slow calls in the log.",
         run: Run::OnEveryCore { part: len_part, merge: len_merge },
         ..OF_SLOWLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "slowlog|reset",
         summary: "Empties the log of slow calls.",
         complexity: "O(N) where N is the number of entries in the slowlog",
         run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..OF_SLOWLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "slowlog|help",
         flags: Flags::LOADING.and(Flags::STALE),
         since: "6.2.0",
@@ -66,13 +67,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(slowlog_help),
         ..OF_SLOWLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "commandlog",
         since: "8.1.0",
         summary: "Shows and clears the logs of slow calls, large requests and large replies.",
         ..SLOWLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "commandlog|get",
         arity: Arity::Exactly(4),
         traits: &[Trait::OnlyReports],
@@ -82,7 +83,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: get_part, merge: get_merge },
         ..OF_COMMANDLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "commandlog|len",
         arity: Arity::Exactly(3),
         traits: &[Trait::OnlyReports],
@@ -91,7 +92,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: len_part, merge: len_merge },
         ..OF_COMMANDLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "commandlog|reset",
         arity: Arity::Exactly(3),
         summary: "Empties a log.",
@@ -100,7 +101,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..OF_COMMANDLOG
     },
-    CommandSpec {
+    CommandRow {
         name: "commandlog|help",
         flags: Flags::LOADING.and(Flags::STALE),
         summary: "Explains the subcommands of COMMANDLOG.",

@@ -20,7 +20,8 @@ use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::node::FirstCore;
 use crate::engine::node::Node;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::resp::Args;
 use crate::tls::{self, Credentials};
 
@@ -29,7 +30,7 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// The directives after which the node listens anew. `tls-cluster` decides about the ports of the cores.
 const MOVE_PORTS: [&str; 4] = ["port", "tls-port", "bind", "tls-cluster"];
 
-const CONFIG: CommandSpec = CommandSpec {
+const CONFIG: CommandRow = CommandRow {
     name: "config",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -44,9 +45,9 @@ const CONFIG: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     CONFIG,
-    CommandSpec {
+    CommandRow {
         name: "config|get",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
@@ -57,7 +58,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(get),
         ..CONFIG
     },
-    CommandSpec {
+    CommandRow {
         name: "config|set",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
@@ -68,7 +69,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(set),
         ..CONFIG
     },
-    CommandSpec {
+    CommandRow {
         name: "config|rewrite",
         arity: Arity::Exactly(2),
         flags: ADMIN,
@@ -78,7 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnFirstCore(rewrite),
         ..CONFIG
     },
-    CommandSpec {
+    CommandRow {
         name: "config|resetstat",
         arity: Arity::Exactly(2),
         flags: ADMIN.and(Flags::ALL_CORES),
@@ -87,7 +88,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..CONFIG
     },
-    CommandSpec {
+    CommandRow {
         name: "config|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),

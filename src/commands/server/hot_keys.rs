@@ -8,12 +8,13 @@ use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::hot_keys::{self, Options, Session};
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
 use crate::resp::{Args, Reply};
 
 const DEFAULT_COUNT: usize = 10;
 
-const ROW: CommandSpec = CommandSpec {
+const ROW: CommandRow = CommandRow {
     name: "",
     arity: Arity::Exactly(2),
     // At the barrier, so that all cores have the same session whatever other clients do.
@@ -29,8 +30,8 @@ const ROW: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "hotkeys",
         arity: Arity::AtLeast(2),
         flags: Flags::NONE,
@@ -38,7 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "Depends on subcommand.",
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "hotkeys|start",
         arity: Arity::AtLeast(2),
         summary: "Begins to count the cost of keys.",
@@ -46,13 +47,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: start_part, merge: answer_ok },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "hotkeys|stop",
         summary: "Stops counting, and keeps the results.",
         run: Run::OnEveryCore { part: stop_part, merge: stop_merge },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "hotkeys|get",
         flags: Flags::ADMIN.and(Flags::NOSCRIPT),
         summary: "Lists the keys with the highest cost.",
@@ -60,13 +61,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnEveryCore { part: get_part, merge: get_merge },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "hotkeys|reset",
         summary: "Forgets the results.",
         run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "hotkeys|help",
         flags: Flags::LOADING.and(Flags::STALE),
         summary: "Explains the subcommands of HOTKEYS.",

@@ -6,7 +6,8 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::resp::{Args, Reply};
 
 /// A node with less is too small to judge.
@@ -16,8 +17,8 @@ const NOTABLE_BYTES: i64 = 10 << 20;
 /// Clients that take more than this on average have long replies waiting.
 const CLIENT_BYTES_MAX: u64 = 200 << 10;
 
-const fn row(name: &'static str, arity: Arity, flags: Flags, summary: &'static str, run: Run) -> CommandSpec {
-    CommandSpec {
+const fn row(name: &'static str, arity: Arity, flags: Flags, summary: &'static str, run: Run) -> CommandRow {
+    CommandRow {
         name,
         arity,
         flags,
@@ -33,12 +34,12 @@ const fn row(name: &'static str, arity: Arity, flags: Flags, summary: &'static s
 }
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         complexity: "Depends on subcommand.",
         ..row("memory", Arity::AtLeast(2), Flags::NONE, "Shows what takes memory, and gives some back.", Run::Container)
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         ..row(
             "memory|doctor",
@@ -55,7 +56,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "Explains the subcommands of MEMORY.",
         Run::OnConnection(help),
     ),
-    CommandSpec {
+    CommandRow {
         complexity: "Depends on how much memory is allocated, could be slow",
         ..row(
             "memory|malloc-stats",
@@ -65,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnConnection(malloc_stats),
         )
     },
-    CommandSpec {
+    CommandRow {
         complexity: "Depends on how much memory is allocated, could be slow",
         ..row(
             "memory|purge",
@@ -75,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnEveryCore { part: purge_part, merge: answer_ok },
         )
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         ..row(
             "memory|stats",
@@ -85,7 +86,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnEveryCore { part: figures_part, merge: stats },
         )
     },
-    CommandSpec {
+    CommandRow {
         keys: Keys::At(2, Access::LOOK),
         syntax: "key [SAMPLES count]",
         complexity: "O(N) where N is the number of samples.",

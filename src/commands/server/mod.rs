@@ -15,12 +15,13 @@ use crate::base::clock::Clock;
 use crate::base::version::REDIS_VERSION;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "time",
         arity: Arity::Exactly(1),
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST),
@@ -33,7 +34,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         run: Run::OnConnection(time),
     },
-    CommandSpec {
+    CommandRow {
         name: "lolwut",
         arity: Arity::AtLeast(1),
         flags: Flags::READONLY.and(Flags::FAST),

@@ -3,10 +3,11 @@
 use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::{Args, Reply};
 
-const ROW: CommandSpec = CommandSpec {
+const ROW: CommandRow = CommandRow {
     name: "",
     arity: Arity::AtLeast(3),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
@@ -21,8 +22,8 @@ const ROW: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "module",
         arity: Arity::AtLeast(2),
         flags: Flags::NONE,
@@ -31,7 +32,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::Container,
         ..ROW
     },
-    CommandSpec {
+    CommandRow {
         name: "module|list",
         arity: Arity::Exactly(2),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT),
@@ -40,15 +41,15 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(list),
         ..ROW
     },
-    CommandSpec { name: "module|load", syntax: "path [arg [arg ...]]", ..ROW },
-    CommandSpec {
+    CommandRow { name: "module|load", syntax: "path [arg [arg ...]]", ..ROW },
+    CommandRow {
         name: "module|loadex",
         since: "7.0.0",
         syntax: "path [CONFIG name value [CONFIG name value ...]] [ARGS args [args ...]]",
         ..ROW
     },
-    CommandSpec { name: "module|unload", arity: Arity::Exactly(3), syntax: "name", ..ROW },
-    CommandSpec {
+    CommandRow { name: "module|unload", arity: Arity::Exactly(3), syntax: "name", ..ROW },
+    CommandRow {
         name: "module|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),

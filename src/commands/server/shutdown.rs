@@ -7,7 +7,8 @@ use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::node::FirstCore;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Args;
 
@@ -23,7 +24,7 @@ const FLAGS: Flags = Flags::ADMIN
 pub const CANNOT_END: CommandError = CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.");
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "shutdown",
     arity: Arity::AtLeast(1),
     flags: FLAGS,

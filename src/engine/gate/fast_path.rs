@@ -13,8 +13,7 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::client::ReplyMode;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
-use crate::engine::spec::CommandSpec;
-use crate::engine::spec::{Flags, Keys, Run};
+use crate::engine::spec::{CommandSpec, Flags, Keys, RunKind};
 use crate::engine::split;
 use crate::engine::stalls;
 use crate::engine::table::{CommandTable, table};
@@ -82,7 +81,8 @@ impl<'a> FastPath<'a> {
         let args = &self.call.args;
         let command = self.commands.find(args.get(0)?)?;
         let spec = command.spec();
-        if !matches!(spec.run, Run::OnKeys(_)) || spec.flags.has_any(self.left_out) || !spec.arity.accepts(args.len()) {
+        if !matches!(spec.run, RunKind::OnKeys) || spec.flags.has_any(self.left_out) || !spec.arity.accepts(args.len())
+        {
             return None;
         }
         if let Some(account) = &self.account {

@@ -26,7 +26,7 @@ use super::keys::for_each_key;
 use super::memory_limit;
 use super::origin::{Check, Origin};
 use super::routing::{self, Standing};
-use super::spec::{CommandSpec, Flags, Keys, Run, Trait};
+use super::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
 use super::table::{CommandId, table};
 use super::transactions::{self, Queued};
 use crate::base::core_id::CoreId;
@@ -342,7 +342,7 @@ fn find_sub(args: &Args<'_>, command: Option<CommandId>) -> Result<CommandId, Ve
         }
     }
     let spec = command.spec();
-    if !spec.arity.accepts(args.len()) || matches!(spec.run, Run::Container) {
+    if !spec.arity.accepts(args.len()) || matches!(spec.run, RunKind::Container) {
         return Err(Verdict::Refused { error: CommandError::WrongArity(spec.name.into()), command: Some(command) });
     }
     Ok(command)
@@ -432,13 +432,13 @@ fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError
 
 /// Where a command runs if its keys do not decide it.
 #[inline]
-pub fn place_without_keys(run: Run) -> RunsOn {
+pub fn place_without_keys(run: RunKind) -> RunsOn {
     match run {
-        Run::OnConnection(_) | Run::Anywhere(_) | Run::Container | Run::ContainerOr(_) => RunsOn::Connection,
-        Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. } | Run::OnKeys(_) | Run::OnOwner(_) => {
+        RunKind::OnConnection | RunKind::Anywhere | RunKind::Container | RunKind::ContainerOr => RunsOn::Connection,
+        RunKind::OnFirstCore | RunKind::OnFirstCoreAfterAll | RunKind::OnKeys | RunKind::OnOwner => {
             RunsOn::Core(CoreId::FIRST)
         }
-        Run::OnEveryCore { .. } => RunsOn::Every,
+        RunKind::OnEveryCore => RunsOn::Every,
     }
 }
 

@@ -8,10 +8,9 @@ use super::span;
 use super::{find, queue_of_exec};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::spec::Run;
 use crate::engine::{split, transactions};
 
-use crate::engine::spec::{CommandSpec, Flags, Group, Trait};
+use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::resp::Args;
 
 /// A command with one of these flags may outlast a loan.
@@ -110,7 +109,7 @@ impl PipelineOrder {
 /// Whether a request waits for a loan with the one before it, if that one has not run yet.
 #[inline]
 pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
-    client.is_in_series && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
+    client.is_in_series && matches!(spec.run, RunKind::OnKeys) && !spec.flags.has_any(MAY_WAIT)
 }
 
 /// Whether this request of `client` is a fence even without monitors.

@@ -6,7 +6,7 @@ use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
 use crate::engine::spec::footprint::Links;
-use crate::engine::spec::{CommandSpec, Flags, Keys, Run, Trait};
+use crate::engine::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
 use crate::engine::{keys, loans};
 use crate::resp::Args;
 
@@ -46,7 +46,7 @@ pub fn reaches_linked_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
 /// Without cluster mode: the slot of a command on time series that needs no other unless a rule leads there
 /// (`runtime::cores::linked_slots`). A replica gets its rules from its primary at any time, so it always takes a loan.
 pub fn slot_of_series(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
-    let is_for_series = matches!(spec.run, Run::OnKeys(_)) && reaches_linked_keys(spec, args);
+    let is_for_series = matches!(spec.run, RunKind::OnKeys) && reaches_linked_keys(spec, args);
     if !is_for_series || spec.flags.has(Flags::SLICED) || core.view.replication.role.is_replica() {
         return None;
     }

@@ -9,7 +9,8 @@ use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::keys;
-use crate::engine::spec::{CommandSpec, DataHandler, Flags, Group, Run};
+use crate::engine::row::{DataHandler, Run, handler_of};
+use crate::engine::spec::{CommandSpec, Flags, Group};
 use crate::keyspace::{Key, NotesWanted, stored_bytes};
 use crate::resp::{Allowance, Args, Reply, ReplyBuffer};
 
@@ -21,7 +22,7 @@ const FEW_ARGUMENTS: usize = 7;
 /// Whether a read has a large reply, or another call may need more than `free_bytes`.
 pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> bool {
     let spec = call.command.spec();
-    match spec.run {
+    match *handler_of(call.command) {
         _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
         Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.is_borrowing()) => {
             // Scarcity can last, so small values are not read twice then.

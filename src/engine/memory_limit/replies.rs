@@ -9,7 +9,8 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
-use crate::engine::spec::{Flags, Run};
+use crate::engine::row::{Run, handler_of};
+use crate::engine::spec::{Flags, RunKind};
 use crate::engine::table::CommandId;
 use crate::keyspace::NotesWanted;
 use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Mark, Overrun, REPLY_TOO_LONG, Reply, ReplyBuffer};
@@ -23,7 +24,7 @@ pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
     let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
     let memory_bytes = match call.command.spec().run {
         _ if !may_refuse(core, call) => usize::MAX,
-        Run::OnKeys(_) => core.memory.work.share_bytes(),
+        RunKind::OnKeys => core.memory.work.share_bytes(),
         _ => core.memory.work.request_bytes_max(),
     };
     let mut length_bytes = output_bytes.min(client_bytes_max(core, &call.caller));
@@ -58,7 +59,7 @@ pub fn read_again(
     mark: Mark,
     overrun: Overrun,
 ) -> Result<(), CommandError> {
-    let Run::OnKeys(handler) = call.command.spec().run else {
+    let Run::OnKeys(handler) = *handler_of(call.command) else {
         return handle_overrun(core, &call.caller, call.command, overrun);
     };
     let (mut allowance, mut outcome) = (allowance_of(core, call), Ok(Some(overrun)));

@@ -21,7 +21,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::loans;
 use crate::engine::origin::{Check, Origin};
 use crate::engine::spec::footprint::Links;
-use crate::engine::spec::{CommandSpec, Flags, Group, Run};
+use crate::engine::spec::{CommandSpec, Flags, Group, RunKind};
 use crate::engine::stats::StatsBackup;
 use crate::engine::table::CommandId;
 use crate::engine::tracking;
@@ -162,17 +162,17 @@ pub(super) fn can_undo(core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> 
             core.scripting.attempt.bytes_before_write = before_bytes;
             core.scripting.attempt.added_bytes <= added_bytes_max(core)
         }
-        Run::OnKeys(_) => true,
+        RunKind::OnKeys => true,
         // These change only their client, or leave effects.
-        Run::Anywhere(_) | Run::OnConnection(_) | Run::ContainerOr(_) => true,
-        Run::OnOwner(_) => spec.runs_script() && !reach::is_function(spec) || spec.group == Group::PubSub,
+        RunKind::Anywhere | RunKind::OnConnection | RunKind::ContainerOr => true,
+        RunKind::OnOwner => spec.runs_script() && !reach::is_function(spec) || spec.group == Group::PubSub,
         _ => false,
     }
 }
 
 /// Whether a command uses nothing but keys when a script calls it.
 pub(super) fn is_data_command(spec: &CommandSpec) -> bool {
-    matches!(spec.run, Run::OnKeys(_)) || spec.footprint().links == Links::Restored
+    matches!(spec.run, RunKind::OnKeys) || spec.footprint().links == Links::Restored
 }
 
 /// The memory of this core, without the room that strings have taken for later appends.

@@ -21,7 +21,7 @@ use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::monitor;
 use crate::engine::routing::{self, Standing};
-use crate::engine::spec::{CommandSpec, Flags, Group, Run as Where};
+use crate::engine::spec::{CommandSpec, Flags, Group, RunKind};
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Command, FunctionFlags, Supply};
@@ -274,7 +274,7 @@ impl Run {
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
         core.memory.work.begin_part(self.may_be_refused());
         match command.spec().run {
-            Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, reply),
+            RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll => execute::run_alone(core, &call, reply),
             _ => execute::run(core, &call, reply),
         }
         core.memory.work.end_part();
@@ -322,7 +322,7 @@ impl Run {
         let origin = self.caller.origin;
         let spec = command.spec();
         let refused = |text: String| Err(Halt::Refused(text));
-        if !spec.arity.accepts(args.len()) || matches!(spec.run, Where::Container) {
+        if !spec.arity.accepts(args.len()) || matches!(spec.run, RunKind::Container) {
             return refused("Wrong number of args calling Redis command from script".to_owned());
         }
         if (spec.flags.has(Flags::NOSCRIPT) && !core.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
@@ -404,7 +404,7 @@ impl Run {
     /// The slot of the command's keys, which this core must have.
     fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, Halt> {
         let Some(client) = core.running.guest.as_deref() else { unreachable!("the script's client is in place") };
-        if !core.view.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+        if !core.view.cluster.enabled && core.has_all_keys() && !matches!(spec.run, RunKind::OnFirstCoreAfterAll) {
             return Ok(None);
         }
         if !core.view.cluster.enabled
@@ -469,7 +469,7 @@ impl Run {
     fn check_other_place(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> Result<(), Halt> {
         // These change the slots of the node, which every core must do by itself.
         let drops_slots = placed.place == RunsOn::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
-        if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+        if drops_slots || matches!(spec.run, RunKind::OnFirstCoreAfterAll) {
             return Err(ELSEWHERE.into());
         }
         if self.lacks_keys(core, spec, placed) { Err(OTHER_CORE.into()) } else { Ok(()) }

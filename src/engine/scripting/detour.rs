@@ -5,7 +5,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call, PartialResult};
-use crate::engine::spec::{CommandSpec, Flags, Run, Trait};
+use crate::engine::spec::{CommandSpec, Flags, RunKind, Trait};
 use crate::engine::table::CommandId;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Command, Digest};
@@ -66,7 +66,7 @@ impl Detour {
 
 /// Whether a script must ask the other cores for the reply to this command. A loan brings only their keys.
 pub(super) fn is_question(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    matches!(spec.run, Run::OnEveryCore { .. })
+    matches!(spec.run, RunKind::OnEveryCore)
         && !(spec.is_about_keyspace() || spec.flags.has_any(Flags::NOSCRIPT.and(Flags::NO_MULTI)))
         && (core.view.are_slots_spread() || !is_info_of_node(spec, args))
 }

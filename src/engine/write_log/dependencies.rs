@@ -22,7 +22,7 @@ use crate::config::AppendFsync;
 use crate::engine::client::{Caller, Client};
 use crate::engine::execute::Call;
 use crate::engine::origin::{Check, Origin};
-use crate::engine::spec::{Flags, Keys, Run, Trait};
+use crate::engine::spec::{Flags, Keys, RunKind, Trait};
 use crate::engine::view::NodeView;
 
 /// The keys that a reply tells about. Without a slot, they may be in any slot.
@@ -317,7 +317,7 @@ pub fn keys_of(call: &Call<'_>) -> KeyScope {
         () if call.caller.is_slot_open => KeyScope::Write(None),
         () if spec.runs_script() && spec.may_write() => KeyScope::Script,
         () if acts_as_write(call) => KeyScope::Write(only_slot(call)),
-        () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
+        () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, RunKind::Anywhere) => {
             KeyScope::Read(only_slot(call))
         }
         // CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.

@@ -12,7 +12,7 @@ use crate::engine::core::Core;
 use crate::engine::disk_waits::{Attempt, FileJob, FileKind, FileResult};
 use crate::engine::execute::{self, Call, OwnedCall};
 use crate::engine::gate::late;
-use crate::engine::spec::Run;
+use crate::engine::row::{Run, handler_of};
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::resp::ReplyBuffer;
@@ -88,7 +88,7 @@ impl CoreServer {
     fn run_again(&mut self, call: &Call<'_>, target: ReplyTarget, result: Option<FileResult>) {
         self.core.begin_requests();
         if let Err(error) = late::judge_call(&self.core, call) {
-            if let Run::OnFirstCoreAfterAll { call_off, .. } = call.command.spec().run {
+            if let Run::OnFirstCoreAfterAll { call_off, .. } = *handler_of(call.command) {
                 self.core.require_first().iter_mut().for_each(|core| call_off(core, &call.args));
             }
             let scope = ReplyScope::new(&self.core.log, KeyScope::None);

@@ -25,7 +25,7 @@ use crate::engine::gate::order::PipelineOrder;
 use crate::engine::gate::{self, Awaited, RunsOn, Verdict, span};
 use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
-use crate::engine::spec::{CommandSpec, Flags, Group, Run, Trait};
+use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::engine::split::{self, Join};
 use crate::engine::{fieldsets, monitor, scripting};
 use crate::keyspace::Key;
@@ -477,7 +477,7 @@ fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut Repl
             () => Outcome::Ended,
         };
     }
-    if matches!(spec.run, Run::OnEveryCore { .. }) {
+    if matches!(spec.run, RunKind::OnEveryCore) {
         execute::run_alone(core, call, reply);
     } else if !call.may_wait() {
         execute::run_whole_or_part(core, call, reply);

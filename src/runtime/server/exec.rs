@@ -17,7 +17,7 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, RunsOn};
-use crate::engine::spec::Run;
+use crate::engine::spec::RunKind;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
@@ -323,7 +323,7 @@ fn recording_core(core: &Core, exec: &Exec) -> Option<CoreId> {
 fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> RunsOn {
     let run = piece.command.spec().run;
     // A flush by each core would replace its file before that has got its part of the earlier writes.
-    let is_flush = matches!(run, Run::OnEveryCore { .. }) && flush::drops_all_keys(piece.command.spec());
+    let is_flush = matches!(run, RunKind::OnEveryCore) && flush::drops_all_keys(piece.command.spec());
     match piece.slot.filter(|_| run.is_for_owner()) {
         _ if is_flush && spans_files(core, exec) => RunsOn::AllKeys,
         _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => RunsOn::AllKeys,

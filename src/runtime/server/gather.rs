@@ -15,7 +15,8 @@ use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, OwnedCall, PartialResult};
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{CommandSpec, Flags, Group, Part, Run, Trait};
+use crate::engine::row::{Run, handler_of};
+use crate::engine::spec::{CommandSpec, Flags, Group, Part, Trait};
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::engine::{flush, monitor};
@@ -113,7 +114,7 @@ impl CoreServer {
             replication::stream::apply_before_leading(self);
         }
         let scope = scope_of_call(&self.core, call);
-        match call.command.spec().run {
+        match *handler_of(call.command) {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.view.facts.cores_count > 1 => {
                 self.core.require_first().iter_mut().for_each(|core| prepare(core, &call.args));
                 let updates = take_state_updates(&mut self.core);

@@ -39,10 +39,9 @@ use crate::base::random::Random;
 use crate::base::simulated::Environment;
 use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
-use crate::commands::FAMILIES;
+use crate::commands::ROWS;
 use crate::config::{self, Config, Loaded, Sources};
 use crate::engine::core::MemoryFigures;
-use crate::engine::table;
 use crate::tls::{self, Credentials};
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
@@ -106,7 +105,7 @@ impl Node {
         let environment = Environment::enter(options.seed, options.clock_reading_ns);
         sockets::clear();
         listener::clear();
-        table::build_once(FAMILIES);
+        ROWS.build_table_once();
         Node::start_in(Rc::new(environment), options)
     }
 

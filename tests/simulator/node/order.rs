@@ -1,8 +1,8 @@
 //! The order among a connection's requests, and the step after each of them.
 
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::engine::spec::Flags;
-use slotcore::engine::table::{build_once, table};
+use slotcore::engine::table::table;
 
 use super::reply::Value;
 use super::script::TestNode;
@@ -15,7 +15,7 @@ const RETURN_1: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 #[test]
 fn only_commands_about_the_connection_opt_out_of_the_order() {
-    build_once(FAMILIES);
+    ROWS.build_table_once();
     let rows = table().rows().map(|(command, _)| command.spec());
     let mut names: Vec<&str> = rows.filter(|spec| spec.flags.has(Flags::UNORDERED)).map(|spec| spec.name).collect();
     names.sort_unstable();

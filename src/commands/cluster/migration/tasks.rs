@@ -15,10 +15,11 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
 use crate::engine::node::Node;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Trait};
 use crate::resp::{Args, Reply};
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "cluster|migration",
     arity: Arity::AtLeast(4),
     flags: ADMIN,

@@ -12,7 +12,8 @@ use crate::commands::data::elements::{reply_element, reply_element_or_null};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags};
 use crate::keyspace::modules::array::Array;
 use crate::resp::{Args, Reply};
 
@@ -153,7 +154,7 @@ async fn write_pairs(array: &Array, first: u64, last: u64, limit: u64, reply: &m
     reply.finish(list, count);
 }
 
-const RANGE: CommandSpec = CommandSpec {
+const RANGE: CommandRow = CommandRow {
     name: "argetrange",
     arity: Arity::Exactly(4),
     flags: Flags::READONLY.and(Flags::SLICED),
@@ -164,12 +165,12 @@ const RANGE: CommandSpec = CommandSpec {
     ..READS
 };
 
-const VISITS: CommandSpec = CommandSpec { complexity: "O(N) in the number of elements in the range", ..RANGE };
+const VISITS: CommandRow = CommandRow { complexity: "O(N) in the number of elements in the range", ..RANGE };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     RANGE,
-    CommandSpec {
+    CommandRow {
         name: "arlastitems",
         arity: Arity::AtLeast(3),
         summary: "Returns the elements before the cursor of an array.",
@@ -178,7 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(last_items),
         ..RANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "arscan",
         arity: Arity::AtLeast(4),
         summary: "Returns the elements in a range of an array, with their indexes.",
@@ -186,7 +187,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(scan),
         ..VISITS
     },
-    CommandSpec {
+    CommandRow {
         name: "arop",
         arity: Arity::AtLeast(5),
         summary: "Aggregates the elements in a range of an array.",
@@ -194,7 +195,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(aggregate),
         ..VISITS
     },
-    CommandSpec {
+    CommandRow {
         name: "argrep",
         arity: Arity::AtLeast(6),
         summary: "Finds the elements in a range of an array that match texts or patterns.",

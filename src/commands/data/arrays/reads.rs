@@ -5,7 +5,8 @@ use crate::commands::data::elements::reply_element_or_null;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::array::{Array, INDEX_MAX};
 use crate::resp::{Args, Reply};
 
@@ -104,7 +105,7 @@ fn write_page_statistics(array: &Array, reply: &mut Reply<'_>) {
     }
 }
 
-pub(super) const READS: CommandSpec = CommandSpec {
+pub(super) const READS: CommandRow = CommandRow {
     name: "arlen",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -119,21 +120,21 @@ pub(super) const READS: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     READS,
-    CommandSpec {
+    CommandRow {
         name: "arcount",
         summary: "Returns the number of elements of an array.",
         run: Run::OnKeys(count),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "arnext",
         summary: "Returns the index at which ARINSERT writes next.",
         run: Run::OnKeys(next),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "arget",
         arity: Arity::Exactly(3),
         summary: "Returns the element at an index of an array.",
@@ -142,7 +143,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(get),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "armget",
         arity: Arity::AtLeast(3),
         summary: "Returns the elements at several indexes of an array.",
@@ -151,7 +152,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(get_many),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "arinfo",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY,

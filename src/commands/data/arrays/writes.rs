@@ -8,7 +8,8 @@ use crate::base::number::{parse_i64, parse_unsigned};
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Keys};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::modules::array::Array;
 use crate::resp::Args;
@@ -137,7 +138,7 @@ fn remove_all(
     Ok(())
 }
 
-const STORES: CommandSpec = CommandSpec {
+const STORES: CommandRow = CommandRow {
     name: "arset",
     arity: Arity::AtLeast(4),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -150,16 +151,16 @@ const STORES: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     STORES,
-    CommandSpec {
+    CommandRow {
         name: "armset",
         summary: "Sets elements at several indexes of an array.",
         syntax: "key index value [index value ...]",
         run: Run::OnKeys(set_many),
         ..STORES
     },
-    CommandSpec {
+    CommandRow {
         name: "arinsert",
         arity: Arity::AtLeast(3),
         summary: "Sets elements at the cursor of an array, and advances it.",
@@ -167,7 +168,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(insert),
         ..STORES
     },
-    CommandSpec {
+    CommandRow {
         name: "arring",
         flags: Flags::WRITE.and(Flags::DENYOOM),
         summary: "Adds elements to an array that serves as a ring buffer.",
@@ -176,7 +177,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(ring),
         ..STORES
     },
-    CommandSpec {
+    CommandRow {
         name: "arseek",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -186,7 +187,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(seek),
         ..STORES
     },
-    CommandSpec {
+    CommandRow {
         name: "ardel",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -197,7 +198,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(remove),
         ..STORES
     },
-    CommandSpec {
+    CommandRow {
         name: "ardelrange",
         flags: Flags::WRITE,
         keys: Keys::At(1, Access::REMOVE_SOME),

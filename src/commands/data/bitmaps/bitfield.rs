@@ -10,7 +10,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Digits;
 use crate::resp::{Args, Reply};
 
@@ -329,7 +330,7 @@ fn extend_sign(value: u64, width: u32) -> i64 {
     (value << unused) as i64 >> unused
 }
 
-const BITFIELD: CommandSpec = CommandSpec {
+const BITFIELD: CommandRow = CommandRow {
     name: "bitfield",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -343,9 +344,9 @@ const BITFIELD: CommandSpec = CommandSpec {
     run: Run::OnKeys(bitfield),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     BITFIELD,
-    CommandSpec {
+    CommandRow {
         name: "bitfield_ro",
         flags: Flags::READONLY.and(Flags::FAST),
         keys: Keys::At(1, Access::READ),

@@ -11,7 +11,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, StringValue, ValueKind};
 use crate::resp::Args;
 
@@ -237,7 +238,7 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const BITCOUNT: CommandSpec = CommandSpec {
+const BITCOUNT: CommandRow = CommandRow {
     name: "bitcount",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY,
@@ -251,8 +252,8 @@ const BITCOUNT: CommandSpec = CommandSpec {
     run: Run::OnKeys(bitcount),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "setbit",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -265,7 +266,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key offset value",
         run: Run::OnKeys(setbit),
     },
-    CommandSpec {
+    CommandRow {
         name: "getbit",
         arity: Arity::Exactly(3),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -277,7 +278,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..BITCOUNT
     },
     BITCOUNT,
-    CommandSpec {
+    CommandRow {
         name: "bitpos",
         arity: Arity::AtLeast(3),
         since: "2.8.7",
@@ -286,7 +287,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(bitpos),
         ..BITCOUNT
     },
-    CommandSpec {
+    CommandRow {
         name: "bitop",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::DENYOOM),

@@ -10,7 +10,8 @@ use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags};
 use crate::keyspace::modules::bloom::{BloomFilter, Layer, Shape};
 use crate::keyspace::modules::{ChunkError, Dumped, FilterError};
 use crate::resp::{Args, RespVersion};
@@ -258,8 +259,8 @@ fn load_chunk(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "bf.reserve",
         arity: Arity::AtLeast(4),
         summary: "Creates an empty Bloom filter.",
@@ -267,14 +268,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(reserve),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.add",
         summary: "Adds an item to a Bloom filter, which is created if it is missing.",
         complexity: "O(K) in the number of hashes",
         run: Run::OnKeys(add),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.madd",
         arity: Arity::AtLeast(3),
         summary: "Adds items to a Bloom filter, which is created if it is missing.",
@@ -283,7 +284,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(|cx, args| add_all(cx, args, 2, Some(configured_shape(cx.config)))),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.insert",
         arity: Arity::AtLeast(4),
         summary: "Adds items to a Bloom filter, and gives the shape of a new one.",
@@ -292,14 +293,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(insert),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.exists",
         summary: "Tells whether a Bloom filter may have an item.",
         complexity: "O(K) in the number of hashes",
         run: Run::OnKeys(|cx, args| exists(cx, args, false)),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.mexists",
         arity: Arity::AtLeast(3),
         summary: "Tells for each item whether a Bloom filter may have it.",
@@ -308,7 +309,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(|cx, args| exists(cx, args, true)),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.card",
         arity: Arity::Exactly(2),
         since: "2.4.4",
@@ -317,7 +318,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(cardinality),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.info",
         arity: Arity::AtLeast(2),
         summary: "Describes a Bloom filter.",
@@ -325,7 +326,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(info),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.debug",
         arity: Arity::Exactly(2),
         summary: "Describes each layer of a Bloom filter.",
@@ -333,7 +334,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(debug),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.scandump",
         flags: Flags::READONLY.and(Flags::MODULE),
         summary: "Returns the next chunk of a Bloom filter.",
@@ -342,7 +343,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(scan_dump),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "bf.loadchunk",
         arity: Arity::Exactly(4),
         flags: SLOW_WRITE,

@@ -8,7 +8,8 @@ use crate::commands::data::arguments::at_least_one;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Keys};
 use crate::keyspace::modules::count_min::CountMinSketch;
 use crate::resp::Args;
 
@@ -127,8 +128,8 @@ fn info(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_facts(reply, &[("width", Some(width as u64)), ("depth", Some(depth as u64)), ("count", Some(sketch.total()))])
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "cms.initbydim",
         arity: Arity::Exactly(4),
         since: "2.0.0",
@@ -137,7 +138,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(|cx, args| initialize(cx, args, given_dimensions)),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cms.initbyprob",
         arity: Arity::Exactly(4),
         since: "2.0.0",
@@ -146,7 +147,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(|cx, args| initialize(cx, args, derived_dimensions)),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cms.incrby",
         arity: Arity::AtLeast(4),
         since: "2.0.0",
@@ -156,7 +157,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(increment),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cms.query",
         arity: Arity::AtLeast(3),
         since: "2.0.0",
@@ -166,7 +167,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(query),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cms.merge",
         arity: Arity::AtLeast(4),
         flags: SLOW_WRITE,
@@ -178,7 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(merge),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cms.info",
         arity: Arity::Exactly(2),
         since: "2.0.0",

@@ -10,7 +10,8 @@ use crate::base::number::parse_i64;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags};
 use crate::keyspace::modules::cuckoo::{CuckooFilter, Shape};
 use crate::keyspace::modules::{Dumped, FilterError};
 use crate::resp::{Args, RespVersion};
@@ -260,15 +261,15 @@ fn load_chunk(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const INSERT: CommandSpec = CommandSpec {
+const INSERT: CommandRow = CommandRow {
     arity: Arity::AtLeast(4),
     complexity: "O(T + I) for each item, with T tables and I iterations",
     syntax: "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]",
     ..WRITES
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "cf.reserve",
         arity: Arity::AtLeast(3),
         summary: "Creates an empty cuckoo filter.",
@@ -276,40 +277,40 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(reserve),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.add",
         summary: "Adds an item to a cuckoo filter, which is created if it is missing.",
         complexity: INSERT.complexity,
         run: Run::OnKeys(|cx, args| add(cx, args, false)),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.addnx",
         summary: "Adds an item to a cuckoo filter, unless the filter seems to have it.",
         complexity: INSERT.complexity,
         run: Run::OnKeys(|cx, args| add(cx, args, true)),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.insert",
         summary: "Adds items to a cuckoo filter, and gives the capacity of a new one.",
         run: Run::OnKeys(|cx, args| insert(cx, args, false)),
         ..INSERT
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.insertnx",
         summary: "Like CF.INSERT, without the items that the filter seems to have.",
         run: Run::OnKeys(|cx, args| insert(cx, args, true)),
         ..INSERT
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.exists",
         summary: "Tells whether a cuckoo filter may have an item.",
         complexity: "O(T) in the number of tables",
         run: Run::OnKeys(|cx, args| exists(cx, args, false)),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.mexists",
         arity: Arity::AtLeast(3),
         summary: "Tells for each item whether a cuckoo filter may have it.",
@@ -318,14 +319,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(|cx, args| exists(cx, args, true)),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.count",
         summary: "Returns how often a cuckoo filter may have an item.",
         complexity: "O(T) in the number of tables",
         run: Run::OnKeys(count),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.del",
         flags: Flags::WRITE.and(Flags::MODULE).and(Flags::FAST),
         summary: "Removes an item from a cuckoo filter once.",
@@ -333,7 +334,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(delete),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.compact",
         arity: Arity::Exactly(2),
         flags: Flags::WRITE.and(Flags::MODULE),
@@ -343,7 +344,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(compact),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.info",
         arity: Arity::Exactly(2),
         summary: "Describes a cuckoo filter.",
@@ -351,7 +352,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(info),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.debug",
         arity: Arity::Exactly(2),
         summary: "Describes a cuckoo filter in one line.",
@@ -359,7 +360,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(debug),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.scandump",
         flags: Flags::READONLY.and(Flags::MODULE),
         summary: "Returns the next chunk of a cuckoo filter.",
@@ -368,7 +369,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(scan_dump),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "cf.loadchunk",
         arity: Arity::Exactly(4),
         flags: SLOW_WRITE,

@@ -14,7 +14,8 @@ use crate::commands::data::arguments::position;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Collection;
 use crate::keyspace::modules::{Dumped, FilterError, HasRoom};
 use crate::resp::{Args, Reply};
@@ -23,7 +24,7 @@ const NOT_FOUND: CommandError = CommandError::text_static("ERR not found");
 const EXISTS: CommandError = CommandError::text_static("ERR item exists");
 const NO_MEMORY: CommandError = CommandError::text_static("ERR Insufficient memory to create filter");
 
-const READS: CommandSpec = CommandSpec {
+const READS: CommandRow = CommandRow {
     name: "",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::FAST),
@@ -37,7 +38,7 @@ const READS: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-const WRITES: CommandSpec = CommandSpec {
+const WRITES: CommandRow = CommandRow {
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::MODULE).and(Flags::FAST),
     keys: Keys::At(1, Access::CHANGE_AND_RETURN),
     ..READS

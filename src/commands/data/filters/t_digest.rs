@@ -8,7 +8,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Keys};
 use crate::keyspace::modules::t_digest::{COMPRESSION_MAX, Distribution, TDigest};
 use crate::resp::Args;
 
@@ -211,19 +212,19 @@ fn info(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_facts(reply, &facts.map(|(name, number)| (name, Some(number))))
 }
 
-const READS_DIGEST: CommandSpec = CommandSpec { arity: Arity::Exactly(2), since: "2.4.0", syntax: "key", ..READS };
+const READS_DIGEST: CommandRow = CommandRow { arity: Arity::Exactly(2), since: "2.4.0", syntax: "key", ..READS };
 
-const ESTIMATES: CommandSpec = CommandSpec {
+const ESTIMATES: CommandRow = CommandRow {
     arity: Arity::AtLeast(3),
     complexity: "O(C + N log C) for N arguments, with the compression C",
     syntax: "key value [value ...]",
     ..READS_DIGEST
 };
 
-const WRITES_DIGEST: CommandSpec = CommandSpec { flags: WRITES.flags, keys: WRITES.keys, ..READS_DIGEST };
+const WRITES_DIGEST: CommandRow = CommandRow { flags: WRITES.flags, keys: WRITES.keys, ..READS_DIGEST };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "tdigest.create",
         arity: Arity::AtLeast(2),
         summary: "Creates a t-digest.",
@@ -231,7 +232,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(create),
         ..WRITES_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.add",
         flags: SLOW_WRITE,
         keys: WRITES.keys,
@@ -239,13 +240,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(add),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.reset",
         summary: "Removes all observations of a t-digest.",
         run: Run::OnKeys(reset),
         ..WRITES_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.merge",
         arity: Arity::AtLeast(4),
         flags: SLOW_WRITE,
@@ -256,51 +257,51 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(merge),
         ..WRITES_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.min",
         summary: "Returns the lowest observation of a t-digest.",
         run: Run::OnKeys(|cx, args| reply_end(cx, args, |(min, _)| min)),
         ..READS_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.max",
         summary: "Returns the highest observation of a t-digest.",
         run: Run::OnKeys(|cx, args| reply_end(cx, args, |(_, max)| max)),
         ..READS_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.quantile",
         summary: "Estimates the values below which fractions of the observations of a t-digest lie.",
         syntax: "key quantile [quantile ...]",
         run: Run::OnKeys(|cx, args| reply_estimates(cx, args, parse_quantile, |all, fraction| all.quantile(fraction))),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.cdf",
         summary: "Estimates the fractions of the observations of a t-digest that lie below values.",
         run: Run::OnKeys(|cx, args| reply_estimates(cx, args, parse_cdf, |all, value| all.fraction_below(value))),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.rank",
         summary: "Estimates how many observations of a t-digest lie below values.",
         run: Run::OnKeys(|cx, args| reply_ranks(cx, args, |all, value| all.rank(value))),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.revrank",
         summary: "Estimates how many observations of a t-digest lie above values.",
         run: Run::OnKeys(|cx, args| reply_ranks(cx, args, |all, value| all.reverse_rank(value))),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.byrank",
         summary: "Estimates the observations of a t-digest with these ranks, from the lowest one.",
         syntax: "key rank [rank ...]",
         run: Run::OnKeys(|cx, args| reply_estimates(cx, args, parse_rank, |all, rank| all.by_rank(rank as u64))),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.byrevrank",
         summary: "Estimates the observations of a t-digest with these ranks, from the highest one.",
         syntax: "key rank [rank ...]",
@@ -309,7 +310,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         }),
         ..ESTIMATES
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.trimmed_mean",
         arity: Arity::Exactly(4),
         summary: "Estimates the mean of the observations of a t-digest between two quantiles.",
@@ -318,7 +319,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(trimmed_mean),
         ..READS_DIGEST
     },
-    CommandSpec {
+    CommandRow {
         name: "tdigest.info",
         summary: "Returns the compression and the sizes of a t-digest.",
         run: Run::OnKeys(info),

@@ -5,7 +5,8 @@ use crate::base::number::{parse_f64, parse_i64};
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags};
 use crate::keyspace::modules::top_k::{DEPTH_MAX, LEADERS_MAX, Shape, TopK};
 use crate::resp::{Args, Reply};
 
@@ -145,7 +146,7 @@ fn info(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const READS_ITEMS: CommandSpec = CommandSpec {
+const READS_ITEMS: CommandRow = CommandRow {
     arity: Arity::AtLeast(3),
     flags: SLOW_READ,
     since: "2.0.0",
@@ -154,10 +155,10 @@ const READS_ITEMS: CommandSpec = CommandSpec {
     ..READS
 };
 
-const WRITES_ITEMS: CommandSpec = CommandSpec { flags: SLOW_WRITE, keys: WRITES.keys, ..READS_ITEMS };
+const WRITES_ITEMS: CommandRow = CommandRow { flags: SLOW_WRITE, keys: WRITES.keys, ..READS_ITEMS };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "topk.reserve",
         arity: Arity::AtLeast(3),
         since: "2.0.0",
@@ -166,8 +167,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(reserve),
         ..WRITES
     },
-    CommandSpec { name: "topk.add", summary: "Counts items in a top-k sketch.", run: Run::OnKeys(add), ..WRITES_ITEMS },
-    CommandSpec {
+    CommandRow { name: "topk.add", summary: "Counts items in a top-k sketch.", run: Run::OnKeys(add), ..WRITES_ITEMS },
+    CommandRow {
         name: "topk.incrby",
         arity: Arity::AtLeast(4),
         summary: "Increases the counts of items in a top-k sketch.",
@@ -175,19 +176,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(increment),
         ..WRITES_ITEMS
     },
-    CommandSpec {
+    CommandRow {
         name: "topk.query",
         summary: "Tells whether items are among the most frequent ones of a top-k sketch.",
         run: Run::OnKeys(query),
         ..READS_ITEMS
     },
-    CommandSpec {
+    CommandRow {
         name: "topk.count",
         summary: "Returns the counts of items in a top-k sketch.",
         run: Run::OnKeys(count),
         ..READS_ITEMS
     },
-    CommandSpec {
+    CommandRow {
         name: "topk.list",
         arity: Arity::AtLeast(2),
         flags: SLOW_READ.and(Flags::SLICED),
@@ -197,7 +198,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(list),
         ..READS_ITEMS
     },
-    CommandSpec {
+    CommandRow {
         name: "topk.info",
         arity: Arity::Exactly(2),
         since: "2.0.0",

@@ -14,7 +14,8 @@ use crate::base::number::format_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::sorted_set::{AddRules, ScoreRange, SortedSet};
 use crate::resp::{Args, Reply, RespVersion};
@@ -263,7 +264,7 @@ fn georadiusbymember_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandRes
 
 const SEARCH: &str = "O(N+log(M)), N being the number of members in the squares around the shape and M those within it";
 
-const GEOPOS: CommandSpec = CommandSpec {
+const GEOPOS: CommandRow = CommandRow {
     name: "geopos",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY,
@@ -277,7 +278,7 @@ const GEOPOS: CommandSpec = CommandSpec {
     run: Run::OnKeys(geopos),
 };
 
-const GEORADIUS: CommandSpec = CommandSpec {
+const GEORADIUS: CommandRow = CommandRow {
     name: "georadius",
     arity: Arity::AtLeast(6),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -291,7 +292,7 @@ const GEORADIUS: CommandSpec = CommandSpec {
     run: Run::OnKeys(georadius),
 };
 
-const GEORADIUS_RO: CommandSpec = CommandSpec {
+const GEORADIUS_RO: CommandRow = CommandRow {
     name: "georadius_ro",
     arity: Arity::AtLeast(6),
     flags: Flags::READONLY,
@@ -305,8 +306,8 @@ const GEORADIUS_RO: CommandSpec = CommandSpec {
     run: Run::OnKeys(georadius_ro),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "geoadd",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -320,7 +321,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(geoadd),
     },
     GEOPOS,
-    CommandSpec {
+    CommandRow {
         name: "geodist",
         arity: Arity::AtLeast(4),
         summary: "Returns the distance between two members.",
@@ -329,13 +330,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(geodist),
         ..GEOPOS
     },
-    CommandSpec {
+    CommandRow {
         name: "geohash",
         summary: "Returns the positions of members as geohashes.",
         run: Run::OnKeys(geohash),
         ..GEOPOS
     },
-    CommandSpec {
+    CommandRow {
         name: "geosearch",
         arity: Arity::AtLeast(7),
         since: "6.2.0",
@@ -344,7 +345,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(geosearch),
         ..GEORADIUS_RO
     },
-    CommandSpec {
+    CommandRow {
         name: "geosearchstore",
         arity: Arity::AtLeast(8),
         keys: Keys::Pair(1, Access::WRITE, Access::READ),
@@ -356,7 +357,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     GEORADIUS,
     GEORADIUS_RO,
-    CommandSpec {
+    CommandRow {
         name: "georadiusbymember",
         arity: Arity::AtLeast(5),
         keys: Keys::AndStore { from: 5 },
@@ -365,7 +366,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(georadiusbymember),
         ..GEORADIUS
     },
-    CommandSpec {
+    CommandRow {
         name: "georadiusbymember_ro",
         arity: Arity::AtLeast(5),
         summary: "Returns the members within a circle around one of them.",

@@ -11,7 +11,8 @@ use crate::commands::data::expire::Conditions;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::hash::{FieldEdit, Hash, LiveHash};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::{Edit, ValueKind};
@@ -241,7 +242,7 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 const BY_FIELDS: &str = "O(N) in the number of fields named";
 const FIELDS: &str = "key FIELDS numfields field [field ...]";
 
-const HEXPIRE: CommandSpec = CommandSpec {
+const HEXPIRE: CommandRow = CommandRow {
     name: "hexpire",
     arity: Arity::AtLeast(6),
     flags: Flags::WRITE.and(Flags::FAST),
@@ -255,7 +256,7 @@ const HEXPIRE: CommandSpec = CommandSpec {
     run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::Seconds, "hexpire")),
 };
 
-const HTTL: CommandSpec = CommandSpec {
+const HTTL: CommandRow = CommandRow {
     name: "httl",
     arity: Arity::AtLeast(5),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -269,23 +270,23 @@ const HTTL: CommandSpec = CommandSpec {
     run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::Seconds)),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     HEXPIRE,
-    CommandSpec {
+    CommandRow {
         name: "hpexpire",
         summary: "Sets how many milliseconds fields of a hash have to live.",
         syntax: "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::Millis, "hpexpire")),
         ..HEXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "hexpireat",
         summary: "Sets the Unix time in seconds at which fields of a hash expire.",
         syntax: "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         run: Run::OnKeys(|cx, args| set_expiry(cx, args, Unit::UnixSeconds, "hexpireat")),
         ..HEXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "hpexpireat",
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::BUNDLED),
         summary: "Sets the Unix time in milliseconds at which fields of a hash expire.",
@@ -294,25 +295,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..HEXPIRE
     },
     HTTL,
-    CommandSpec {
+    CommandRow {
         name: "hpttl",
         summary: "Returns how many milliseconds fields of a hash have to live.",
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::Millis)),
         ..HTTL
     },
-    CommandSpec {
+    CommandRow {
         name: "hexpiretime",
         summary: "Returns the Unix time in seconds at which fields of a hash expire.",
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::UnixSeconds)),
         ..HTTL
     },
-    CommandSpec {
+    CommandRow {
         name: "hpexpiretime",
         summary: "Returns the Unix time in milliseconds at which fields of a hash expire.",
         run: Run::OnKeys(|cx, args| reply_expiry(cx, args, Unit::UnixMillis)),
         ..HTTL
     },
-    CommandSpec {
+    CommandRow {
         name: "hpersist",
         arity: Arity::AtLeast(5),
         summary: "Removes the expiry of fields of a hash.",
@@ -320,7 +321,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hpersist),
         ..HEXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "hgetex",
         arity: Arity::AtLeast(5),
         keys: Keys::At(1, Access::CHANGE_AND_RETURN),
@@ -331,7 +332,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hgetex),
         ..HEXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "hsetex",
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
         since: "8.0.0",
@@ -341,7 +342,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hsetex),
         ..HEXPIRE
     },
-    CommandSpec {
+    CommandRow {
         name: "hgetdel",
         arity: Arity::AtLeast(5),
         keys: Keys::At(1, Access::TAKE),

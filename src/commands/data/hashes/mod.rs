@@ -15,7 +15,8 @@ use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::hash::{Hash, HashLimits, LiveHash};
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::{Edit, Entry};
@@ -284,7 +285,7 @@ fn reply_drawn(reply: &mut Reply<'_>, hash: LiveHash<'_>, count: SampleCount, wi
     }
 }
 
-const HSET: CommandSpec = CommandSpec {
+const HSET: CommandRow = CommandRow {
     name: "hset",
     arity: Arity::AtLeast(4),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -298,7 +299,7 @@ const HSET: CommandSpec = CommandSpec {
     run: Run::OnKeys(hset),
 };
 
-const HGET: CommandSpec = CommandSpec {
+const HGET: CommandRow = CommandRow {
     name: "hget",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -312,7 +313,7 @@ const HGET: CommandSpec = CommandSpec {
     run: Run::OnKeys(hget),
 };
 
-const HGETALL: CommandSpec = CommandSpec {
+const HGETALL: CommandRow = CommandRow {
     name: "hgetall",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY,
@@ -326,15 +327,15 @@ const HGETALL: CommandSpec = CommandSpec {
     run: Run::OnKeys(hgetall),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     HSET,
-    CommandSpec {
+    CommandRow {
         name: "hmset",
         summary: "Sets several fields of a hash; the old name of HSET.",
         run: Run::OnKeys(hmset),
         ..HSET
     },
-    CommandSpec {
+    CommandRow {
         name: "hsetnx",
         arity: Arity::Exactly(4),
         keys: Keys::At(1, Access::INSERT),
@@ -345,7 +346,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..HSET
     },
     HGET,
-    CommandSpec {
+    CommandRow {
         name: "hmget",
         arity: Arity::AtLeast(3),
         summary: "Returns the values of several fields of a hash.",
@@ -355,14 +356,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..HGET
     },
     HGETALL,
-    CommandSpec { name: "hkeys", summary: "Returns every field of a hash.", run: Run::OnKeys(hkeys), ..HGETALL },
-    CommandSpec {
+    CommandRow { name: "hkeys", summary: "Returns every field of a hash.", run: Run::OnKeys(hkeys), ..HGETALL },
+    CommandRow {
         name: "hvals",
         summary: "Returns the value of every field of a hash.",
         run: Run::OnKeys(hvals),
         ..HGETALL
     },
-    CommandSpec {
+    CommandRow {
         name: "hlen",
         arity: Arity::Exactly(2),
         keys: Keys::At(1, Access::LOOK),
@@ -371,7 +372,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hlen),
         ..HGET
     },
-    CommandSpec {
+    CommandRow {
         name: "hstrlen",
         keys: Keys::At(1, Access::LOOK),
         since: "3.2.0",
@@ -379,14 +380,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hstrlen),
         ..HGET
     },
-    CommandSpec {
+    CommandRow {
         name: "hexists",
         keys: Keys::At(1, Access::LOOK),
         summary: "Says whether a hash has a field.",
         run: Run::OnKeys(hexists),
         ..HGET
     },
-    CommandSpec {
+    CommandRow {
         name: "hdel",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -396,7 +397,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hdel),
         ..HSET
     },
-    CommandSpec {
+    CommandRow {
         name: "hscan",
         arity: Arity::AtLeast(3),
         since: "2.8.0",
@@ -406,7 +407,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(hscan),
         ..HGETALL
     },
-    CommandSpec {
+    CommandRow {
         name: "hrandfield",
         arity: Arity::AtLeast(2),
         since: "6.2.0",

@@ -6,7 +6,8 @@ use crate::base::long_double::LongDouble;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Edit;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::listpack::Digits;
@@ -70,7 +71,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const HINCRBY: CommandSpec = CommandSpec {
+const HINCRBY: CommandRow = CommandRow {
     name: "hincrby",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -84,9 +85,9 @@ const HINCRBY: CommandSpec = CommandSpec {
     run: Run::OnKeys(hincrby),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     HINCRBY,
-    CommandSpec {
+    CommandRow {
         name: "hincrbyfloat",
         since: "2.6.0",
         summary: "Adds a number to the floating-point number in a field of a hash.",

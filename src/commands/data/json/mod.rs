@@ -18,7 +18,8 @@ use crate::base::number::parse_i64;
 use crate::commands::data::footprints;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, Flags, Group, Keys};
 use crate::keyspace::modules::json::path::{Budget, Exhausted, Path, PathError, is_legacy, with_root};
 use crate::keyspace::modules::json::{Document, Json, Parsed, Strictness, parse};
 use crate::keyspace::{Keyspace, WrongKind};
@@ -147,7 +148,7 @@ fn bytes_max(cx: &DataContext<'_>) -> usize {
     u32::try_from(cx.string_bytes_max()).unwrap_or(u32::MAX) as usize
 }
 
-const READS: CommandSpec = CommandSpec {
+const READS: CommandRow = CommandRow {
     name: "",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::MODULE),
@@ -162,15 +163,15 @@ const READS: CommandSpec = CommandSpec {
 };
 
 /// A write that needs no more memory.
-const CHANGES: CommandSpec =
-    CommandSpec { flags: Flags::WRITE.and(Flags::MODULE), keys: Keys::At(1, Access::CHANGE_AND_RETURN), ..READS };
+const CHANGES: CommandRow =
+    CommandRow { flags: Flags::WRITE.and(Flags::MODULE), keys: Keys::At(1, Access::CHANGE_AND_RETURN), ..READS };
 
-const ADDS: CommandSpec = CommandSpec { arity: Arity::AtLeast(4), flags: CHANGES.flags.and(Flags::DENYOOM), ..CHANGES };
+const ADDS: CommandRow = CommandRow { arity: Arity::AtLeast(4), flags: CHANGES.flags.and(Flags::DENYOOM), ..CHANGES };
 
-const CALCULATES: CommandSpec = CommandSpec { arity: Arity::AtLeast(4), syntax: "key path value", ..CHANGES };
+const CALCULATES: CommandRow = CommandRow { arity: Arity::AtLeast(4), syntax: "key path value", ..CHANGES };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "json.set",
         keys: Keys::At(1, Access::CHANGE_AND_RETURN.with(&footprints::JSON_SET)),
         summary: "Sets a JSON document, or values in it.",
@@ -178,7 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(set::set),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.mset",
         keys: Keys::Range { first: 1, last: -1, step: 3, access: Access::CHANGE_AND_RETURN },
         since: "2.6.0",
@@ -187,7 +188,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(set::set_several),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.merge",
         since: "2.6.0",
         summary: "Applies a merge patch to values of a JSON document.",
@@ -195,33 +196,28 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(set::merge),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.del",
         summary: "Removes values from a JSON document, or the whole key.",
         run: Run::OnKeys(set::delete),
         ..CHANGES
     },
-    CommandSpec {
-        name: "json.forget",
-        summary: "Another name for JSON.DEL.",
-        run: Run::OnKeys(set::delete),
-        ..CHANGES
-    },
-    CommandSpec {
+    CommandRow { name: "json.forget", summary: "Another name for JSON.DEL.", run: Run::OnKeys(set::delete), ..CHANGES },
+    CommandRow {
         name: "json.clear",
         since: "2.0.0",
         summary: "Empties arrays and objects of a JSON document, and sets its numbers to 0.",
         run: Run::OnKeys(set::clear),
         ..CHANGES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.get",
         summary: "Returns values of a JSON document as text.",
         syntax: "key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
         run: Run::OnKeys(get::get),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.mget",
         arity: Arity::AtLeast(3),
         keys: Keys::Range { first: 1, last: -2, step: 1, access: Access::READ },
@@ -230,43 +226,43 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(get::get_several),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.resp",
         summary: "Returns values of a JSON document as nested replies.",
         run: Run::OnKeys(get::resp),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.type",
         summary: "Returns the types of values in a JSON document.",
         run: Run::OnKeys(inspect::type_of),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.strlen",
         summary: "Returns the lengths of strings in a JSON document, in bytes.",
         run: Run::OnKeys(inspect::string_length),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrlen",
         summary: "Returns the lengths of arrays in a JSON document.",
         run: Run::OnKeys(inspect::array_length),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.objlen",
         summary: "Returns how many members objects in a JSON document have.",
         run: Run::OnKeys(inspect::object_length),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.objkeys",
         summary: "Returns the names of the members of objects in a JSON document.",
         run: Run::OnKeys(inspect::object_keys),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrindex",
         arity: Arity::AtLeast(4),
         summary: "Returns where a value first stands in arrays of a JSON document.",
@@ -274,7 +270,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::array_index),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.toggle",
         arity: Arity::AtLeast(3),
         since: "2.0.0",
@@ -283,25 +279,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(scalars::toggle),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.numincrby",
         summary: "Adds to numbers in a JSON document.",
         run: Run::OnKeys(|cx, args| scalars::calculate(cx, args, scalars::Operation::Add)),
         ..CALCULATES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.nummultby",
         summary: "Multiplies numbers in a JSON document.",
         run: Run::OnKeys(|cx, args| scalars::calculate(cx, args, scalars::Operation::Multiply)),
         ..CALCULATES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.numpowby",
         summary: "Raises numbers in a JSON document to a power.",
         run: Run::OnKeys(|cx, args| scalars::calculate(cx, args, scalars::Operation::Raise)),
         ..CALCULATES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.strappend",
         arity: Arity::AtLeast(3),
         summary: "Appends to strings in a JSON document.",
@@ -309,14 +305,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(scalars::append),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrappend",
         summary: "Appends values to arrays in a JSON document.",
         syntax: "key path value [value ...]",
         run: Run::OnKeys(arrays::append),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrinsert",
         arity: Arity::AtLeast(5),
         summary: "Inserts values into arrays in a JSON document.",
@@ -324,14 +320,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(arrays::insert),
         ..ADDS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrpop",
         summary: "Removes and returns one element of arrays in a JSON document.",
         syntax: "key [path [index]]",
         run: Run::OnKeys(arrays::pop),
         ..CHANGES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.arrtrim",
         arity: Arity::AtLeast(5),
         summary: "Keeps only a range of arrays in a JSON document.",
@@ -339,7 +335,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(arrays::trim),
         ..CHANGES
     },
-    CommandSpec {
+    CommandRow {
         name: "json.debug",
         flags: Flags::MODULE,
         keys: Keys::None,
@@ -348,7 +344,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.debug|memory",
         arity: Arity::AtLeast(3),
         keys: Keys::At(2, Access::READ),
@@ -356,7 +352,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::memory),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "json.debug|help",
         keys: Keys::None,
         summary: "Explains the subcommands of JSON.DEBUG.",

@@ -10,7 +10,8 @@ use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::list::{End, Incoming, List, ListLimits};
 use crate::keyspace::{Edit, Lookup, ValueKind};
 use crate::resp::Args;
@@ -163,8 +164,8 @@ fn push_all(list: &mut Edit<'_, List>, end: End, elements: &[Vec<u8>], limits: L
     elements.iter().for_each(|element| list.push(end, Incoming::copied(element)));
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "lmovem",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -177,7 +178,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
         run: Run::OnKeys(lmovem),
     },
-    CommandSpec {
+    CommandRow {
         name: "blmovem",
         arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING),

@@ -12,7 +12,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Edit;
 use crate::keyspace::list::{End, Incoming, Item, List, ListLimits, Side};
 use crate::keyspace::list::{position, span};
@@ -237,7 +238,7 @@ fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const LPUSH: CommandSpec = CommandSpec {
+const LPUSH: CommandRow = CommandRow {
     name: "lpush",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -251,7 +252,7 @@ const LPUSH: CommandSpec = CommandSpec {
     run: Run::OnKeys(lpush),
 };
 
-const LINDEX: CommandSpec = CommandSpec {
+const LINDEX: CommandRow = CommandRow {
     name: "lindex",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY,
@@ -265,7 +266,7 @@ const LINDEX: CommandSpec = CommandSpec {
     run: Run::OnKeys(lindex),
 };
 
-const LREM: CommandSpec = CommandSpec {
+const LREM: CommandRow = CommandRow {
     name: "lrem",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
@@ -279,29 +280,29 @@ const LREM: CommandSpec = CommandSpec {
     run: Run::OnKeys(lrem),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     LPUSH,
-    CommandSpec {
+    CommandRow {
         name: "rpush",
         summary: "Adds elements at the end of a list, which is made if need be.",
         run: Run::OnKeys(rpush),
         ..LPUSH
     },
-    CommandSpec {
+    CommandRow {
         name: "lpushx",
         since: "2.2.0",
         summary: "Adds elements at the front of a list that is there.",
         run: Run::OnKeys(lpushx),
         ..LPUSH
     },
-    CommandSpec {
+    CommandRow {
         name: "rpushx",
         since: "2.2.0",
         summary: "Adds elements at the end of a list that is there.",
         run: Run::OnKeys(rpushx),
         ..LPUSH
     },
-    CommandSpec {
+    CommandRow {
         name: "linsert",
         arity: Arity::Exactly(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -314,7 +315,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key <BEFORE | AFTER> pivot element",
         run: Run::OnKeys(linsert),
     },
-    CommandSpec {
+    CommandRow {
         name: "llen",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -326,7 +327,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..LINDEX
     },
     LINDEX,
-    CommandSpec {
+    CommandRow {
         name: "lrange",
         arity: Arity::Exactly(4),
         summary: "Returns a part of a list.",
@@ -335,7 +336,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(lrange),
         ..LINDEX
     },
-    CommandSpec {
+    CommandRow {
         name: "lset",
         flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::At(1, Access::CHANGE),
@@ -346,7 +347,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..LREM
     },
     LREM,
-    CommandSpec {
+    CommandRow {
         name: "ltrim",
         summary: "Removes what is outside of a part of a list.",
         complexity: "O(N) in the number of elements removed",

@@ -7,7 +7,8 @@ use crate::config::NotifyFlags;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::list::{End, Incoming, Item, List};
 use crate::keyspace::{Edit, Lookup, ValueKind};
 use crate::resp::Args;
@@ -150,7 +151,7 @@ impl Taken {
     }
 }
 
-const LMOVE: CommandSpec = CommandSpec {
+const LMOVE: CommandRow = CommandRow {
     name: "lmove",
     arity: Arity::Exactly(5),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -164,9 +165,9 @@ const LMOVE: CommandSpec = CommandSpec {
     run: Run::OnKeys(lmove),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     LMOVE,
-    CommandSpec {
+    CommandRow {
         name: "rpoplpush",
         arity: Arity::Exactly(3),
         since: "1.2.0",
@@ -175,7 +176,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(rpoplpush),
         ..LMOVE
     },
-    CommandSpec {
+    CommandRow {
         name: "blmove",
         arity: Arity::Exactly(6),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING),
@@ -184,7 +185,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(blmove),
         ..LMOVE
     },
-    CommandSpec {
+    CommandRow {
         name: "brpoplpush",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING),

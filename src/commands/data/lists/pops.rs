@@ -8,7 +8,8 @@ use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::list::{End, List};
 use crate::keyspace::{Edit, ValueKind};
 use crate::resp::{Args, Reply};
@@ -186,7 +187,7 @@ fn wait<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, time
     cx.wait(Wait::for_keys(keys, ValueKind::List, timeout, Nothing::NullArray))
 }
 
-const LPOP: CommandSpec = CommandSpec {
+const LPOP: CommandRow = CommandRow {
     name: "lpop",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::FAST),
@@ -200,7 +201,7 @@ const LPOP: CommandSpec = CommandSpec {
     run: Run::OnKeys(lpop),
 };
 
-const BLPOP: CommandSpec = CommandSpec {
+const BLPOP: CommandRow = CommandRow {
     name: "blpop",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::BLOCKING),
@@ -214,15 +215,15 @@ const BLPOP: CommandSpec = CommandSpec {
     run: Run::OnKeys(blpop),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     LPOP,
-    CommandSpec {
+    CommandRow {
         name: "rpop",
         summary: "Removes the last elements of a list and returns them.",
         run: Run::OnKeys(rpop),
         ..LPOP
     },
-    CommandSpec {
+    CommandRow {
         name: "lmpop",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE,
@@ -236,13 +237,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(lmpop),
     },
     BLPOP,
-    CommandSpec {
+    CommandRow {
         name: "brpop",
         summary: "Removes the last element of a list and returns it; waits until there is one.",
         run: Run::OnKeys(brpop),
         ..BLPOP
     },
-    CommandSpec {
+    CommandRow {
         name: "blmpop",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::BLOCKING),

@@ -6,7 +6,8 @@ use crate::commands::data::arguments::not_negative;
 use crate::engine::arguments::{is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::list::{End, List};
 use crate::keyspace::listpack::Needle;
 use crate::resp::Args;
@@ -100,7 +101,7 @@ fn lpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "lpos",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,

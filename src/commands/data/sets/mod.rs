@@ -16,7 +16,8 @@ use crate::commands::data::lengths::scard;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
 use crate::keyspace::{Digits, Edit};
@@ -380,7 +381,7 @@ fn reply_distinct(reply: &mut Reply<'_>, set: &Set, count: usize, random: &mut R
     }
 }
 
-const SADD: CommandSpec = CommandSpec {
+const SADD: CommandRow = CommandRow {
     name: "sadd",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -394,7 +395,7 @@ const SADD: CommandSpec = CommandSpec {
     run: Run::OnKeys(sadd),
 };
 
-const SISMEMBER: CommandSpec = CommandSpec {
+const SISMEMBER: CommandRow = CommandRow {
     name: "sismember",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -408,7 +409,7 @@ const SISMEMBER: CommandSpec = CommandSpec {
     run: Run::OnKeys(sismember),
 };
 
-const SMEMBERS: CommandSpec = CommandSpec {
+const SMEMBERS: CommandRow = CommandRow {
     name: "smembers",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY,
@@ -422,9 +423,9 @@ const SMEMBERS: CommandSpec = CommandSpec {
     run: Run::OnKeys(smembers),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     SADD,
-    CommandSpec {
+    CommandRow {
         name: "srem",
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::REMOVE_SOME),
@@ -432,7 +433,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(srem),
         ..SADD
     },
-    CommandSpec {
+    CommandRow {
         name: "smove",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -444,7 +445,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..SADD
     },
     SISMEMBER,
-    CommandSpec {
+    CommandRow {
         name: "smismember",
         arity: Arity::AtLeast(3),
         keys: Keys::At(1, Access::READ),
@@ -455,7 +456,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(smismember),
         ..SISMEMBER
     },
-    CommandSpec {
+    CommandRow {
         name: "scard",
         arity: Arity::Exactly(2),
         summary: "Counts the members of a set.",
@@ -464,7 +465,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..SISMEMBER
     },
     SMEMBERS,
-    CommandSpec {
+    CommandRow {
         name: "sscan",
         arity: Arity::AtLeast(3),
         since: "2.8.0",
@@ -474,7 +475,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(sscan),
         ..SMEMBERS
     },
-    CommandSpec {
+    CommandRow {
         name: "spop",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -485,7 +486,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(spop),
         ..SADD
     },
-    CommandSpec {
+    CommandRow {
         name: "srandmember",
         arity: Arity::AtLeast(2),
         summary: "Returns members of a set drawn at random.",

@@ -12,7 +12,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Key;
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
@@ -339,7 +340,7 @@ fn store(cx: &mut DataContext<'_>, args: &Args<'_>, result: Set, event: &'static
     }
 }
 
-const SUNION: CommandSpec = CommandSpec {
+const SUNION: CommandRow = CommandRow {
     name: "sunion",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY,
@@ -353,7 +354,7 @@ const SUNION: CommandSpec = CommandSpec {
     run: Run::OnKeys(sunion),
 };
 
-const SUNIONSTORE: CommandSpec = CommandSpec {
+const SUNIONSTORE: CommandRow = CommandRow {
     name: "sunionstore",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -367,7 +368,7 @@ const SUNIONSTORE: CommandSpec = CommandSpec {
     run: Run::OnKeys(sunionstore),
 };
 
-const SINTERCARD: CommandSpec = CommandSpec {
+const SINTERCARD: CommandRow = CommandRow {
     name: "sintercard",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,
@@ -381,8 +382,8 @@ const SINTERCARD: CommandSpec = CommandSpec {
     run: Run::OnKeys(sintercard),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "sinter",
         summary: "Returns the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
@@ -390,7 +391,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..SUNION
     },
     SINTERCARD,
-    CommandSpec {
+    CommandRow {
         name: "sunioncard",
         since: "8.10.0",
         summary: "Counts the members that any of several sets has.",
@@ -399,7 +400,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(sunioncard),
         ..SINTERCARD
     },
-    CommandSpec {
+    CommandRow {
         name: "sdiffcard",
         since: "8.10.0",
         summary: "Counts the members of a set that none of several others has.",
@@ -407,7 +408,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(sdiffcard),
         ..SINTERCARD
     },
-    CommandSpec {
+    CommandRow {
         name: "sinterstore",
         summary: "Stores the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
@@ -416,13 +417,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     SUNION,
     SUNIONSTORE,
-    CommandSpec {
+    CommandRow {
         name: "sdiff",
         summary: "Returns the members that only the first of several sets has.",
         run: Run::OnKeys(sdiff),
         ..SUNION
     },
-    CommandSpec {
+    CommandRow {
         name: "sdiffstore",
         summary: "Stores the members that only the first of several sets has.",
         run: Run::OnKeys(sdiffstore),

@@ -20,7 +20,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::list::{End, Incoming, List};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::sorted_set::SortedSet;
@@ -397,7 +398,7 @@ fn key(_args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError> {
     Ok(())
 }
 
-const SORT: CommandSpec = CommandSpec {
+const SORT: CommandRow = CommandRow {
     name: "sort",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::SORTS),
@@ -417,9 +418,9 @@ const SORT: CommandSpec = CommandSpec {
     run: Run::OnKeys(sort),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     SORT,
-    CommandSpec {
+    CommandRow {
         name: "sort_ro",
         flags: Flags::READONLY.and(Flags::DANGEROUS).and(Flags::SORTS),
         keys: Keys::AtAndFound {

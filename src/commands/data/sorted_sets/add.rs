@@ -6,7 +6,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Edit;
 use crate::keyspace::sorted_set::{AddRules, Added, NotANumber, SortedSet};
 use crate::resp::Args;
@@ -134,8 +135,8 @@ pub fn apply<'a>(
     Ok(done)
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "zadd",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -148,7 +149,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
         run: Run::OnKeys(zadd),
     },
-    CommandSpec {
+    CommandRow {
         name: "zincrby",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),

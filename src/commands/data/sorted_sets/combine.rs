@@ -13,7 +13,8 @@ use crate::commands::data::elements::Member;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Key;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::packing::are_too_large_to_hold;
@@ -392,7 +393,7 @@ const UNION: &str = "O(N)+O(M*log(M)), N being the members of all inputs and M t
 const INTERSECTION: &str = "O(N*K)+O(M*log(M)), N being the size of the smallest of K inputs and M that of the result";
 const DIFFERENCE: &str = "O(L)+O(M*log(M)), L being the members of all inputs and M those of the result";
 
-const ZUNION: CommandSpec = CommandSpec {
+const ZUNION: CommandRow = CommandRow {
     name: "zunion",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,
@@ -406,7 +407,7 @@ const ZUNION: CommandSpec = CommandSpec {
     run: Run::OnKeys(zunion),
 };
 
-const ZUNIONSTORE: CommandSpec = CommandSpec {
+const ZUNIONSTORE: CommandRow = CommandRow {
     name: "zunionstore",
     arity: Arity::AtLeast(4),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -420,16 +421,16 @@ const ZUNIONSTORE: CommandSpec = CommandSpec {
     run: Run::OnKeys(zunionstore),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     ZUNION,
-    CommandSpec {
+    CommandRow {
         name: "zinter",
         summary: "Returns the intersection of several sorted sets.",
         complexity: INTERSECTION,
         run: Run::OnKeys(zinter),
         ..ZUNION
     },
-    CommandSpec {
+    CommandRow {
         name: "zdiff",
         summary: "Returns what the first of several sorted sets has and the others have not.",
         complexity: DIFFERENCE,
@@ -438,14 +439,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..ZUNION
     },
     ZUNIONSTORE,
-    CommandSpec {
+    CommandRow {
         name: "zinterstore",
         summary: "Stores the intersection of several sorted sets.",
         complexity: INTERSECTION,
         run: Run::OnKeys(zinterstore),
         ..ZUNIONSTORE
     },
-    CommandSpec {
+    CommandRow {
         name: "zdiffstore",
         since: "6.2.0",
         summary: "Stores what the first of several sorted sets has and the others have not.",
@@ -454,7 +455,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zdiffstore),
         ..ZUNIONSTORE
     },
-    CommandSpec {
+    CommandRow {
         name: "zintercard",
         since: "7.0.0",
         summary: "Counts the members that several sorted sets have in common.",

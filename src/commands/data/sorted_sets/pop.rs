@@ -8,7 +8,8 @@ use crate::engine::arguments::is_word;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::{Edit, ValueKind};
 use crate::resp::{Args, RespVersion};
@@ -193,7 +194,7 @@ const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M 
 const SEVERAL: &str =
     "O(K)+O(log(N)+M), K being the number of keys, N the size of the sorted set and M the members taken";
 
-const ZPOPMIN: CommandSpec = CommandSpec {
+const ZPOPMIN: CommandRow = CommandRow {
     name: "zpopmin",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::FAST),
@@ -207,7 +208,7 @@ const ZPOPMIN: CommandSpec = CommandSpec {
     run: Run::OnKeys(zpopmin),
 };
 
-const BZPOPMIN: CommandSpec = CommandSpec {
+const BZPOPMIN: CommandRow = CommandRow {
     name: "bzpopmin",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::FAST).and(Flags::BLOCKING),
@@ -221,15 +222,15 @@ const BZPOPMIN: CommandSpec = CommandSpec {
     run: Run::OnKeys(bzpopmin),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     ZPOPMIN,
-    CommandSpec {
+    CommandRow {
         name: "zpopmax",
         summary: "Takes the members with the highest scores out of a sorted set.",
         run: Run::OnKeys(zpopmax),
         ..ZPOPMIN
     },
-    CommandSpec {
+    CommandRow {
         name: "zmpop",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE,
@@ -243,13 +244,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zmpop),
     },
     BZPOPMIN,
-    CommandSpec {
+    CommandRow {
         name: "bzpopmax",
         summary: "Takes the member with the highest score, and waits for one if there is none.",
         run: Run::OnKeys(bzpopmax),
         ..BZPOPMIN
     },
-    CommandSpec {
+    CommandRow {
         name: "bzmpop",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::BLOCKING),

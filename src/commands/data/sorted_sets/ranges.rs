@@ -7,7 +7,8 @@ use super::{limits, reply_entries, store};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::sorted_set::{AddRules, LexRange, ScoreRange, SortedSet};
 use crate::resp::Args;
@@ -193,7 +194,7 @@ fn zrangestore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M the number of members returned";
 
-const ZRANGE: CommandSpec = CommandSpec {
+const ZRANGE: CommandRow = CommandRow {
     name: "zrange",
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY,
@@ -207,16 +208,16 @@ const ZRANGE: CommandSpec = CommandSpec {
     run: Run::OnKeys(zrange),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     ZRANGE,
-    CommandSpec {
+    CommandRow {
         name: "zrevrange",
         summary: "Returns the members within a range of ranks, the highest score first.",
         syntax: "key start stop [WITHSCORES]",
         run: Run::OnKeys(zrevrange),
         ..ZRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "zrangebyscore",
         since: "1.0.5",
         summary: "Returns the members whose scores are in a range.",
@@ -224,7 +225,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zrangebyscore),
         ..ZRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "zrevrangebyscore",
         since: "2.2.0",
         summary: "Returns the members whose scores are in a range, the highest first.",
@@ -232,7 +233,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zrevrangebyscore),
         ..ZRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "zrangebylex",
         since: "2.8.9",
         summary: "Returns the members within a range of members.",
@@ -240,7 +241,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zrangebylex),
         ..ZRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "zrevrangebylex",
         since: "2.8.9",
         summary: "Returns the members within a range of members, the last one first.",
@@ -248,7 +249,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zrevrangebylex),
         ..ZRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "zrangestore",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),

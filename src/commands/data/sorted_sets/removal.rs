@@ -6,7 +6,8 @@ use super::bounds::{lex_range, ranks, score_range};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Edit;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
@@ -70,7 +71,7 @@ fn remove(
 const REMOVE: Access = Access::REMOVE_SOME;
 const COMPLEXITY: &str = "O(log(N)+M), N being the size of the sorted set and M the number of members removed";
 
-const ZREMRANGEBYSCORE: CommandSpec = CommandSpec {
+const ZREMRANGEBYSCORE: CommandRow = CommandRow {
     name: "zremrangebyscore",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
@@ -84,8 +85,8 @@ const ZREMRANGEBYSCORE: CommandSpec = CommandSpec {
     run: Run::OnKeys(zremrangebyscore),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "zrem",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -95,7 +96,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(zrem),
         ..ZREMRANGEBYSCORE
     },
-    CommandSpec {
+    CommandRow {
         name: "zremrangebyrank",
         since: "2.0.0",
         summary: "Removes the members within a range of ranks.",
@@ -104,7 +105,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..ZREMRANGEBYSCORE
     },
     ZREMRANGEBYSCORE,
-    CommandSpec {
+    CommandRow {
         name: "zremrangebylex",
         since: "2.8.9",
         summary: "Removes the members within a range of members.",

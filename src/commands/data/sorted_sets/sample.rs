@@ -10,7 +10,8 @@ use crate::commands::data::sample::{SampleCount, choose, is_sparse};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
@@ -132,8 +133,8 @@ fn format_17_digits(score: f64, out: &mut Vec<u8>) {
     }
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "zrandmember",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY,
@@ -146,7 +147,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [count [WITHSCORES]]",
         run: Run::OnKeys(zrandmember),
     },
-    CommandSpec {
+    CommandRow {
         name: "zscan",
         arity: Arity::AtLeast(3),
         flags: Flags::READONLY,

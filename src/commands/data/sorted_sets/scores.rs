@@ -5,7 +5,8 @@ use crate::commands::data::lengths::zcard;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
@@ -93,7 +94,7 @@ fn rank(
 
 const LOGARITHMIC: &str = "O(log(N)), N being the size of the sorted set";
 
-const ZSCORE: CommandSpec = CommandSpec {
+const ZSCORE: CommandRow = CommandRow {
     name: "zscore",
     arity: Arity::Exactly(3),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -107,7 +108,7 @@ const ZSCORE: CommandSpec = CommandSpec {
     run: Run::OnKeys(zscore),
 };
 
-const ZCOUNT: CommandSpec = CommandSpec {
+const ZCOUNT: CommandRow = CommandRow {
     name: "zcount",
     arity: Arity::Exactly(4),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -121,7 +122,7 @@ const ZCOUNT: CommandSpec = CommandSpec {
     run: Run::OnKeys(zcount),
 };
 
-const ZRANK: CommandSpec = CommandSpec {
+const ZRANK: CommandRow = CommandRow {
     name: "zrank",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -135,8 +136,8 @@ const ZRANK: CommandSpec = CommandSpec {
     run: Run::OnKeys(zrank),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "zcard",
         arity: Arity::Exactly(2),
         keys: Keys::At(1, Access::LOOK),
@@ -146,7 +147,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..ZSCORE
     },
     ZCOUNT,
-    CommandSpec {
+    CommandRow {
         name: "zlexcount",
         since: "2.8.9",
         summary: "Counts the members within a range of members.",
@@ -154,7 +155,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..ZCOUNT
     },
     ZSCORE,
-    CommandSpec {
+    CommandRow {
         name: "zmscore",
         arity: Arity::AtLeast(3),
         since: "6.2.0",
@@ -165,7 +166,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..ZSCORE
     },
     ZRANK,
-    CommandSpec {
+    CommandRow {
         name: "zrevrank",
         summary: "Returns how many members stand before one, the highest score first.",
         run: Run::OnKeys(zrevrank),

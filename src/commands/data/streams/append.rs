@@ -11,7 +11,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::{IdText, Log, NODE_BYTES_MAX, NodeLimits, Stream, StreamId, id_of_content};
 use crate::resp::Args;
 
@@ -285,8 +286,8 @@ fn check_setid(log: &Log, last_id: StreamId, entries_added: Option<u64>) -> Comm
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xadd",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -299,7 +300,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP <pid iid>] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
         run: Run::OnKeys(xadd),
     },
-    CommandSpec {
+    CommandRow {
         name: "xtrim",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE,
@@ -312,7 +313,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]> [KEEPREF | DELREF | ACKED]",
         run: Run::OnKeys(xtrim),
     },
-    CommandSpec {
+    CommandRow {
         name: "xdel",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -325,7 +326,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key id [id ...]",
         run: Run::OnKeys(xdel),
     },
-    CommandSpec {
+    CommandRow {
         name: "xsetid",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),

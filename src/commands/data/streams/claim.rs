@@ -8,7 +8,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys};
 use crate::keyspace::stream::{Entry, Group, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, Reply};
 
@@ -274,8 +275,8 @@ fn number(argument: &[u8], error: &'static str) -> Result<i64, CommandError> {
     parse_i64(argument).ok_or(CommandError::text_static(error))
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xclaim",
         arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -288,7 +289,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
         run: Run::OnKeys(xclaim),
     },
-    CommandSpec {
+    CommandRow {
         name: "xautoclaim",
         arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::FAST),

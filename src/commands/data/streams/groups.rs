@@ -7,7 +7,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys};
 use crate::keyspace::stream::{Group, Stream, StreamId};
 use crate::resp::Args;
 
@@ -203,7 +204,7 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const XGROUP: CommandSpec = CommandSpec {
+const XGROUP: CommandRow = CommandRow {
     name: "xgroup",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -217,9 +218,9 @@ const XGROUP: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     XGROUP,
-    CommandSpec {
+    CommandRow {
         name: "xgroup|create",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -230,7 +231,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(create),
         ..XGROUP
     },
-    CommandSpec {
+    CommandRow {
         name: "xgroup|createconsumer",
         arity: Arity::Exactly(5),
         flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -242,7 +243,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(create_consumer),
         ..XGROUP
     },
-    CommandSpec {
+    CommandRow {
         name: "xgroup|delconsumer",
         arity: Arity::Exactly(5),
         flags: Flags::WRITE,
@@ -253,7 +254,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(delete_consumer),
         ..XGROUP
     },
-    CommandSpec {
+    CommandRow {
         name: "xgroup|destroy",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE,
@@ -264,7 +265,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(destroy),
         ..XGROUP
     },
-    CommandSpec {
+    CommandRow {
         name: "xgroup|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),
@@ -273,7 +274,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::Anywhere(help),
         ..XGROUP
     },
-    CommandSpec {
+    CommandRow {
         name: "xgroup|setid",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE,

@@ -6,7 +6,8 @@ use super::{ids, now_ms};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::{Retention, Stream};
 use crate::resp::Args;
 
@@ -103,8 +104,8 @@ fn xidmprecord(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xcfgset",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -117,7 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [IDMP-DURATION idmp-duration] [IDMP-MAXSIZE idmp-maxsize]",
         run: Run::OnKeys(xcfgset),
     },
-    CommandSpec {
+    CommandRow {
         name: "xidmprecord",
         arity: Arity::Exactly(5),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),

@@ -6,7 +6,8 @@ use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys};
 use crate::keyspace::stream::{Consumer, Group, Log, Stream, StreamId};
 use crate::resp::{Args, Reply};
 
@@ -193,7 +194,7 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const XINFO: CommandSpec = CommandSpec {
+const XINFO: CommandRow = CommandRow {
     name: "xinfo",
     arity: Arity::AtLeast(2),
     flags: Flags::NONE,
@@ -207,9 +208,9 @@ const XINFO: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     XINFO,
-    CommandSpec {
+    CommandRow {
         name: "xinfo|consumers",
         arity: Arity::Exactly(4),
         flags: Flags::READONLY,
@@ -220,7 +221,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(consumers),
         ..XINFO
     },
-    CommandSpec {
+    CommandRow {
         name: "xinfo|groups",
         arity: Arity::Exactly(3),
         flags: Flags::READONLY,
@@ -231,7 +232,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(groups),
         ..XINFO
     },
-    CommandSpec {
+    CommandRow {
         name: "xinfo|help",
         arity: Arity::Exactly(2),
         flags: Flags::LOADING.and(Flags::STALE),
@@ -240,7 +241,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::Anywhere(help),
         ..XINFO
     },
-    CommandSpec {
+    CommandRow {
         name: "xinfo|stream",
         arity: Arity::AtLeast(3),
         flags: Flags::READONLY,

@@ -5,7 +5,8 @@ use super::{counting_lookup, no_key_or_group, now_ms, reply_id};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys};
 use crate::keyspace::stream::{Group, Pending, Stream, StreamId};
 use crate::resp::{Args, Reply};
 
@@ -146,8 +147,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xack",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -160,7 +161,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key group id [id ...]",
         run: Run::OnKeys(xack),
     },
-    CommandSpec {
+    CommandRow {
         name: "xpending",
         arity: Arity::AtLeast(3),
         flags: Flags::READONLY,

@@ -5,7 +5,8 @@ use super::reply_entries;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::Stream;
 use crate::resp::Args;
 
@@ -65,7 +66,7 @@ fn count_option(args: &Args<'_>) -> Result<Option<u64>, CommandError> {
     Ok(count)
 }
 
-const XRANGE: CommandSpec = CommandSpec {
+const XRANGE: CommandRow = CommandRow {
     name: "xrange",
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY,
@@ -79,8 +80,8 @@ const XRANGE: CommandSpec = CommandSpec {
     run: Run::OnKeys(xrange),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xlen",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -92,7 +93,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..XRANGE
     },
     XRANGE,
-    CommandSpec {
+    CommandRow {
         name: "xrevrange",
         summary: "Returns the entries of a stream whose ids are in a range, the last one first.",
         syntax: "key end start [COUNT count]",

@@ -12,7 +12,8 @@ use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::ValueKind;
 use crate::keyspace::stream::{self, ConsumerId, Entry, IdText, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, ArgsBuf, Deferred, Reply, RespVersion};
@@ -514,8 +515,8 @@ fn find_keys(args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xread",
         arity: Arity::AtLeast(4),
         flags: Flags::BLOCKING.and(Flags::READONLY),
@@ -528,7 +529,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
         run: Run::OnKeys(xread),
     },
-    CommandSpec {
+    CommandRow {
         name: "xreadgroup",
         arity: Arity::AtLeast(7),
         flags: Flags::BLOCKING.and(Flags::WRITE),

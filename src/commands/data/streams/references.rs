@@ -10,7 +10,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::{IdText, Stream, StreamId, Threshold, Trim};
 use crate::resp::Args;
 
@@ -206,8 +207,8 @@ fn parse_options<'a>(args: &Args<'a>, mut at: usize) -> Result<(Policy, Vec<&'a 
     Ok((policy.unwrap_or(Policy::Keep), words.ok_or(CommandError::Syntax)?))
 }
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "xdelex",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -220,7 +221,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [KEEPREF | DELREF | ACKED] IDS <numids id [id ...]>",
         run: Run::OnKeys(xdelex),
     },
-    CommandSpec {
+    CommandRow {
         name: "xackdel",
         arity: Arity::AtLeast(6),
         flags: Flags::WRITE.and(Flags::FAST),

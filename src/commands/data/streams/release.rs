@@ -5,7 +5,8 @@ use crate::base::number::parse_i64;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::{Stream, StreamId};
 use crate::resp::Args;
 
@@ -97,7 +98,7 @@ fn xnack(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "xnack",
     arity: Arity::AtLeast(7),
     flags: Flags::WRITE.and(Flags::FAST),

@@ -8,7 +8,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, Disposal, Lookup, Value, ValueKind};
 use crate::resp::Args;
 
@@ -115,7 +116,7 @@ fn access_of_delex(args: &Args<'_>) -> Access {
     if args.get(2).and_then(Comparison::named).is_some() { Access::REMOVE_SOME } else { Access::REMOVE }
 }
 
-pub const DIGEST: CommandSpec = CommandSpec {
+pub const DIGEST: CommandRow = CommandRow {
     name: "digest",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -129,7 +130,7 @@ pub const DIGEST: CommandSpec = CommandSpec {
     run: Run::OnKeys(digest),
 };
 
-pub const DELEX: CommandSpec = CommandSpec {
+pub const DELEX: CommandRow = CommandRow {
     name: "delex",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::FAST),
@@ -143,7 +144,7 @@ pub const DELEX: CommandSpec = CommandSpec {
     run: Run::OnKeys(delex),
 };
 
-pub const DELIFEQ: CommandSpec = CommandSpec {
+pub const DELIFEQ: CommandRow = CommandRow {
     name: "delifeq",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE.and(Flags::FAST),

@@ -5,7 +5,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::Digits;
 use crate::resp::Args;
 
@@ -71,7 +72,7 @@ fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const INCR: CommandSpec = CommandSpec {
+const INCR: CommandRow = CommandRow {
     name: "incr",
     arity: Arity::Exactly(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -85,10 +86,10 @@ const INCR: CommandSpec = CommandSpec {
     run: Run::OnKeys(incr),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     INCR,
-    CommandSpec { name: "decr", summary: "Subtracts one from the integer at a key.", run: Run::OnKeys(decr), ..INCR },
-    CommandSpec {
+    CommandRow { name: "decr", summary: "Subtracts one from the integer at a key.", run: Run::OnKeys(decr), ..INCR },
+    CommandRow {
         name: "incrby",
         arity: Arity::Exactly(3),
         summary: "Adds to the integer at a key.",
@@ -96,7 +97,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(incrby),
         ..INCR
     },
-    CommandSpec {
+    CommandRow {
         name: "decrby",
         arity: Arity::Exactly(3),
         summary: "Subtracts from the integer at a key.",
@@ -104,7 +105,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(decrby),
         ..INCR
     },
-    CommandSpec {
+    CommandRow {
         name: "incrbyfloat",
         arity: Arity::Exactly(3),
         since: "2.6.0",

@@ -8,7 +8,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, StringValue};
 use crate::resp::{Args, Reply, RespVersion};
 
@@ -207,7 +208,7 @@ fn increx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-pub const INCREX: CommandSpec = CommandSpec {
+pub const INCREX: CommandRow = CommandRow {
     name: "increx",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),

@@ -3,7 +3,8 @@
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::resp::{Args, Reply};
 
 #[derive(Default)]
@@ -183,7 +184,7 @@ impl Table {
     }
 }
 
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "lcs",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,

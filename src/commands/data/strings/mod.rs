@@ -18,7 +18,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Disposal, Entry, Lookup, StringValue, Value, ValueKind};
 use crate::resp::{Args, Reply};
 
@@ -351,7 +352,7 @@ fn reply_old(reply: &mut Reply<'_>, entry: &mut Entry<'_>) -> CommandResult {
     }
 }
 
-const GETSET: CommandSpec = CommandSpec {
+const GETSET: CommandRow = CommandRow {
     name: "getset",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -365,7 +366,7 @@ const GETSET: CommandSpec = CommandSpec {
     run: Run::OnKeys(getset),
 };
 
-const SETEX: CommandSpec = CommandSpec {
+const SETEX: CommandRow = CommandRow {
     name: "setex",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -379,7 +380,7 @@ const SETEX: CommandSpec = CommandSpec {
     run: Run::OnKeys(setex),
 };
 
-const MSET: CommandSpec = CommandSpec {
+const MSET: CommandRow = CommandRow {
     name: "mset",
     arity: Arity::AtLeast(3),
     flags: Flags::WRITE.and(Flags::DENYOOM),
@@ -393,8 +394,8 @@ const MSET: CommandSpec = CommandSpec {
     run: Run::OnKeys(mset),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "get",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -407,7 +408,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key",
         run: Run::OnKeys(get),
     },
-    CommandSpec {
+    CommandRow {
         name: "set",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::BUNDLED),
@@ -420,7 +421,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         run: Run::OnKeys(set),
     },
-    CommandSpec {
+    CommandRow {
         name: "getex",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -430,7 +431,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(getex),
         ..GETSET
     },
-    CommandSpec {
+    CommandRow {
         name: "getdel",
         arity: Arity::Exactly(2),
         flags: Flags::WRITE.and(Flags::FAST),
@@ -442,7 +443,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..GETSET
     },
     GETSET,
-    CommandSpec {
+    CommandRow {
         name: "setnx",
         keys: Keys::At(1, Access::REPLACE),
         summary: "Sets the string at a key that is not there yet.",
@@ -450,7 +451,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..GETSET
     },
     SETEX,
-    CommandSpec {
+    CommandRow {
         name: "psetex",
         since: "2.6.0",
         summary: "Sets a string that expires after some milliseconds.",
@@ -458,7 +459,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(psetex),
         ..SETEX
     },
-    CommandSpec {
+    CommandRow {
         name: "mget",
         arity: Arity::AtLeast(2),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -472,14 +473,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(mget),
     },
     MSET,
-    CommandSpec {
+    CommandRow {
         name: "msetnx",
         keys: Keys::Range { first: 1, last: -1, step: 2, access: Access::REPLACE },
         summary: "Sets the strings at several keys if none of them is there yet.",
         run: Run::OnKeys(msetnx),
         ..MSET
     },
-    CommandSpec {
+    CommandRow {
         name: "msetex",
         arity: Arity::AtLeast(4),
         keys: Keys::CountedPairs { count_at: 1, access: Access::WRITE.with(&footprints::MSETEX) },

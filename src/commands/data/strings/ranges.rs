@@ -5,7 +5,8 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::{Digits, Lookup, StringValue};
 use crate::resp::Args;
 
@@ -100,7 +101,7 @@ fn check_length(length: usize, more: usize, limit_bytes: u64) -> CommandResult {
     }
 }
 
-const GETRANGE: CommandSpec = CommandSpec {
+const GETRANGE: CommandRow = CommandRow {
     name: "getrange",
     arity: Arity::Exactly(4),
     flags: Flags::READONLY,
@@ -114,8 +115,8 @@ const GETRANGE: CommandSpec = CommandSpec {
     run: Run::OnKeys(getrange),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "append",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
@@ -128,7 +129,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key value",
         run: Run::OnKeys(append),
     },
-    CommandSpec {
+    CommandRow {
         name: "strlen",
         arity: Arity::Exactly(2),
         flags: Flags::READONLY.and(Flags::FAST),
@@ -142,14 +143,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(strlen),
     },
     GETRANGE,
-    CommandSpec {
+    CommandRow {
         name: "substr",
         since: "1.0.0",
         summary: "Returns a part of a string; the old name of GETRANGE.",
         run: Run::OnKeys(getrange),
         ..GETRANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "setrange",
         arity: Arity::Exactly(4),
         flags: Flags::WRITE.and(Flags::DENYOOM),

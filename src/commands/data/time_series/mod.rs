@@ -15,7 +15,8 @@ use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, Flags, Group, Keys};
 use crate::keyspace::modules::time_series::{Direction, Limits, Refusal, TimeSeries};
 use crate::keyspace::{Key, Lookup, Value};
 
@@ -67,7 +68,7 @@ const fn first_key(access: Access) -> Keys {
 
 const WITH_RULES: Access = Access::CHANGE_AND_RETURN.with(&footprints::USES_RULES);
 
-const GET: CommandSpec = CommandSpec {
+const GET: CommandRow = CommandRow {
     name: "ts.get",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::MODULE),
@@ -81,7 +82,7 @@ const GET: CommandSpec = CommandSpec {
     run: Run::OnKeys(reads::get),
 };
 
-const RANGE: CommandSpec = CommandSpec {
+const RANGE: CommandRow = CommandRow {
     name: "ts.range",
     arity: Arity::AtLeast(4),
     flags: GET.flags.and(Flags::SLICED),
@@ -93,7 +94,7 @@ const RANGE: CommandSpec = CommandSpec {
     ..GET
 };
 
-const DEL: CommandSpec = CommandSpec {
+const DEL: CommandRow = CommandRow {
     name: "ts.del",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE.and(Flags::MODULE),
@@ -105,7 +106,7 @@ const DEL: CommandSpec = CommandSpec {
     ..GET
 };
 
-const ADD: CommandSpec = CommandSpec {
+const ADD: CommandRow = CommandRow {
     name: "ts.add",
     arity: Arity::AtLeast(4),
     flags: DEL.flags.and(Flags::DENYOOM),
@@ -118,7 +119,7 @@ const ADD: CommandSpec = CommandSpec {
     ..DEL
 };
 
-const INCRBY: CommandSpec = CommandSpec {
+const INCRBY: CommandRow = CommandRow {
     name: "ts.incrby",
     arity: Arity::AtLeast(3),
     summary: "Adds a sample whose value is higher than the newest by a number.",
@@ -128,7 +129,7 @@ const INCRBY: CommandSpec = CommandSpec {
     ..ADD
 };
 
-const CREATE: CommandSpec = CommandSpec {
+const CREATE: CommandRow = CommandRow {
     name: "ts.create",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::MODULE),
@@ -141,7 +142,7 @@ const CREATE: CommandSpec = CommandSpec {
     ..ADD
 };
 
-const CREATERULE: CommandSpec = CommandSpec {
+const CREATERULE: CommandRow = CommandRow {
     name: "ts.createrule",
     arity: Arity::AtLeast(6),
     keys: Keys::Pair(1, WITH_RULES, Access::CHANGE),
@@ -152,7 +153,7 @@ const CREATERULE: CommandSpec = CommandSpec {
 };
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     GET,
     RANGE,
     DEL,
@@ -160,13 +161,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     INCRBY,
     CREATE,
     CREATERULE,
-    CommandSpec {
+    CommandRow {
         name: "ts.revrange",
         summary: "Returns a range of a time series, the newest sample first.",
         run: Run::OnKeys(|cx, args| reads::range(cx, args, "ts.revrange", Direction::Backward)),
         ..RANGE
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.info",
         keys: first_key(Access::READ.with(&footprints::USES_RULES)),
         summary: "Returns the options, labels, rules and size of a time series.",
@@ -174,7 +175,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(reads::info),
         ..GET
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.madd",
         keys: Keys::Range { first: 1, last: -1, step: 3, access: WITH_RULES },
         summary: "Adds samples to time series that exist.",
@@ -183,13 +184,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(writes::add_many),
         ..ADD
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.decrby",
         summary: "Adds a sample whose value is lower than the newest by a number.",
         run: Run::OnKeys(|cx, args| writes::add_to_newest(cx, args, "ts.decrby", -1.0)),
         ..INCRBY
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.alter",
         summary: "Changes the options or the labels of a time series.",
         syntax: "key [RETENTION milliseconds] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] \
@@ -197,7 +198,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(creation::alter),
         ..CREATE
     },
-    CommandSpec {
+    CommandRow {
         name: "ts.deleterule",
         arity: Arity::Exactly(3),
         flags: DEL.flags,

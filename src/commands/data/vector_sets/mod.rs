@@ -11,7 +11,8 @@ use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::vector_set::{DIMENSIONS_MAX, VectorSet};
 use crate::resp::{Args, Reply};
 
@@ -112,7 +113,7 @@ fn set_attributes(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-const READS: CommandSpec = CommandSpec {
+const READS: CommandRow = CommandRow {
     name: "",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::MODULE).and(Flags::FAST),
@@ -126,13 +127,13 @@ const READS: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 
-const SLOW_READS: CommandSpec = CommandSpec { flags: Flags::READONLY.and(Flags::MODULE), ..READS };
+const SLOW_READS: CommandRow = CommandRow { flags: Flags::READONLY.and(Flags::MODULE), ..READS };
 
-const WRITES: CommandSpec =
-    CommandSpec { flags: Flags::WRITE.and(Flags::MODULE), keys: Keys::At(1, Access::CHANGE_AND_RETURN), ..READS };
+const WRITES: CommandRow =
+    CommandRow { flags: Flags::WRITE.and(Flags::MODULE), keys: Keys::At(1, Access::CHANGE_AND_RETURN), ..READS };
 
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         name: "vadd",
         arity: Arity::AtLeast(5),
         flags: WRITES.flags.and(Flags::DENYOOM),
@@ -142,7 +143,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(add::add),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "vrem",
         arity: Arity::Exactly(3),
         summary: "Removes an element from a vector set.",
@@ -150,7 +151,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(remove),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "vsetattr",
         arity: Arity::Exactly(4),
         flags: WRITES.flags.and(Flags::FAST),
@@ -159,7 +160,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(set_attributes),
         ..WRITES
     },
-    CommandSpec {
+    CommandRow {
         name: "vsim",
         arity: Arity::AtLeast(4),
         summary: "Returns the elements of a vector set that are most similar to a vector.",
@@ -171,7 +172,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(similar::similar),
         ..SLOW_READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vemb",
         arity: Arity::AtLeast(3),
         summary: "Returns the vector of an element of a vector set.",
@@ -179,28 +180,28 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::vector),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vcard",
         summary: "Returns the number of elements of a vector set.",
         complexity: "O(1)",
         run: Run::OnKeys(inspect::count),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vdim",
         summary: "Returns the dimensions of the vectors of a vector set.",
         complexity: "O(1)",
         run: Run::OnKeys(inspect::dimensions),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vinfo",
         summary: "Returns the options and the size of a vector set.",
         complexity: "O(1)",
         run: Run::OnKeys(inspect::info),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vlinks",
         arity: Arity::AtLeast(3),
         summary: "Returns the neighbors of an element on each level of the graph of a vector set.",
@@ -208,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::links),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vgetattr",
         arity: Arity::Exactly(3),
         summary: "Returns the attributes of an element of a vector set.",
@@ -216,7 +217,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::attributes),
         ..READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vismember",
         arity: Arity::Exactly(3),
         since: "8.2.0",
@@ -225,7 +226,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::is_member),
         ..SLOW_READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vrandmember",
         arity: Arity::AtLeast(2),
         summary: "Returns random elements of a vector set.",
@@ -234,7 +235,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnKeys(inspect::random_members),
         ..SLOW_READS
     },
-    CommandSpec {
+    CommandRow {
         name: "vrange",
         arity: Arity::AtLeast(4),
         since: "8.4.0",

@@ -13,14 +13,15 @@ pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, add_rest
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::resp::Args;
 
 /// About the length of a section's text.
 const SECTION_BYTES: usize = 768;
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "info",
     arity: Arity::AtLeast(1),
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::DANGEROUS),

@@ -13,11 +13,12 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::keys::{access_at, key_indexes, keys_count};
-use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, Trait, category};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Trait, category};
 use crate::engine::table::{CommandId, ConstantReply, table};
 use crate::resp::{Args, ArgsBuf, Reply};
 
-const COMMAND: CommandSpec = CommandSpec {
+const COMMAND: CommandRow = CommandRow {
     name: "command",
     arity: Arity::AtLeast(1),
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::CONNECTION),
@@ -31,9 +32,9 @@ const COMMAND: CommandSpec = CommandSpec {
     run: Run::ContainerOr(info),
 };
 
-pub const COMMANDS: &[CommandSpec] = &[
+pub const COMMANDS: &[CommandRow] = &[
     COMMAND,
-    CommandSpec {
+    CommandRow {
         name: "command|count",
         arity: Arity::Exactly(2),
         traits: &[Trait::OnlyReports],
@@ -42,7 +43,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(count),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|info",
         arity: Arity::AtLeast(2),
         traits: &[Trait::OnlyReports],
@@ -52,7 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(info),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|list",
         arity: Arity::AtLeast(2),
         traits: &[Trait::OnlyReports],
@@ -62,7 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(list),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|docs",
         arity: Arity::AtLeast(2),
         traits: &[Trait::OnlyReports],
@@ -73,7 +74,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(docs),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|getkeys",
         arity: Arity::AtLeast(3),
         traits: &[Trait::OnlyReports],
@@ -83,7 +84,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(get_keys),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|getkeysandflags",
         arity: Arity::AtLeast(3),
         traits: &[],
@@ -94,7 +95,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         run: Run::OnConnection(get_keys_and_flags),
         ..COMMAND
     },
-    CommandSpec {
+    CommandRow {
         name: "command|help",
         arity: Arity::Exactly(2),
         traits: &[],

@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::latency::LatencyEvents;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run, Trait};
+use crate::engine::row::{CommandRow, Run};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::engine::stats::CoreStats;
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, Reply};
@@ -20,8 +21,8 @@ const FIRST_STEP_NS: u64 = 1024;
 
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE);
 
-const fn row(name: &'static str, arity: Arity, summary: &'static str, syntax: &'static str, run: Run) -> CommandSpec {
-    CommandSpec {
+const fn row(name: &'static str, arity: Arity, summary: &'static str, syntax: &'static str, run: Run) -> CommandRow {
+    CommandRow {
         name,
         arity,
         flags: ADMIN,
@@ -37,22 +38,22 @@ const fn row(name: &'static str, arity: Arity, summary: &'static str, syntax: &'
 }
 
 /// The rows of this family.
-pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub const COMMANDS: &[CommandRow] = &[
+    CommandRow {
         flags: Flags::NONE,
         complexity: "Depends on subcommand.",
         ..row("latency", Arity::AtLeast(2), "Shows what took long.", "", Run::Container)
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         ..row("latency|doctor", Arity::Exactly(2), "Explains what took long and what may help.", "", on_events(doctor))
     },
     row("latency|graph", Arity::Exactly(3), "Draws how long an event took.", "event", on_events(graph)),
-    CommandSpec {
+    CommandRow {
         flags: Flags::LOADING.and(Flags::STALE),
         ..row("latency|help", Arity::Exactly(2), "Explains the subcommands of LATENCY.", "", Run::OnConnection(help))
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         since: "7.0.0",
         complexity: "O(N) where N is the number of commands with latency information being retrieved.",
@@ -64,7 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             Run::OnEveryCore { part: histogram_part, merge: histogram_merge },
         )
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         ..row(
             "latency|history",
@@ -74,7 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             on_events(history),
         )
     },
-    CommandSpec {
+    CommandRow {
         traits: &[Trait::OnlyReports],
         ..row("latency|latest", Arity::Exactly(2), "Shows the last sample of each event.", "", on_events(latest))
     },

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use super::Reach;
 use super::flow::{Value, Values};
 use crate::engine::spec::footprint::Links;
-use crate::engine::spec::{CommandSpec, Flags, Keys, Run};
+use crate::engine::spec::{CommandSpec, Flags, Keys, RunKind};
 use crate::engine::table::table;
 
 /// What a call with these arguments may use. The first is the name of the command.
@@ -24,7 +24,7 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
     // A call without a known command fails by itself.
     let Some(spec) = command.map(|command| command.spec()) else { return Reach::DeclaredKeys };
     match (spec.run, spec.keys) {
-        (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => Reach::DeclaredKeys,
+        (RunKind::Anywhere | RunKind::OnConnection, Keys::None) => Reach::DeclaredKeys,
         (_, Keys::None) if spec.is_publish() => Reach::DeclaredKeys,
         _ if has_keys_of_owner(spec) => match (spec.footprint().links, reach_of_keys(spec.keys, arguments)) {
             // A loan covers the links that the declared keys have before the script.

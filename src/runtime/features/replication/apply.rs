@@ -22,7 +22,7 @@ use crate::engine::monitor;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
-use crate::engine::spec::{Flags, Run};
+use crate::engine::spec::{Flags, RunKind};
 use crate::engine::table::CommandId;
 use crate::engine::write_log::journal::JournalReader;
 use crate::keyspace::Key;
@@ -265,7 +265,7 @@ pub(super) fn call(
 ) -> Result<(), Box<Halt>> {
     const { assert!(Origin::Primary.enters_with(&[])) };
     let outer = execute::begin_repeated(host.core_mut(), call.caller.origin);
-    let is_for_all = matches!(call.command.spec().run, Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. });
+    let is_for_all = matches!(call.command.spec().run, RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll);
     let failed = match is_for_all && !super::stream::has_loan(host) {
         true => {
             let share = host.run_share(call);

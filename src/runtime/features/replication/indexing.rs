@@ -255,8 +255,7 @@ mod tests {
     use super::*;
     use crate::base::slot::key_slot;
     use crate::cluster::view::SlotOwners;
-    use crate::commands::FAMILIES;
-    use crate::engine::table;
+    use crate::commands::ROWS;
     use crate::resp::write_request;
 
     fn encoded(lines: &str) -> Vec<u8> {
@@ -268,7 +267,7 @@ mod tests {
     }
 
     fn routes() -> Routes {
-        table::build_once(FAMILIES);
+        ROWS.build_table_once();
         Routes { owners: SlotOwners::striped(4), in_cluster: false, databases: 16 }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! `SLOTCORE_EXAMPLES=XADD,JSON.` runs only the examples whose requests begin like that.
 
-use slotcore::commands::FAMILIES;
+use slotcore::commands::ROWS;
 use slotcore::engine::spec::Flags;
 use slotcore::runtime::simulation::ClientId;
 
@@ -188,7 +188,7 @@ impl Stage {
 fn each_write_has_an_example() {
     let requests = Vec::from_iter(examples().flat_map(|one| one.requests.split(" | ")).map(str::to_lowercase));
     let has_example = |name: &str| requests.iter().any(|request| request.starts_with(&(name.replace('|', " ") + " ")));
-    let writes = FAMILIES.iter().copied().flatten().filter(|spec| spec.flags.has(Flags::WRITE)).map(|spec| spec.name);
+    let writes = ROWS.specs().filter(|spec| spec.flags.has(Flags::WRITE)).map(|spec| spec.name);
     assert_eq!(
         Vec::from_iter(writes.filter(|name| !has_example(name) && waived_for(name) < Some(Waived::Example))),
         [""; 0]

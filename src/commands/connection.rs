@@ -8,7 +8,7 @@ use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::accounts;
-use crate::engine::accounts::log::{Place, Reason};
+use crate::engine::accounts::log::{Reason, RefusalContext};
 use crate::engine::arguments::int;
 use crate::engine::client::{CloseReason, check_name};
 use crate::engine::context::Context;
@@ -160,7 +160,7 @@ fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// Logs the client in. If that fails, it stays the user that it was. `command` is the name for ACL LOG.
 fn authenticate(cx: &mut Context<'_>, command: &[u8], name: &[u8], password: &[u8]) -> CommandResult {
     let Some(user) = cx.core.accounts.authenticate(name, password, &cx.core.view.config) else {
-        let place = if cx.caller.must_not_wait { Place::Transaction } else { Place::Alone };
+        let place = if cx.caller.must_not_wait { RefusalContext::Transaction } else { RefusalContext::Alone };
         accounts::report_login(cx.core, cx.caller.client, Reason::Password, name, command, place);
         return Err(CommandError::WrongPass);
     };

@@ -13,7 +13,7 @@ use crate::engine::accounts::UserChanges;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::LogEntry;
-use crate::engine::migration::{MigrationView, Order};
+use crate::engine::migration::{MigrationEffect, MigrationView};
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::scripting::detour::ScriptMessage;
@@ -161,7 +161,7 @@ pub enum Effect {
     /// Carry out what the cluster's state machine has decided (core 0 only).
     Cluster(Vec<Action>),
     /// Carry out an order for a migration.
-    Migration(Order),
+    Migration(MigrationEffect),
     /// DEBUG SLOT-CORE: give a slot another home. The reply waits until that is done.
     Relocate {
         slot: Slot,

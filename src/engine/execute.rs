@@ -14,7 +14,7 @@ use super::hot_keys;
 use super::key_moves;
 use super::loans;
 use super::memory_limit;
-use super::migration::{Order, bundle};
+use super::migration::{MigrationEffect, bundle};
 use super::origin::{Check, Origin};
 use super::own_expiries;
 use super::routing;
@@ -239,7 +239,7 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 fn end_import(core: &mut Core, call: &Call<'_>) {
     tracing::warn!("Slot migration: the command '{}' failed", call.command.spec().name);
     let why = "Failed to process command during slot migration. Check logs for more information".to_owned();
-    core.effects.push(Effect::Migration(Order::Broken { client: call.caller.client, why }));
+    core.effects.push(Effect::Migration(MigrationEffect::Broken { client: call.caller.client, why }));
 }
 
 /// Runs one core's share of a command that runs on every core. `merge` counts the call.

@@ -9,7 +9,7 @@
 //!   Before that, every core can object ([`objection`]).
 
 use super::accounts;
-use super::accounts::log::Place as LogPlace;
+use super::accounts::log::RefusalContext;
 use super::accounts::rights::Request;
 use super::client::{Caller, Client};
 use super::core::{Core, Effect};
@@ -523,7 +523,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
 /// The reply to that command. The rest of the transaction still runs.
 pub fn admit_queued(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
     let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
-    accounts::admit(core, &call.caller, &request, LogPlace::Transaction).map_err(|denial| denial.error_at_exec())
+    accounts::admit(core, &call.caller, &request, RefusalContext::Transaction).map_err(|denial| denial.error_at_exec())
 }
 
 /// Answers what is left of a transaction with this error.

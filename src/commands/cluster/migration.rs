@@ -17,7 +17,7 @@ use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
 use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::accounts;
-use crate::engine::accounts::log::Place as LogPlace;
+use crate::engine::accounts::log::RefusalContext;
 use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::is_word;
 use crate::engine::client::MigrationEnd;
@@ -27,7 +27,7 @@ use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Awaited, RunsOn, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
-use crate::engine::migration::{Order, bundle};
+use crate::engine::migration::{MigrationEffect, bundle};
 use crate::engine::node::FirstCore;
 use crate::engine::origin::{Check, Origin};
 use crate::engine::row::{CommandRow, Run};
@@ -226,7 +226,7 @@ fn migrate(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     for (ranges, target, name) in wanted {
         let name = name.unwrap_or_else(|| HexId::random(&mut cx.core.random));
         cx.core.node_mut().migrations.begin_export(now, name, ranges.list, source, target);
-        cx.core.effects.push(Effect::Migration(Order::Do { job: name, acts: vec![Act::Connect] }));
+        cx.core.effects.push(Effect::Migration(MigrationEffect::Do { job: name, acts: vec![Act::Connect] }));
     }
     cx.reply.ok();
     Ok(())
@@ -290,7 +290,7 @@ pub fn event(core: &mut FirstCore<'_>, job: &HexId, event: Event) {
     let limits = node.migration_limits();
     let acts = node.migrations.handle(now, &limits, job, event);
     if !acts.is_empty() {
-        core.effects.push(Effect::Migration(Order::Do { job: *job, acts }));
+        core.effects.push(Effect::Migration(MigrationEffect::Do { job: *job, acts }));
     }
 }
 
@@ -324,7 +324,7 @@ fn note_known(core: &mut FirstCore<'_>, args: &Args<'_>) -> CommandResult {
         let limits = node.migration_limits();
         node.migrations.note_end(now, &limits, &name, succeeded, message);
     }
-    core.effects.push(Effect::Migration(Order::Known));
+    core.effects.push(Effect::Migration(MigrationEffect::Known));
     Ok(())
 }
 
@@ -343,7 +343,7 @@ pub fn record(core: &mut Core, words: &[&[u8]], facts: &[String]) {
 /// SYNCSLOTS from a client: core 0 hears it, and answers, if at all, with a line of its own.
 fn pass_word_on(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
     needs_cluster(cx)?;
-    let order = Order::Word { client: cx.caller.client, words: ArgsBuf::from(args) };
+    let order = MigrationEffect::Word { client: cx.caller.client, words: ArgsBuf::from(args) };
     cx.core.effects.push(Effect::Migration(order));
     Ok(())
 }
@@ -510,7 +510,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     // The right to SYNCSLOTS alone must not be one to write every key.
     let caller = core.clients[index as usize].caller(core.id);
     let request = Request::new(command, *args, caller.db, &core.view.config);
-    if let Err(denial) = accounts::admit(core, &caller, &request, LogPlace::Alone) {
+    if let Err(denial) = accounts::admit(core, &caller, &request, RefusalContext::Alone) {
         return refusal(denial.error(&core.accounts.get(caller.user).name, &request));
     }
     if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {

@@ -16,7 +16,7 @@ use crate::engine::blocking::Timeout;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
-use crate::engine::migration::Order;
+use crate::engine::migration::MigrationEffect;
 use crate::engine::node::{FirstCore, Node};
 use crate::engine::spec::{CommandResult, Part};
 use crate::keyspace::{Key, Lookup};
@@ -244,7 +244,7 @@ fn set_slot_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>)
         cx.core.node_mut().closing_slots.remove(&slot);
     }
     let is_importing = matches!(form, SetSlot::Importing(_));
-    cx.core.effects.push(Effect::Migration(Order::SlotSet { slot, is_importing }));
+    cx.core.effects.push(Effect::Migration(MigrationEffect::SlotSet { slot, is_importing }));
     cx.reply.ok();
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::key_moves::{Login, Order};
+use crate::engine::key_moves::{Login, MoveOptions};
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::Lookup;
@@ -87,7 +87,7 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if cx.caller.must_not_wait {
         return Err(CommandError::text_static("ERR Command not allowed inside a transaction"));
     }
-    let order = Order {
+    let order = MoveOptions {
         host: args[1].to_vec(),
         port: args[2].to_vec(),
         db: target_db,

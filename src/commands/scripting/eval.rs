@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::cache::{NO_SCRIPT, add, prepare_run};
-use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
+use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
@@ -37,7 +37,7 @@ fn run_known(
 ) -> CommandResult {
     let flags = prepare_run(cx.core, digest)?;
     let job = Job::Run { digest, inputs: Inputs::new(args, 3, keys_count), format: reply_format(cx) };
-    run(cx, args, Order { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
+    run(cx, args, Invocation { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }
 
 pub(super) const EVAL: CommandRow = CommandRow {

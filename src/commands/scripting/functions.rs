@@ -9,7 +9,7 @@ use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::Running;
 use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
-use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
+use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
@@ -28,7 +28,7 @@ fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResul
     }
     let inputs = Inputs::new(args, 3, keys_count);
     let job = Job::Call { generation, function: name.clone(), inputs, format: reply_format(cx) };
-    run(cx, args, Order { job, name: &name, is_function: true, flags: Some(flags), reads_only })
+    run(cx, args, Invocation { job, name: &name, is_function: true, flags: Some(flags), reads_only })
 }
 
 fn failed(text: Vec<u8>) -> CommandError {

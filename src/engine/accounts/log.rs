@@ -39,19 +39,19 @@ impl Reason {
 
 /// Where the request stood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum RefusalContext {
     Alone,
     Transaction,
     Script,
 }
 
-impl Place {
+impl RefusalContext {
     /// The word in ACL LOG.
     pub fn name(self) -> &'static str {
         match self {
-            Place::Alone => "toplevel",
-            Place::Transaction => "multi",
-            Place::Script => "lua",
+            RefusalContext::Alone => "toplevel",
+            RefusalContext::Transaction => "multi",
+            RefusalContext::Script => "lua",
         }
     }
 }
@@ -60,7 +60,7 @@ impl Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub reason: Reason,
-    pub place: Place,
+    pub place: RefusalContext,
     /// The command, key, channel or database.
     pub object: Vec<u8>,
     pub username: Vec<u8>,
@@ -111,7 +111,7 @@ mod tests {
         let mut log = RefusalLog::default();
         for (key, now_ms) in [("a", 0), ("b", 1), ("a", 60_000), ("b", 60_002), ("c", 60_003)] {
             let refusal =
-                Refusal { reason: Reason::Key, place: Place::Alone, object: key.into(), username: Vec::new() };
+                Refusal { reason: Reason::Key, place: RefusalContext::Alone, object: key.into(), username: Vec::new() };
             log.add(refusal, Vec::new(), UnixMillis(now_ms), 3);
         }
         let entries: Vec<_> = log.entries.iter().map(|entry| (entry.id, entry.count, entry.created.0)).collect();

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub use commands::check_rule;
-use log::{Place, Reason, Refusal};
+use log::{Reason, Refusal, RefusalContext};
 use rights::{Denial, Request, Rights};
 
 use super::client::{Caller, Client, CloseReason};
@@ -253,7 +253,7 @@ fn must_leave(core: &Core, client: &Client) -> bool {
 /// # Errors
 /// Why the user may not run it.
 #[inline]
-pub fn admit(core: &mut Core, caller: &Caller, request: &Request<'_>, place: Place) -> Result<(), Denial> {
+pub fn admit(core: &mut Core, caller: &Caller, request: &Request<'_>, place: RefusalContext) -> Result<(), Denial> {
     let Caller { user, client, .. } = *caller;
     if core.accounts.trusts(user) {
         return Ok(());
@@ -268,7 +268,7 @@ pub fn admit(core: &mut Core, caller: &Caller, request: &Request<'_>, place: Pla
 /// The reply to the request.
 pub fn admit_again(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
     let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
-    let verdict = admit(core, &call.caller, &request, Place::Alone);
+    let verdict = admit(core, &call.caller, &request, RefusalContext::Alone);
     verdict.map_err(|denial| denial.error(&core.accounts.get(call.caller.user).name, &request))
 }
 
@@ -280,7 +280,7 @@ pub fn report_denial(
     client: ClientRef,
     request: &Request<'_>,
     denial: Denial,
-    place: Place,
+    place: RefusalContext,
 ) {
     let (username, object) = (core.accounts.get(user).name.clone(), denial.object(request).to_vec());
     report(core, client, Refusal { reason: denial.reason(), place, object, username });
@@ -289,7 +289,7 @@ pub fn report_denial(
 /// Counts and logs a request that was refused for keys which it does not name. `object` describes these keys.
 #[cold]
 pub fn report_keys(core: &mut Core, user: UserId, caller: &Caller, object: Vec<u8>) {
-    let place = if caller.must_not_wait { Place::Transaction } else { Place::Alone };
+    let place = if caller.must_not_wait { RefusalContext::Transaction } else { RefusalContext::Alone };
     let username = core.accounts.get(user).name.clone();
     report(core, caller.client, Refusal { reason: Reason::Key, place, object, username });
 }
@@ -304,7 +304,7 @@ pub fn log_in_by_certificate(core: &mut Core, index: u32, names: &[Vec<u8>]) {
         (Some(user), _) => (client.user, client.authenticated) = (user, true),
         (None, Some(name)) => {
             let client = client.caller(core.id).client;
-            report_login(core, client, Reason::Certificate, name, b"", Place::Alone);
+            report_login(core, client, Reason::Certificate, name, b"", RefusalContext::Alone);
         }
         (None, None) => {}
     }
@@ -312,7 +312,14 @@ pub fn log_in_by_certificate(core: &mut Core, index: u32, names: &[Vec<u8>]) {
 
 /// Counts and logs a login that has failed. `object` is the command as the client wrote it.
 #[cold]
-pub fn report_login(core: &mut Core, client: ClientRef, reason: Reason, username: &[u8], object: &[u8], place: Place) {
+pub fn report_login(
+    core: &mut Core,
+    client: ClientRef,
+    reason: Reason,
+    username: &[u8],
+    object: &[u8],
+    place: RefusalContext,
+) {
     report(core, client, Refusal { reason, place, object: object.to_vec(), username: username.to_vec() });
 }
 

@@ -14,7 +14,7 @@ mod stalled;
 use rules::Asked;
 
 use super::accounts;
-use super::accounts::log::Place as LogPlace;
+use super::accounts::log::RefusalContext;
 use super::accounts::rights::Request;
 use super::arguments::{is_word, text};
 use super::client::{Client, CloseReason};
@@ -401,7 +401,7 @@ fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<
     let db = client.transaction.as_ref().and_then(|transaction| transaction.selected_db).unwrap_or(client.db);
     let (user, request) = (client.user, Request::new(command, *args, db, &core.view.config));
     let denial = core.accounts.get(user).rights.check(&request).err()?;
-    let place = if client.transaction.is_some() { LogPlace::Transaction } else { LogPlace::Alone };
+    let place = if client.transaction.is_some() { RefusalContext::Transaction } else { RefusalContext::Alone };
     let (who, error) = (client.caller(core.id).client, denial.error(&core.accounts.get(user).name, &request));
     core.clients[index as usize].last_command = Some(command.spec());
     accounts::report_denial(core, user, who, &request, denial, place);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::job::Order;
+use super::job::MoveOptions;
 use crate::engine::error::CommandError;
 use crate::resp::write_request;
 
@@ -84,7 +84,7 @@ pub enum Selection {
 
 impl Dialogue {
     /// Begins on a connection with this selection; appends what is to be sent first.
-    pub fn begin(order: &Order, selection: Selection, into: &mut Vec<u8>) -> Dialogue {
+    pub fn begin(order: &MoveOptions, selection: Selection, into: &mut Vec<u8>) -> Dialogue {
         let mut dialogue = Dialogue::default();
         if let Some(login) = &order.login {
             let words = [Some(&b"AUTH"[..]), login.user.as_deref(), Some(login.password.as_slice())];
@@ -182,9 +182,9 @@ mod tests {
     use super::*;
     use crate::engine::key_moves::job::Login;
 
-    fn order(login: Option<Login>) -> Order {
+    fn order(login: Option<Login>) -> MoveOptions {
         let (host, port) = (b"h".to_vec(), b"1".to_vec());
-        Order { host, port, db: 2, timeout_ms: 1, copies: false, replaces: false, login }
+        MoveOptions { host, port, db: 2, timeout_ms: 1, copies: false, replaces: false, login }
     }
 
     fn said(login: Option<Login>, selected_db: Option<i64>, keys: usize) -> (String, Dialogue) {

@@ -36,7 +36,7 @@ pub struct Login {
 
 /// Where keys go, and how.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct MoveOptions {
     /// A name or an address, and a port, as the client has written them.
     pub host: Vec<u8>,
     pub port: Vec<u8>,
@@ -54,7 +54,7 @@ pub struct Order {
 /// Keys on their way.
 #[derive(Debug)]
 pub struct Job {
-    pub order: Order,
+    pub order: MoveOptions,
     /// The database here.
     pub db: usize,
     pub keys: Vec<Box<[u8]>>,
@@ -65,7 +65,7 @@ pub struct Job {
 
 /// What a handler has left, until it is known who asks.
 enum Begun {
-    Move { order: Order, db: usize, keys: Vec<Box<[u8]>> },
+    Move { order: MoveOptions, db: usize, keys: Vec<Box<[u8]>> },
     Restore(Sliced),
 }
 
@@ -87,7 +87,7 @@ pub struct KeyMoves {
 }
 
 impl KeyMoves {
-    pub fn begin(&mut self, order: Order, db: usize, keys: Vec<Box<[u8]>>) {
+    pub fn begin(&mut self, order: MoveOptions, db: usize, keys: Vec<Box<[u8]>>) {
         self.begun = Some(Begun::Move { order, db, keys });
     }
 
@@ -238,7 +238,7 @@ pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) ->
     let slot = job.keys.first().map(|key| key_slot(key));
     let is_migrating = |slot: &Slot| matches!(core.view.cluster.open(*slot), Some(Open::MigratingTo(_)));
     if let Some(slot) = slot.filter(|slot| core.view.cluster.enabled && !job.order.copies && !is_migrating(slot)) {
-        core.effects.push(Effect::Migration(migration::Order::KeysLeft(slot)));
+        core.effects.push(Effect::Migration(migration::MigrationEffect::KeysLeft(slot)));
     }
     // A migration may have taken the keys along. As after a broken connection, two nodes may have them then.
     let has_left = |key: &[u8]| matches!(core.view.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });

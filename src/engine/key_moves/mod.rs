@@ -46,6 +46,6 @@ mod restore;
 
 pub use dialogue::{Dialogue, Outcome, Selection};
 pub use dump::Dumper;
-pub use job::{Job, KeyMoves, Login, Order, end};
+pub use job::{Job, KeyMoves, Login, MoveOptions, end};
 pub use mover::{LinkEvent, Mover, Network, Target};
 pub use restore::{Restore, may_be_sliced, may_lock};

@@ -33,10 +33,10 @@ pub struct Contender {
 pub struct Shares {
     /// The least score of a key that may be evicted.
     pub threshold: u64,
-    shares: Vec<Share>,
+    shares: Vec<CoreWeight>,
 }
 
-struct Share {
+struct CoreWeight {
     core: CoreId,
     /// In proportion to its cold keys. More than 0.
     weight: u64,
@@ -56,7 +56,7 @@ impl Shares {
         let share = |Contender { core, keys_count, sample }: &Contender| {
             let cold_count = sample.scores.iter().filter(|score| **score >= cold_score).count() as u64;
             let key_bytes = i64::try_from(sample.key_bytes).unwrap_or(i64::MAX).max(1);
-            (cold_count > 0).then_some(Share { core: *core, weight: keys_count * cold_count, key_bytes })
+            (cold_count > 0).then_some(CoreWeight { core: *core, weight: keys_count * cold_count, key_bytes })
         };
         Shares { threshold: highest_at(2 * cold_rank), shares: contenders.iter().filter_map(share).collect() }
     }
@@ -72,7 +72,7 @@ impl Shares {
     pub fn split(&self, bytes: i64, key_bytes_max: i64, random: &mut Random) -> Vec<(CoreId, i64)> {
         let mut parts: Vec<(CoreId, i64)> = self.shares.iter().map(|share| (share.core, 0)).collect();
         if parts.len() == 1 || bytes > SMALL_EXCESS_BYTES {
-            let cold_bytes = |share: &Share| share.weight as f64 * share.key_bytes as f64;
+            let cold_bytes = |share: &CoreWeight| share.weight as f64 * share.key_bytes as f64;
             let total_bytes: f64 = self.shares.iter().map(cold_bytes).sum();
             for (share, (_, part)) in self.shares.iter().zip(&mut parts) {
                 *part = (cold_bytes(share) / total_bytes * bytes as f64).ceil() as i64;

@@ -19,7 +19,7 @@ use crate::cluster::migration::Act;
 use crate::resp::{Args, ArgsBuf};
 
 /// What is to be done for migrations beyond the data of a core.
-pub enum Order {
+pub enum MigrationEffect {
     /// What the state machine has decided of a job (core 0).
     Do { job: HexId, acts: Vec<Act> },
     /// A client has said a word of the dialogue.

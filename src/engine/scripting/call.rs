@@ -2,12 +2,12 @@
 
 use super::attempt;
 use super::detour::{self, Detour};
-use super::run::Order;
+use super::run::Invocation;
 use crate::engine::flush;
 use crate::engine::origin::{Check, Origin};
 
 use crate::base::slot::Slot;
-use crate::engine::accounts::log::Place as LogPlace;
+use crate::engine::accounts::log::RefusalContext;
 use crate::engine::accounts::rights::Request;
 use crate::engine::accounts::{self, AccountRef};
 use crate::engine::client::{Caller, Client, Endpoint};
@@ -120,7 +120,11 @@ impl Run {
     ///
     /// # Errors
     /// Redis's, for what the script may not do now.
-    pub fn begin(cx: &mut Context<'_>, order: &Order<'_>, attempt_slot: Option<Slot>) -> Result<Run, CommandError> {
+    pub fn begin(
+        cx: &mut Context<'_>,
+        order: &Invocation<'_>,
+        attempt_slot: Option<Slot>,
+    ) -> Result<Run, CommandError> {
         let core = &mut *cx.core;
         let is_in_transaction = cx.caller.must_not_wait;
         let lacks_memory = if is_in_transaction { cx.caller.lacks_memory } else { memory_limit::lacks_memory(core) };
@@ -248,7 +252,14 @@ impl Run {
         let Some(account) = &self.account else { return Ok(()) };
         let request = Request::new(command, *args, self.db(core), &core.view.config);
         account.rights.check(&request).map_err(|denial| {
-            accounts::report_denial(core, self.caller.user, self.caller.client, &request, denial, LogPlace::Script);
+            accounts::report_denial(
+                core,
+                self.caller.user,
+                self.caller.client,
+                &request,
+                denial,
+                RefusalContext::Script,
+            );
             format!("ACL failure in script: {}", String::from_utf8_lossy(&denial.text(&account.name, &request)))
         })
     }
@@ -503,7 +514,7 @@ const ELSEWHERE: &str = "This Redis command is not allowed from script: it conce
 
 /// What the script says of itself against how the node stands: as if the script were a command with these flags
 /// (Redis's `scriptFlagsToCmdFlags`).
-fn judge(core: &Core, origin: Origin, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
+fn judge(core: &Core, origin: Origin, order: &Invocation<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
     let is_stale = rules::is_stale(core) && origin.applies(Check::Health);
     let Some(flags) = order.flags else { return if is_stale { Err(rules::STALE) } else { Ok(()) } };

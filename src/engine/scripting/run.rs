@@ -32,7 +32,7 @@ const REPLACED: CommandError = CommandError::text_static("TRYAGAIN the function 
 const UNDONE: &[u8] = b"The script runs again with all keys";
 
 /// How a script is to be run.
-pub struct Order<'a> {
+pub struct Invocation<'a> {
     pub job: Job,
     /// The digest, or the function's name.
     pub name: &'a [u8],
@@ -219,7 +219,7 @@ impl Script {
 ///
 /// # Errors
 /// Why it may not run, or [`CommandError::Undone`].
-pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
+pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Invocation<'_>) -> Result<(), CommandError> {
     // A habit must fade while all slots are on one core too, because it keeps them there.
     let profile = || cx.core.scripting.profile_by_name(order.name, order.is_function);
     let has_habit =
@@ -232,7 +232,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     let run = Run::begin(cx, &order, unproven.map(|(_, slot)| slot))?;
     // The commands of the script say what is recorded of it.
     cx.data().journal_nothing();
-    let Order { job, name, is_function, .. } = order;
+    let Invocation { job, name, is_function, .. } = order;
     let core = &mut *cx.core;
     let mut script = Script { machine: take_machine(core)?, run, detour: None };
     let is_own_attempt =
@@ -276,7 +276,11 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
 /// # Errors
 /// The script needs all keys, but this core lacks them and cannot attempt it. The gate has not seen such code: it has arrived
 /// while the request was under way.
-fn unproven_slot(cx: &Context<'_>, args: &Args<'_>, order: &Order<'_>) -> Result<Option<(Digest, Slot)>, CommandError> {
+fn unproven_slot(
+    cx: &Context<'_>,
+    args: &Args<'_>,
+    order: &Invocation<'_>,
+) -> Result<Option<(Digest, Slot)>, CommandError> {
     let core = &*cx.core;
     let profile = core.scripting.profile_by_name(order.name, order.is_function);
     if !profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.view.cluster.enabled)) {

@@ -13,7 +13,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::migration::Order;
+use crate::engine::migration::MigrationEffect;
 use crate::engine::node::Node;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Trait};
@@ -86,7 +86,7 @@ fn import(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::formatted(format!("ERR overlapping import exists for slot range: {ranges}")));
     }
     jobs.begin_request(now, name, ranges.list, source.id, target);
-    cx.core.effects.push(Effect::Migration(Order::AskSource(name)));
+    cx.core.effects.push(Effect::Migration(MigrationEffect::AskSource(name)));
     cx.reply.bulk(name.as_bytes());
     Ok(())
 }

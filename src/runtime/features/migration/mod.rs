@@ -42,7 +42,7 @@ use crate::engine::compression;
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::{Awaited, Verdict};
-use crate::engine::migration::{MigrationMessage, MigrationView, Order, bundle};
+use crate::engine::migration::{MigrationEffect, MigrationMessage, MigrationView, bundle};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
@@ -220,15 +220,17 @@ fn tell_first(host: &mut impl Host, message: Said) {
 // ---- every core ------------------------------------------------------------------------------------------------------
 
 /// Carries out what a handler has ordered.
-pub fn carry_out(host: &mut impl Host, order: Order) {
+pub fn carry_out(host: &mut impl Host, order: MigrationEffect) {
     match order {
-        Order::Do { job, acts } => host.on_first(|host| act(host, job, acts)),
-        Order::Word { client, words } => arrivals::pass_on(host, client, words),
-        Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
-        Order::AskSource(name) => host.on_first(|host| request::ask_source(host, name)),
-        Order::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
-        Order::SlotSet { slot, is_importing } => host.on_first(|host| ownership::on_slot_set(host, slot, is_importing)),
-        Order::Known => host.on_first(|host| {
+        MigrationEffect::Do { job, acts } => host.on_first(|host| act(host, job, acts)),
+        MigrationEffect::Word { client, words } => arrivals::pass_on(host, client, words),
+        MigrationEffect::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
+        MigrationEffect::AskSource(name) => host.on_first(|host| request::ask_source(host, name)),
+        MigrationEffect::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
+        MigrationEffect::SlotSet { slot, is_importing } => {
+            host.on_first(|host| ownership::on_slot_set(host, slot, is_importing))
+        }
+        MigrationEffect::Known => host.on_first(|host| {
             ownership::review(host);
             publish(host);
         }),
@@ -255,7 +257,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>, has_running: boo
             _ => "Failed to process command during slot migration. Check logs for more information",
         };
         host.close(index, CloseReason::Killed);
-        host.core_mut().effects.push(Effect::Migration(Order::Broken { client, why: why.to_owned() }));
+        host.core_mut().effects.push(Effect::Migration(MigrationEffect::Broken { client, why: why.to_owned() }));
     }
     verdict
 }

@@ -11,9 +11,10 @@ use slotcore::acl::{DEFAULT_USER, User, Users};
 use slotcore::base::core_id::CoreId;
 use slotcore::commands::ROWS;
 use slotcore::config::Config;
-use slotcore::engine::client::{Client, Endpoint, NO_DESCRIPTOR};
+use slotcore::engine::call::{Call, NO_DESCRIPTOR};
+use slotcore::engine::client::{Client, Endpoint};
 use slotcore::engine::core::Core;
-use slotcore::engine::execute::{self, Call};
+use slotcore::engine::execute;
 use slotcore::engine::gate::{self, fast_path::FastPath, late};
 use slotcore::engine::table::table;
 use slotcore::keyspace::Key;
@@ -95,7 +96,7 @@ fn core_with_client() -> Core {
     ROWS.build_table(&config).expect("no command is renamed");
     let mut core = detached_core(config, Users::from([(DEFAULT_USER.to_vec(), User::unrestricted(b""))]));
     let nowhere = || Endpoint::Unix(String::new());
-    let client = Client::new(1, 0, NO_DESCRIPTOR, nowhere(), nowhere(), core.clock.monotonic());
+    let client = Client::new(1, 0, NO_DESCRIPTOR, nowhere(), nowhere(), core.time.clock.monotonic());
     core.clients.insert(Client { authenticated: true, ..client });
     core
 }

@@ -1,6 +1,6 @@
 //! Time: unix milliseconds, a cached reading of the clocks, and the LRU and LFU clocks of keys.
 //!
-//! A core refreshes its `Clock` between requests (`engine::time`). Handlers read no clock themselves, except for TIME.
+//! A core refreshes its `Clock` between requests (`engine::core::time`). Handlers read no clock themselves, except for TIME.
 //! LRU and LFU fields have stock Redis's widths and meanings, because OBJECT IDLETIME, OBJECT FREQ, RESTORE and RDB files
 //! show them.
 //!

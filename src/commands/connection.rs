@@ -7,7 +7,7 @@ use crate::acl::DEFAULT_USER;
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::commands::data::fields::{bulk_field, integer_field};
-use crate::engine::accounts;
+use crate::engine::access;
 use crate::engine::accounts::log::{Reason, RefusalContext};
 use crate::engine::arguments::int;
 use crate::engine::client::{CloseReason, check_name};
@@ -143,7 +143,9 @@ fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// AUTH [username] password.
 fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     match args.len() {
-        2 if cx.core.accounts.default_user().passwords.is_none() && !cx.core.view.config.is_own_secret(&args[1]) => {
+        2 if cx.core.view.accounts.default_user().passwords.is_none()
+            && !cx.core.view.config.is_own_secret(&args[1]) =>
+        {
             Err(CommandError::text_static(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
@@ -159,9 +161,9 @@ fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Logs the client in. If that fails, it stays the user that it was. `command` is the name for ACL LOG.
 fn authenticate(cx: &mut Context<'_>, command: &[u8], name: &[u8], password: &[u8]) -> CommandResult {
-    let Some(user) = cx.core.accounts.authenticate(name, password, &cx.core.view.config) else {
+    let Some(user) = cx.core.view.accounts.authenticate(name, password, &cx.core.view.config) else {
         let place = if cx.caller.must_not_wait { RefusalContext::Transaction } else { RefusalContext::Alone };
-        accounts::report_login(cx.core, cx.caller.client, Reason::Password, name, command, place);
+        access::report_login(cx.core, cx.caller.client, Reason::Password, name, command, place);
         return Err(CommandError::WrongPass);
     };
     let client = cx.client();
@@ -260,10 +262,10 @@ fn quit(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// RESET: also out of MONITOR. The library's name stays, as it still describes what is at the other end.
 fn reset(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    let open = cx.core.accounts.is_open();
+    let open = cx.core.view.accounts.is_open();
     let monitored = cx.client().monitor;
     // It stays the receiver of the invalidations that others redirect to it.
-    let is_receiver = cx.core.caching.redirects.has_receiver(cx.caller.client.id);
+    let is_receiver = cx.core.clients.caching.redirects.has_receiver(cx.caller.client.id);
     if std::mem::replace(&mut cx.client().has_footprint, is_receiver) {
         let client = cx.caller.client;
         cx.core.effects.push(Effect::Left(client));

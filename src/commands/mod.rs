@@ -20,7 +20,6 @@ mod search;
 pub mod server;
 mod transactions;
 
-use crate::engine::client_figures;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::row::{CommandRow, Rows, rows_count};
@@ -31,7 +30,7 @@ use crate::resp::Args;
 /// which takes a look at each connection.
 pub fn shows_client_buffers(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     match spec.name {
-        "info" => client_figures::recent(core).is_none() && server::info::shows_memory(args),
+        "info" => core.clients.recent_sums(&core.time.clock).is_none() && server::info::shows_memory(args),
         name => matches!(name, "client|list" | "memory|stats" | "memory|doctor"),
     }
 }

@@ -31,10 +31,7 @@ fn monitor_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError
         return Err(CommandError::text_static("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
     let client = cx.caller.client;
-    let is_new = !cx.core.monitors.contains(&client);
-    if is_new {
-        cx.core.monitors.push(client);
-    }
+    let is_new = cx.core.clients.add_monitor(client);
     if let Some(client) = cx.core.own_client(client) {
         client.monitor = true;
     }

@@ -10,11 +10,11 @@ use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::origin::Check;
-use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
 use crate::engine::pubsub::{publish, publish_in_shard, update_client, write_confirmation};
 use crate::engine::routing;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Trait};
+use crate::engine::subscriptions::{Kind, Subscriptions};
 use crate::resp::{Args, write_request};
 
 /// Messages change no data and have no place in a file, but replicas are sent all of them. In a cluster they go over the bus, once:
@@ -72,15 +72,16 @@ fn subscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part, 
     let has_left =
         |name| kind == Kind::Shard && !cx.core.view.cluster.is_closed && !routing::hears_channel(cx.core, name);
     let positions: Vec<usize> = (1..args.len()).filter(|at| !has_left(&args[*at])).collect();
-    let count = left(&cx.core.subscriptions, kind, client.id);
-    let additions: Additions = (count, cx.core.subscriptions.add_all(kind, args, &positions, client));
+    let count = left(&cx.core.clients.subscriptions, kind, client.id);
+    let additions: Additions = (count, cx.core.clients.subscriptions.add_all(kind, args, &positions, client));
     note_subscriptions(cx);
     Ok(Part::new(additions))
 }
 
 /// Like `confirm`, for a subscription.
 fn confirm_additions(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>, word: &str) -> CommandResult {
-    let (mut count, are_new): Additions = parts.into_iter().nth(cx.core.id.index()).map(Part::take).unwrap_or_default();
+    let (mut count, are_new): Additions =
+        parts.into_iter().nth(cx.core.view.id.index()).map(Part::take).unwrap_or_default();
     for (name, is_new) in args.iter().zip(are_new).skip(1) {
         count += usize::from(is_new);
         write_confirmation(&mut cx.reply, word, Some(name), count);
@@ -93,15 +94,15 @@ fn unsubscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part
     let client = cx.caller.client;
     let mut names: Vec<Vec<u8>> = args.iter().skip(1).map(<[u8]>::to_vec).collect();
     if names.is_empty() {
-        names = cx.core.subscriptions.names_of(kind, client.id).iter().map(|name| name.to_vec()).collect();
+        names = cx.core.clients.subscriptions.names_of(kind, client.id).iter().map(|name| name.to_vec()).collect();
     }
     let mut confirmations: Vec<Confirmation> = Vec::with_capacity(names.len());
     for name in names {
-        cx.core.subscriptions.remove(kind, &name, client.id);
-        confirmations.push((Some(name), left(&cx.core.subscriptions, kind, client.id)));
+        cx.core.clients.subscriptions.remove(kind, &name, client.id);
+        confirmations.push((Some(name), left(&cx.core.clients.subscriptions, kind, client.id)));
     }
     if confirmations.is_empty() {
-        confirmations.push((None, left(&cx.core.subscriptions, kind, client.id)));
+        confirmations.push((None, left(&cx.core.clients.subscriptions, kind, client.id)));
     }
     note_subscriptions(cx);
     Ok(Part::new(confirmations))
@@ -122,7 +123,7 @@ fn note_subscriptions(cx: &mut Context<'_>) {
 
 /// Every core has the same table: the client's own tells the answer.
 fn confirm(cx: &mut Context<'_>, parts: Vec<Part>, word: &str) -> CommandResult {
-    let own = cx.core.id.index();
+    let own = cx.core.view.id.index();
     let confirmations: Vec<Confirmation> = parts.into_iter().nth(own).map(Part::take).unwrap_or_default();
     for (name, count) in confirmations {
         write_confirmation(&mut cx.reply, word, name.as_deref(), count);
@@ -138,7 +139,7 @@ fn channels(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResult 
     let fitting = |name: &[u8]| args.get(2).is_none_or(|pattern| glob::matches(pattern, name, false));
     let array = cx.reply.begin_array();
     let mut count = 0;
-    cx.core.subscriptions.for_each_name(kind, |name| {
+    cx.core.clients.subscriptions.for_each_name(kind, |name| {
         if fitting(name) {
             cx.reply.bulk(name);
             count += 1;
@@ -153,14 +154,14 @@ fn subscribers(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResu
     cx.reply.array(2 * (args.len() - 2));
     for name in args.iter().skip(2) {
         cx.reply.bulk(name);
-        cx.reply.integer(cx.core.subscriptions.subscribers_count(kind, name) as i64);
+        cx.reply.integer(cx.core.clients.subscriptions.subscribers_count(kind, name) as i64);
     }
     Ok(())
 }
 
 /// PUBSUB NUMPAT: patterns that somebody has subscribed to.
 fn patterns_count(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.integer(cx.core.subscriptions.names_count(Kind::Pattern) as i64);
+    cx.reply.integer(cx.core.clients.subscriptions.names_count(Kind::Pattern) as i64);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH. `engine::transactions` runs what is queued.
 
+use crate::engine::attention;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -56,12 +57,12 @@ fn watch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         let key = cx.key(name);
         let core = &mut *cx.core;
         // One whose time has come goes first: that is no change to who watches it from now on. A script that stands still may look at it.
-        if !core.is_busy() {
+        if !core.scripting.parked.is_busy() {
             core.keyspace.inspect(db, key, Lookup::Quiet);
-            core.settle();
+            attention::settle_background(core);
         }
         loans::as_owner(core, core.view.owners.owner(key.slot), |core| {
-            core.watches.add(&mut core.keyspace, db, key, client_id)
+            core.key_users.watches.add(&mut core.keyspace, db, key, client_id)
         });
     }
     cx.reply.ok();

@@ -3,12 +3,11 @@
 use super::core::Core;
 use super::events::{publish, publish_with_fields};
 use super::loans;
-use super::scripting::attempt::{self, Held};
+use super::scripts::Held;
 use super::tracking;
 use super::write_log::journal::Journal;
-use crate::base::client_ref::ClientRef;
 use crate::config::{Config, NotifyFlags};
-use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
+use crate::keyspace::{Happening, Keyspace, Note};
 
 /// Takes the notes of the command, or the piece of background work, that has just run. Events are published in the order
 /// of what has happened.
@@ -30,7 +29,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     for Note { db, key, what } in core.keyspace.take_notes() {
         match what {
             Happening::Changed | Happening::Stirred | Happening::Lapsed => match core.scripting.attempt.is_on() {
-                true => attempt::hold(core, Held::Change(Note { db, key, what })),
+                true => core.scripting.attempt.hold(core.effects.len(), Held::Change(Note { db, key, what })),
                 false => report_change(core, &Note { db, key, what }),
             },
             Happening::Expired => {
@@ -65,18 +64,10 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     }
 }
 
-/// Remembers that a client which caches has read a key, now or at the commit of the running attempt.
-pub(super) fn note_read(core: &mut Core, db: usize, key: &[u8], client: ClientRef) {
-    match core.scripting.attempt.is_on() {
-        true => attempt::hold(core, Held::Read { db, key: key.into(), client }),
-        false => tracking::add_reader(core, db, key, client),
-    }
-}
-
 /// Tells the clients that watch a key, wait for it or cache it. The note must be `Changed`, `Stirred` or `Lapsed`.
 pub(super) fn report_change(core: &mut Core, Note { db, key, what }: &Note) {
     if *what != Happening::Lapsed {
-        loans::key_changed(core, *db, key, *what == Happening::Changed);
+        core.key_users.key_changed(loans::holder(core, key), *db, key, *what == Happening::Changed);
     }
     if *what != Happening::Stirred {
         tracking::key_changed(core, *db, key);
@@ -107,16 +98,17 @@ fn record_fields(journal: &mut Journal, db: usize, key: &[u8], fields: &[Box<[u8
     journal.record(db as u16, words.into_iter());
 }
 
-/// Asks the keyspace for the notes that the settings and the journal need.
-pub fn settings_changed(core: &mut Core) {
-    let flags = core.view.config.notify_keyspace_events;
-    let wanted = NotesWanted {
-        expired: core.log.journal.is_on() || flags.has(NotifyFlags::EXPIRED),
-        missed: flags.has(NotifyFlags::KEY_MISS),
-        created: flags.has(NotifyFlags::NEW),
-        overwritten: flags.has_any(NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED),
-        packs_changed: core.view.config.debug_compress_all,
-        ..core.keyspace.notes_wanted()
-    };
-    core.keyspace.set_notes(wanted);
+/// Publishes a keyspace event if its class is switched on.
+#[inline]
+pub fn notify(core: &mut Core, class: u32, event: &str, db: u16, key: &[u8]) {
+    settle(core);
+    publish(core, class, event, usize::from(db), key);
+}
+
+/// Handles what background work has done to keys.
+pub fn settle_background(core: &mut Core) {
+    core.running.client_id = 0;
+    if core.keyspace.has_notes() {
+        settle_apart(core);
+    }
 }

@@ -4,14 +4,14 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use super::accounts::UserId;
+use super::caching::Tracking;
+use super::call::{Caller, ClientPort, RoutingOptions};
 use super::error::CommandError;
 use super::fieldsets::Fieldsets;
-use super::memory_limit::Charge;
+use super::memory::Charge;
 use super::origin::Origin;
-use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Group, Keys, Trait};
-use super::tracking::Tracking;
-use super::transactions::Transaction;
+use super::transaction_queue::Transaction;
 use super::watch::WatchedKeys;
 use super::write_log::ClientWrites;
 use crate::base::client_ref::ClientRef;
@@ -69,120 +69,6 @@ impl Endpoint {
         }
     }
 }
-
-/// Which kind of port a client has come to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ClientPort {
-    /// `port`, `tls-port` or `unixsocket`.
-    #[default]
-    Node,
-    /// The port of the core that serves the client.
-    Core,
-    /// `group-port` of any member.
-    Group,
-}
-
-impl ClientPort {
-    #[inline]
-    pub fn is_of_core(self) -> bool {
-        self == ClientPort::Core
-    }
-}
-
-/// How a client wants replicas to treat it. One byte, because each request carries a copy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RoutingOptions(u8);
-
-impl RoutingOptions {
-    const READONLY: u8 = 1;
-    const FOLLOWS_REDIRECTS: u8 = 2;
-
-    /// READONLY: a replica may serve the client's reads.
-    #[inline]
-    pub fn is_readonly(self) -> bool {
-        self.0 & Self::READONLY != 0
-    }
-
-    pub fn set_readonly(&mut self, is_readonly: bool) {
-        self.0 = if is_readonly { self.0 | Self::READONLY } else { self.0 & !Self::READONLY };
-    }
-
-    /// CLIENT CAPA redirect: a replica outside of a cluster sends the client to its primary.
-    #[inline]
-    pub fn follows_redirects(self) -> bool {
-        self.0 & Self::FOLLOWS_REDIRECTS != 0
-    }
-
-    pub fn allow_redirects(&mut self) {
-        self.0 |= Self::FOLLOWS_REDIRECTS;
-    }
-}
-
-/// What a request carries of its client to the core that runs it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Caller {
-    pub client: ClientRef,
-    pub user: UserId,
-    pub db: u16,
-    pub resp: RespVersion,
-    /// CLIENT NO-TOUCH: lookups leave the access clocks alone.
-    pub no_touch: bool,
-    /// CLIENT NO-EVICT: `maxmemory-clients` does not close the client.
-    pub no_evict: bool,
-    /// CLIENT REPLY BOUNDED: a read with a long reply fails.
-    pub bounds_replies: bool,
-    /// ASKING came before this command.
-    pub asking: bool,
-    pub routing: RoutingOptions,
-    /// Whether this node answers depends on which keys of the slot are here (see `routing`).
-    pub is_slot_open: bool,
-    /// The peer is on this host: loopback or a Unix socket (enable-debug-command local).
-    pub local: bool,
-    /// What the command reads is remembered for client-side caching.
-    pub tracks: bool,
-    /// The command is part of something that must go on: a transaction, a script, a split request or a stream. So it
-    /// waits for nothing, and a blocking command answers at once that nothing came.
-    pub must_not_wait: bool,
-    /// When its transaction began, the node was above `maxmemory` and nothing could go.
-    pub lacks_memory: bool,
-    /// CLIENT REPLY has not turned the reply off.
-    pub wants_reply: bool,
-    /// Who has sent the command. That decides which checks apply.
-    pub origin: Origin,
-    /// CLIENT IMPORT-SOURCE: in `import-mode`, the command also finds expired keys.
-    pub is_import_source: bool,
-    pub port: ClientPort,
-    /// Which addresses and ports of nodes the client is given.
-    pub kind: ClientKind,
-    /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
-    pub is_muted: bool,
-    /// The request may use keys of several cores, so the core that runs it may have to borrow them (`loans`).
-    pub needs_all_keys: bool,
-    /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
-    pub descriptor: i32,
-    /// Covers the earlier writes of the client, for WAIT and WAITAOF. The fast path leaves it unknown.
-    pub lsn: Lsn,
-}
-
-impl Caller {
-    /// Who runs commands that have run before: those of a file or of the primary. Nobody reads their replies.
-    pub fn of_node(origin: Origin, client: ClientRef, db: u16) -> Caller {
-        Caller {
-            origin,
-            client,
-            user: UserId::NODE,
-            db,
-            no_evict: true,
-            must_not_wait: true,
-            descriptor: NO_DESCRIPTOR,
-            lsn: Lsn::UNKNOWN,
-            ..Caller::default()
-        }
-    }
-}
-
-/// The descriptor of a caller that is no client.
-pub const NO_DESCRIPTOR: i32 = -1;
 
 /// What the other end of a migration is (`cluster::migration`).
 #[derive(Clone, Debug)]
@@ -340,7 +226,7 @@ pub struct Traffic {
     pub requests_count: u64,
     /// The sum of the received and sent bytes when the load of the core was last measured.
     measured_bytes: u64,
-    /// Whether the client is among `Core::active_clients`.
+    /// Whether the client is listed as active in `Clients`.
     is_active: bool,
     /// Bytes of requests received and not yet run.
     pub query_buffer_bytes: usize,
@@ -362,7 +248,7 @@ pub struct Traffic {
 impl Traffic {
     /// Lists the client with this index for the next measurement of the load.
     #[inline(always)]
-    pub fn note_activity(&mut self, index: u32, active_clients: &mut IndexSet) {
+    pub(super) fn note_activity(&mut self, index: u32, active_clients: &mut IndexSet) {
         if !self.is_active {
             self.list_as_active(index, active_clients);
         }
@@ -370,7 +256,7 @@ impl Traffic {
 
     /// Does that even if the client has been listed, which may have been on another core.
     #[cold]
-    pub fn list_as_active(&mut self, index: u32, active_clients: &mut IndexSet) {
+    pub(super) fn list_as_active(&mut self, index: u32, active_clients: &mut IndexSet) {
         self.is_active = true;
         active_clients.insert(index);
     }
@@ -589,4 +475,41 @@ pub fn check_name(name: &[u8], what: &[u8]) -> Result<(), CommandError> {
         return Ok(());
     }
     Err(CommandError::quoting("ERR ", what, " cannot contain spaces, newlines or special characters."))
+}
+
+/// After so many samples in a row with keys of one core, a client counts as using only that core.
+const STREAK_MIN: u8 = 32;
+
+/// Finds out whether all keys of a client are on one core.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Affinity {
+    core: CoreId,
+    streak: u8,
+}
+
+impl Affinity {
+    /// Takes a sample: a request of the client has gone to this core.
+    #[inline]
+    pub fn note(&mut self, core: CoreId) {
+        *self = Affinity { core, streak: if core == self.core { self.streak.saturating_add(1) } else { 0 } };
+    }
+
+    /// The core of all recent keys, if there is one.
+    pub fn core(self) -> Option<CoreId> {
+        (self.streak >= STREAK_MIN).then_some(self.core)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_several_cores_give_no_affinity() {
+        let mut affinity = Affinity::default();
+        (0..1000).for_each(|sample| affinity.note(CoreId::new(sample / 20 % 2)));
+        assert_eq!(affinity.core(), None);
+        (0..1000).for_each(|_| affinity.note(CoreId::new(3)));
+        assert_eq!(affinity.core(), Some(CoreId::new(3)));
+    }
 }

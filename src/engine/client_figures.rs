@@ -1,12 +1,9 @@
 //! The sums over a core's clients that INFO and the metrics show.
 
 use super::client::{Client, MigrationEnd};
-use super::core::Core;
 
 /// From so many clients on a core, INFO does not visit them. The ticks do that in any case, in rounds of a second.
 pub const MANY_CLIENTS: usize = 1000;
-/// For so long the sums of a round are used, in microseconds.
-const RECENT_US: u64 = 1_500_000;
 
 /// The sums that a round has made.
 #[derive(Clone, Copy, Debug)]
@@ -16,13 +13,6 @@ pub struct RoundSums {
     pub clients_count: usize,
     /// Monotonic microseconds.
     pub made_us: u64,
-}
-
-/// The sums of the last round, if INFO shows these.
-pub fn recent(core: &Core) -> Option<&RoundSums> {
-    let is_usable =
-        |last: &&RoundSums| core.clients.len() >= MANY_CLIENTS && core.clock.monotonic_us() < last.made_us + RECENT_US;
-    core.client_sums.as_deref().filter(is_usable)
 }
 
 /// All clients together.
@@ -48,17 +38,6 @@ pub struct ClientFigures {
 }
 
 impl ClientFigures {
-    /// The sums of a core. With many clients, they are those of its last round, except for the number of clients.
-    pub fn of(core: &Core) -> ClientFigures {
-        if let Some(recent) = recent(core) {
-            let count = (recent.sums.count + core.clients.len() as u64).saturating_sub(recent.clients_count as u64);
-            return ClientFigures { count, ..recent.sums };
-        }
-        let mut figures = ClientFigures::default();
-        core.clients.iter().for_each(|(_, client)| figures.count_in(client));
-        figures
-    }
-
     /// Adds one client to the sums.
     #[inline]
     pub fn count_in(&mut self, client: &Client) {

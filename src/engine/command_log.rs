@@ -5,11 +5,10 @@
 
 use std::collections::VecDeque;
 
-use super::core::Core;
-use super::gate;
 use super::redact::redacted;
 use super::spec::{CommandSpec, Flags};
-use crate::base::client_ref::ClientRef;
+use super::view::NodeView;
+use crate::base::clock::Clock;
 use crate::config::Config;
 use crate::resp::Args;
 
@@ -58,16 +57,23 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// An entry whose client is filled in by [`add`]. `None` for a command that is never logged.
-    pub fn new(core: &Core, kind: LogKind, value: u64, spec: &CommandSpec, args: &Args<'_>) -> Option<LogEntry> {
+    /// An entry whose client is filled in by [`CommandLogs::add`]. `None` for a command that is never logged.
+    pub fn new(
+        config: &Config,
+        clock: &Clock,
+        kind: LogKind,
+        value: u64,
+        spec: &CommandSpec,
+        args: &Args<'_>,
+    ) -> Option<LogEntry> {
         if spec.flags.has(Flags::SKIP_SLOWLOG) {
             return None;
         }
         let arguments = match redacted(spec, args) {
-            Some(shown) => shortened(&core.view.config, &shown.as_args()),
-            None => shortened(&core.view.config, args),
+            Some(shown) => shortened(config, &shown.as_args()),
+            None => shortened(config, args),
         };
-        let unix_us = core.clock.unix_us();
+        let unix_us = clock.unix_us();
         Some(LogEntry {
             kind,
             id: 0,
@@ -131,37 +137,14 @@ impl CommandLogs {
     pub fn trim(&mut self, config: &Config) {
         LogKind::ALL.into_iter().for_each(|kind| self.entries[kind as usize].truncate(kind.length_max(config)));
     }
-}
 
-/// Adds an entry on the core of its client. Its id, `added * cores_count + core`, is unique in the node's log.
-pub fn add(core: &mut Core, client: ClientRef, mut entry: LogEntry) {
-    if let Some(client) = core.own_client(client) {
-        entry.client_address = client.peer.to_string();
-        entry.client_name.clone_from(&client.name);
-    }
-    let (logs, kind) = (&mut core.observed.command_logs, entry.kind as usize);
-    entry.id = logs.added_counts[kind] * core.view.facts.cores_count as u64 + core.id.index() as u64;
-    logs.added_counts[kind] += 1;
-    logs.entries[kind].push_front(entry);
-    logs.trim(&core.view.config);
-}
-
-/// Logs a request of a client of this core if it reaches `commandlog-request-larger-than`. The runtime calls this where
-/// it parses, and only for input that is large enough, so that small requests need no check of their own.
-#[cold]
-pub fn note_request(core: &mut Core, client: ClientRef, args: &Args<'_>) {
-    let bytes = args.wire_bytes();
-    if bytes < core.observed.large_request_bytes {
-        return;
-    }
-    let is_open = core.accounts.is_open();
-    let is_user = core.own_client(client).is_some_and(|own| (own.authenticated || is_open) && !own.is_node());
-    // The secrets in an unknown command could not be covered.
-    if is_user
-        && let Ok(command) = gate::find(args)
-        && let Some(entry) = LogEntry::new(core, LogKind::LargeRequest, bytes as u64, command.spec(), args)
-    {
-        add(core, client, entry);
+    /// Gives an entry its id, and adds it.
+    pub(super) fn add(&mut self, mut entry: LogEntry, view: &NodeView) {
+        let kind = entry.kind as usize;
+        entry.id = self.added_counts[kind] * view.facts.cores_count as u64 + view.id.index() as u64;
+        self.added_counts[kind] += 1;
+        self.entries[kind].push_front(entry);
+        self.trim(&view.config);
     }
 }
 

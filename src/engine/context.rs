@@ -9,17 +9,17 @@ use std::ops::DerefMut;
 use super::accounts::Accounts;
 use super::accounts::rights::Request;
 use super::attention;
-use super::blocking::Wait;
-use super::client::{Caller, Client};
-use super::core::Core;
-use super::core_parts::RunningCommand;
+use super::call::Caller;
+use super::client::Client;
+use super::core::{Core, FirstCore};
 use super::error::CommandError;
 use super::long_reads::{self, LongRead};
-use super::memory_limit::{CoreMemory, Ledger, Room, WorkBudget};
-use super::node::FirstCore;
+use super::memory::{CoreMemory, Room, WorkBudget};
 use super::origin::Check;
+use super::running::RunningCommand;
 use super::spec::CommandResult;
 use super::table::table;
+use super::waiters::Wait;
 use super::write_log::journal::{Journal, removal};
 use crate::base::account::Account;
 use crate::base::random::Random;
@@ -59,7 +59,6 @@ pub struct DataContext<'a> {
     is_recorded: &'a mut bool,
     running: &'a mut RunningCommand,
     memory: &'a CoreMemory,
-    ledger: &'a mut Box<dyn Ledger>,
     /// This node decides which keys have expired: it is a primary, and does not load.
     decides_expiry: bool,
 }
@@ -107,13 +106,12 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
             random: &mut core.random,
             reply: self.reply.reborrow(),
             caller: &self.caller,
-            accounts: &core.accounts,
+            accounts: &core.view.accounts,
             slot: self.slot,
             journal: &mut core.log.journal,
             is_recorded: &mut self.is_recorded,
             running: &mut core.running,
             memory: &core.memory,
-            ledger: &mut core.ledger,
             decides_expiry: !core.view.replication.role.is_replica() && !core.view.disk.loading,
         }
     }
@@ -245,7 +243,7 @@ impl<'a> DataContext<'a> {
     /// The keyspace, and what decides whether a command may make a large allocation in it.
     pub fn keyspace_with_room(&mut self) -> (&mut Keyspace, Room<'_>) {
         let config = Some(self.config).filter(|_| self.has_work_limits());
-        let room = Room::new(config, self.keyspace, self.memory, &mut **self.ledger);
+        let room = Room::new(config, self.keyspace, self.memory);
         (self.keyspace, room)
     }
 

@@ -5,12 +5,9 @@
 //! nothing before that call. A transaction cannot be put off: there the core waits.
 
 use std::any::Any;
-use std::task::Poll;
 
-use super::error::{CommandError, not_saved};
-use super::node::FirstCore;
-use crate::cluster::machine::{Machine, Now};
-use crate::cluster::membership::{Durability, Requester};
+use super::error::CommandError;
+use crate::cluster::membership::Requester;
 
 /// What a [`FileJob`] returns.
 pub type FileResult = Box<dyn Any + Send>;
@@ -91,29 +88,5 @@ impl DiskWaits {
             await_jobs();
         }
         job()
-    }
-}
-
-impl FirstCore<'_> {
-    /// Has the cluster or the group store an order and carry it out. All cores have the new view before the reply leaves.
-    ///
-    /// # Errors
-    /// `AwaitsDisk`; nodes.conf cannot be written; the node has none.
-    pub fn order<T>(
-        &mut self,
-        durability: Durability,
-        order: impl Fn(&mut Machine, Now) -> T,
-    ) -> Result<T, CommandError> {
-        let clock = self.clock;
-        let node = self.node_mut();
-        let requester = node.disk_waits.attempt.as_ref().map(|attempt| attempt.requester);
-        let membership = node.membership().ok_or(CommandError::ClusterDisabled)?;
-        let Poll::Ready(stored) = membership.order(&clock, requester, durability, order) else {
-            node.disk_waits.put_off()?;
-            unreachable!("only an order with a requester is pending");
-        };
-        let (outcome, step) = stored.map_err(|error| not_saved(&error))?;
-        self.take_step(step);
-        Ok(outcome)
     }
 }

@@ -2,23 +2,23 @@
 
 use bytes::Bytes;
 
+use super::caching::Redirect;
+use super::delivery::Delivery;
+use super::scripts::{LibraryChange, ScriptMessage, ScriptUse};
+use super::view::MigrationView;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::hex::HexId;
 use crate::base::lsn::Lsn;
 use crate::base::slot::Slot;
 use crate::cluster::machine::Action;
+use crate::cluster::migration::Act;
 use crate::cluster::view::ClusterView;
 use crate::config::Config;
 use crate::engine::accounts::UserChanges;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::LogEntry;
-use crate::engine::migration::{MigrationEffect, MigrationView};
-use crate::engine::pubsub::Delivery;
-use crate::engine::scripting::cache::ScriptUse;
-use crate::engine::scripting::detour::ScriptMessage;
-use crate::engine::scripting::libraries::LibraryChange;
-use crate::engine::tracking::Redirect;
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
@@ -26,7 +26,7 @@ use crate::persistence::state::DiskView;
 use crate::replication::replicas::SyncRequest;
 use crate::replication::state::ReplicationView;
 use crate::replication::upstream::FollowOrder;
-use crate::resp::ReplyBuffer;
+use crate::resp::{ArgsBuf, ReplyBuffer};
 use crate::tls::Credentials;
 
 /// What a handler wants the runtime to do outside of its core's data.
@@ -199,4 +199,22 @@ pub enum StateUpdate {
     Tls(Credentials),
     /// With the client that has asked for the change.
     Users(UserChanges, ClientRef),
+}
+
+/// What is to be done for migrations beyond the data of a core.
+pub enum MigrationEffect {
+    /// What the state machine has decided of a job (core 0).
+    Do { job: HexId, acts: Vec<Act> },
+    /// A client has said a word of the dialogue.
+    Word { client: ClientRef, words: ArgsBuf },
+    /// What a client at the other end of a migration has sent cannot be done.
+    Broken { client: ClientRef, why: String },
+    /// Ask the source for the move that the request of this name describes (core 0).
+    AskSource(HexId),
+    /// MIGRATE has taken keys out of a slot that is not MIGRATING.
+    KeysLeft(Slot),
+    /// CLUSTER SETSLOT has been accepted for this slot (core 0).
+    SlotSet { slot: Slot, is_importing: bool },
+    /// The primary, or a file, has told of a job (core 0).
+    Known,
 }

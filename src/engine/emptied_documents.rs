@@ -1,8 +1,8 @@
 //! Some releases of Redis remove a key when JSON.DEL empties its document, and others keep it, as this node does. A file or a
 //! primary does not say which kind has written it. So an empty document stays, until a command shows that it was gone there.
 
+use super::call::Call;
 use super::core::Core;
-use super::execute::Call;
 use super::keys;
 use super::spec::footprint::Vacant;
 use super::spec::{Flags, Group};

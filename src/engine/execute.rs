@@ -1,93 +1,32 @@
 //! Runs the handler of a request that has passed the gate, on the core that the gate has chosen. Also updates the
 //! statistics: calls, time, errors, the command logs and the latency monitor.
 
-use super::arguments::is_word;
 use super::attention;
-use super::client::{Caller, ClientPort};
+use super::call::{Call, Caller, ClientPort, PartialResult};
 use super::command_log::{LogEntry, LogKind};
 use super::context::Context;
 use super::core::{Core, Effect};
+use super::effect::MigrationEffect;
 use super::emptied_documents;
 use super::error::CommandError;
 use super::fieldsets;
-use super::hot_keys;
-use super::key_moves;
+use super::hot_key_session::Cost;
+use super::keys;
 use super::loans;
+use super::long_reads::EndedRead;
 use super::memory_limit;
-use super::migration::{MigrationEffect, bundle};
 use super::origin::{Check, Origin};
-use super::own_expiries;
 use super::routing;
 use super::row::{Handler, Run, handler_of};
-use super::scripting::attempt;
 use super::slot_usage::SlotCost;
 use super::spec::{CommandResult, Flags, Group, Part};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::account::Account;
-use crate::base::slot::Slot;
 use crate::base::user_data;
 use crate::engine::write_log::KeyScope;
-use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
-
-/// A request on the core that runs it.
-pub struct Call<'a> {
-    pub command: CommandId,
-    pub caller: Caller,
-    pub slot: Option<Slot>,
-    pub args: Args<'a>,
-}
-
-/// A request with a copy of its arguments, so that it can travel alone or wait.
-#[derive(Clone)]
-pub struct OwnedCall {
-    pub command: CommandId,
-    pub caller: Caller,
-    pub slot: Option<Slot>,
-    pub args: ArgsBuf,
-}
-
-impl OwnedCall {
-    pub fn new(call: &Call<'_>) -> OwnedCall {
-        OwnedCall { command: call.command, caller: call.caller, slot: call.slot, args: ArgsBuf::from(&call.args) }
-    }
-
-    pub fn as_call(&self) -> Call<'_> {
-        Call { command: self.command, caller: self.caller, slot: self.slot, args: self.args.as_args() }
-    }
-}
-
-impl Call<'_> {
-    /// Whether the reply may come later. Until then, no later request of the client runs.
-    #[inline]
-    pub fn may_wait(&self) -> bool {
-        const ANY: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
-        let spec = self.command.spec();
-        spec.flags.has_any(ANY)
-            && (!spec.flags.has(Flags::SLICED.and(Flags::WRITE)) || key_moves::may_be_sliced(&self.caller, &self.args))
-            && (spec.group != Group::Stream || self.args.iter().any(|word| is_word(word, "BLOCK")))
-    }
-
-    /// Whether the command may wait for ever, as BLPOP and WAIT do.
-    #[inline]
-    pub fn may_block(&self) -> bool {
-        self.command.spec().flags.has(Flags::BLOCKING) && self.may_wait()
-    }
-
-    /// Whether the command concerns only the keys of the core whose own port the client has connected to.
-    pub fn is_for_own_core(&self) -> bool {
-        self.caller.port.is_of_core() && self.command.spec().flags.has(Flags::BY_CORE)
-    }
-}
-
-/// One core's share of a command that runs on every core.
-pub struct PartialResult {
-    pub part: Result<Part, CommandError>,
-    /// How long the core has worked on it.
-    pub duration_ns: u64,
-    /// The memory of `part`, if the runtime has measured it.
-    pub counted_bytes: i64,
-}
+use crate::keyspace::{Key, Lookup};
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// Runs the handler and writes its reply, or the error that it returns, to `output`. If there is no memory left, a
 /// command that needs memory is refused. In a transaction it is not, because a transaction is refused as a whole.
@@ -137,7 +76,7 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
             handler(&mut cx.data(), &call.args)
         }
         Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
-        Run::OnOwner(handler) if cx.core.is_borrowing() && call.command.spec().group == Group::Cluster => {
+        Run::OnOwner(handler) if cx.core.key_users.is_borrowing() && call.command.spec().group == Group::Cluster => {
             handle_as_owner(cx, call, handler)
         }
         Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) => handler(cx, &call.args),
@@ -151,7 +90,7 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
 /// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
 #[cold]
 fn handle_as_owner(cx: &mut Context<'_>, call: &Call<'_>, handler: Handler) -> CommandResult {
-    let owner = call.slot.map_or(cx.core.id, |slot| cx.core.view.owners.owner(slot));
+    let owner = call.slot.map_or(cx.core.view.id, |slot| cx.core.view.owners.owner(slot));
     loans::as_owner(cx.core, owner, |core| {
         let mut own = Context::new(core, call.caller, call.slot, cx.reply.reborrow());
         let result = handler(&mut own, &call.args);
@@ -213,7 +152,7 @@ pub fn end_repeated(core: &mut Core, outer: Origin) {
 /// keys. If it fails, the migration ends.
 #[cold]
 fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    if bundle::is_bundle(call) {
+    if call.is_bundle() {
         // Each of its commands comes here again, and is counted and recorded then.
         if let Err(error) = replay(core, call, output) {
             tracing::warn!(
@@ -263,9 +202,9 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
         core.dependencies().note_write(call.caller.client, None);
         core.log.note_file_change(None);
     }
-    core.settle();
+    attention::settle_background(core);
     core.log.journal.close_unit();
-    let ended_ns = core.nanos.now_ns();
+    let ended_ns = core.time.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(core.stats.last_instant_ns);
     core.stats.last_instant_ns = ended_ns;
     PartialResult { part, duration_ns, counted_bytes: 0 }
@@ -340,7 +279,7 @@ pub fn refuse_late(core: &mut Core, call: &Call<'_>, error: &CommandError, outpu
 fn write_error(core: &mut Core, error: &CommandError, is_counted: bool, output: &mut ReplyBuffer) {
     let line = error.line();
     if !is_counted {
-        attempt::note_error(core);
+        core.scripting.attempt.note_error(&core.stats);
         core.stats.error(&line);
     }
     Reply::new(output, crate::resp::RespVersion::V2).error(&line);
@@ -363,7 +302,7 @@ fn timed(
     core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
-    let is_limited = core.limits_replies | call.caller.bounds_replies;
+    let is_limited = core.observed.thresholds().limits_replies | call.caller.bounds_replies;
     if is_limited {
         output.allow(memory_limit::allowance_of(core, call));
     }
@@ -402,20 +341,21 @@ fn timed(
     if core.log.notes_all_calls() {
         note_call(core, call);
     }
-    let ended_ns = core.nanos.now_ns();
+    let ended_ns = core.time.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
     core.stats.last_instant_ns = ended_ns;
-    if core.running.wait.is_some() || core.key_moves.has_begun() || core.has_parked_script() {
+    if core.running.wait.is_some() || core.key_users.key_moves.has_begun() || core.scripting.parked.has_parked_script()
+    {
         return; // counted when the reply is ready
     }
     match is_call {
         true => core.stats.called(call.command, duration_ns, failed, core.view.config.latency_tracking),
         false => core.stats.add_time(call.command, duration_ns),
     }
-    if output.len_bytes() >= sent_before + core.observed.reply_bytes {
+    if output.len_bytes() >= sent_before + core.observed.thresholds().reply_bytes {
         observe_reply(core, call, duration_ns, output, output.len_bytes() - sent_before);
     }
-    if duration_ns >= core.observed.slow_threshold_ns {
+    if duration_ns >= core.observed.thresholds().slow_threshold_ns {
         note_slow(core, call, duration_ns);
     }
 }
@@ -429,7 +369,7 @@ fn note_call(core: &mut Core, call: &Call<'_>) {
             core.dependencies().note_call_for_set(call);
         }
     } else if call.command.spec().flags.has(Flags::WRITE) && call.caller.origin.applies(Check::ReplicaWait) {
-        own_expiries::written(core, call);
+        note_own_expiries(core, call);
         core.dependencies().note_local_write(call.caller.client);
     }
 }
@@ -437,46 +377,18 @@ fn note_call(core: &mut Core, call: &Call<'_>) {
 /// Counts a call whose end came long after its handler had returned.
 pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, failed: bool) {
     core.stats.called(call.command, duration_ns, failed, core.view.config.latency_tracking);
-    if core.observed.reply_bytes == 0 {
+    if core.observed.thresholds().reply_bytes == 0 {
         observe(core, call, duration_ns, 0);
     }
-    if duration_ns >= core.observed.slow_threshold_ns {
+    if duration_ns >= core.observed.thresholds().slow_threshold_ns {
         note_slow(core, call, duration_ns);
     }
-}
-
-/// The size from which on a single reply exceeds the client's output limit (`client-output-buffer-limit`). A client
-/// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
-/// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
-#[inline]
-pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
-    let limits = &core.view.config.client_output_buffer_limit;
-    let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
-        (0, _) => return None,
-        (normal, _) if caller.origin.is_script() => normal.max(core.view.config.proto_max_bulk_len),
-        (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
-        (_, 0) => return None,
-        (normal, subscriber) => normal.max(subscriber),
-    };
-    usize::try_from(bytes).ok()
-}
-
-/// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
-#[cold]
-pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
-    if caller.origin.is_script() {
-        return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
-    }
-    if caller.wants_reply {
-        core.effects.push(Effect::Overran(caller.client));
-    }
-    Ok(())
 }
 
 /// Observes a call whose reply is the last `reply_bytes` of `output`, and applies the limits of memory to that reply.
 #[inline(never)]
 fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mut ReplyBuffer, reply_bytes: usize) {
-    if core.observed.reply_bytes == 0
+    if core.observed.thresholds().reply_bytes == 0
         || reply_bytes as u64 >= core.view.config.commandlog_reply_larger_than.cast_unsigned()
     {
         observe(core, call, duration_ns, reply_bytes);
@@ -499,9 +411,9 @@ fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usiz
     if let Some(slot) = call.slot.or_else(|| core.scripting.undeclared_slot.take()) {
         core.observed.slot_usage.add(slot, cost);
     }
-    if hot_keys::is_active(core) {
-        let cost = hot_keys::Cost { cpu_ns: duration_ns, net_bytes: cost.received_bytes + sent_bytes };
-        hot_keys::note_call(core, call, cost);
+    if let Some(session) = core.observed.hot_keys.as_deref_mut().filter(|session| session.ended.is_none()) {
+        let cost = Cost { cpu_ns: duration_ns, net_bytes: cost.received_bytes + sent_bytes };
+        session.note_call(call, cost, &mut core.random);
     }
     if u64::try_from(core.view.config.commandlog_reply_larger_than).is_ok_and(|bytes| sent_bytes >= bytes.max(1)) {
         log(core, call, LogKind::LargeReply, sent_bytes);
@@ -512,7 +424,10 @@ fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usiz
 #[cold]
 fn log(core: &mut Core, call: &Call<'_>, kind: LogKind, value: u64) -> bool {
     let args = fieldsets::as_sent(call);
-    let Some(entry) = LogEntry::new(core, kind, value, call.command.spec(), &args) else { return false };
+    let Some(entry) = LogEntry::new(&core.view.config, &core.time.clock, kind, value, call.command.spec(), &args)
+    else {
+        return false;
+    };
     core.effects.push(Effect::Log { client: call.caller.client, entry: Box::new(entry) });
     true
 }
@@ -529,4 +444,37 @@ fn note_slow(core: &mut Core, call: &Call<'_>, duration_ns: u64) {
         core.stats.slow_call_max_us = core.stats.slow_call_max_us.max(duration_us);
     }
     core.note_latency(if flags.has(Flags::FAST) { "fast-command" } else { "command" }, duration_ns);
+}
+
+/// Runs the next long read of a core for one slice. If it ends, its answer is among the core's effects.
+pub fn continue_long_read(core: &mut Core) {
+    let ended = core.running.long_reads.run_slice(&core.time.nanos, &core.memory, &mut core.stats);
+    let Some(EndedRead { command, caller, sequence, result }) = ended else { return };
+    let result = result.and_then(|mut reply| match reply.end_allowance() {
+        Some(overrun) => memory_limit::handle_overrun(core, &caller, command, overrun).map(|()| reply),
+        None => Ok(reply),
+    });
+    let reply = Box::new(result.unwrap_or_else(|error| {
+        let mut reply = ReplyBuffer::new();
+        core.stats.of(command).failed += 1;
+        core.stats.error(error.line());
+        Reply::new(&mut reply, RespVersion::V2).error(error.line());
+        reply
+    }));
+    core.effects.push(Effect::Answer { to: caller.client, sequence, reply, has_run: true });
+}
+
+/// Notes the keys that a client of a replica has left with a time to live.
+#[cold]
+fn note_own_expiries(core: &mut Core, call: &Call<'_>) {
+    let db = usize::from(call.caller.db);
+
+    // What could not be found is in no key either.
+    for key in keys::named(call.command.spec(), &call.args) {
+        if core.keyspace.inspect(db, Key::new(key), Lookup::Quiet).is_some_and(|info| info.expiry.is_some()) {
+            loans::as_owner(core, loans::holder(core, key), |core| {
+                core.key_users.own_expiries.add(db, Key::new(key));
+            });
+        }
+    }
 }

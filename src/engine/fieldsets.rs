@@ -8,10 +8,9 @@
 //! names   for each: its length (4 bytes, little-endian), its bytes
 //! ```
 
-use super::client::Client;
+use super::call::Call;
 use super::error::CommandError;
-use super::execute::Call;
-use super::spec::{CommandSpec, Flags, Trait};
+use super::spec::{CommandSpec, Flags};
 use crate::base::hash::HashMap;
 use crate::base::immutable::Immutable;
 use crate::base::sorting::CompactSort;
@@ -127,21 +126,6 @@ fn memory_bytes(name: &[u8], names_bytes: usize) -> usize {
 #[inline]
 pub fn is_bound(spec: &CommandSpec) -> bool {
     spec.flags.has(Flags::FIELDSETS.and(Flags::WRITE))
-}
-
-/// Returns what the client's transaction queues for a request of HIMPORT, and notes what it will do to the fieldsets.
-#[cold]
-pub(super) fn queue(client: &mut Client, spec: &CommandSpec, args: &Args<'_>) -> ArgsBuf {
-    let transaction = client.transaction.as_mut().expect("only a transaction queues requests");
-    let fieldsets = transaction.fieldsets.get_or_insert_with(|| client.fieldsets.clone());
-    match () {
-        // An error is the reply of the command when it runs.
-        () if spec.has(Trait::PreparesFieldset) => _ = fieldsets.prepare(&args[2], &args.skip(3)),
-        () if spec.has(Trait::DiscardsFieldset) => _ = fieldsets.discard(&args[2]),
-        () if spec.has(Trait::DiscardsAllFieldsets) => _ = fieldsets.discard_all(),
-        () => return fieldsets.bind(args),
-    }
-    ArgsBuf::from(args)
 }
 
 /// The arguments of a call as its client has sent them, for monitors and logs.

@@ -1,6 +1,8 @@
 //! Removes many keys at once: the keys of slots that have left this node, and what FLUSHALL shares with that.
 
+use super::attention;
 use super::core::{Core, Effect};
+use super::scheduler::TimeSlice;
 use super::spec::{CommandSpec, Trait};
 use super::tracking;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -18,7 +20,7 @@ pub fn drops_all_keys(spec: &CommandSpec) -> bool {
 /// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.
 #[inline]
 pub fn needs_barrier(core: &Core) -> bool {
-    is_flush_shared(core) && !core.is_at_barrier
+    is_flush_shared(core) && !core.running.is_at_barrier()
 }
 
 /// Whether each core flushes by itself, and has its own append-only file. Without cluster mode, core 0 flushes for all.
@@ -48,7 +50,7 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
             }
             false => _ = core.keyspace.flush_slot(db, slot, Disposal::Background),
         }
-        core.settle();
+        attention::settle_background(core);
     }
 }
 
@@ -63,7 +65,7 @@ pub fn drop_moved_keys<'k>(core: &mut Core, keys: impl Iterator<Item = (usize, &
             tell_removals(core, db, &[name.into()], recorded_as);
         }
     }
-    core.settle();
+    attention::settle_background(core);
 }
 
 /// Goes on with what follows from dropped keys: of so many of them at most. Whether there was any.
@@ -110,8 +112,19 @@ fn drop_all(core: &mut Core) {
     }
     tracking::flushed(core, false);
     core.keyspace.flush(None, Disposal::Background);
-    core.settle();
+    attention::settle_background(core);
     if let Some(node) = core.node.as_mut() {
         node.persistence.saving.note_flush(&node.config);
     }
+}
+
+/// Removes the expired keys that clients of a replica have set, for one slice. True if there is more to do before the next tick.
+pub fn expire_own_keys(core: &mut Core, slice: TimeSlice) -> bool {
+    if core.key_users.own_expiries.is_empty() {
+        return false;
+    }
+    let has_more =
+        core.key_users.own_expiries.expire(&mut core.keyspace, core.time.clock.unix(), &core.time.nanos, slice);
+    attention::settle_apart(core);
+    has_more
 }

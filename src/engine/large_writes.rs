@@ -6,7 +6,7 @@
 //! Waiting is never needed for correctness. A write that is not seen here, or must not wait, copies the parts that it
 //! changes (`base::sharing`).
 
-use super::client::Caller;
+use super::call::Caller;
 use super::core::Core;
 use super::keys;
 use super::spec::{CommandSpec, Flags, Group};
@@ -16,9 +16,9 @@ use crate::resp::Args;
 /// Whether writes of this caller may have to wait.
 #[inline]
 pub fn may_wait(core: &Core, caller: &Caller) -> bool {
-    let is_in_snapshot =
-        core.keyspace.is_in_snapshot() || core.is_borrowing() && core.keyspace.borrowed().any(Keyspace::is_in_snapshot);
-    is_in_snapshot && !caller.must_not_wait && !core.is_at_barrier
+    let is_in_snapshot = core.keyspace.is_in_snapshot()
+        || core.key_users.is_borrowing() && core.keyspace.borrowed().any(Keyspace::is_in_snapshot);
+    is_in_snapshot && !caller.must_not_wait && !core.running.is_at_barrier()
 }
 
 /// The keys that a request would change, and whose large values a snapshot has still to take.

@@ -2,24 +2,23 @@
 //!
 //! Most reads end within a first try in their handler. For the others it takes a copy that shares the value's parts (`base::sharing`), so the read sees the value as it was at its
 //! place in the order. It holds no key or slot: writes, slot moves and loans go on. Only its own client waits.
-//! The command's row has the flag `SLICED`, and its handler ends with [`super::context::DataContext::read_in_slices`].
+//! The command's row has the flag `SLICED`, and its handler ends with `DataContext::read_in_slices`.
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 
-use super::client::Caller;
-use super::core::{Core, Effect};
+use super::call::{Call, Caller};
 use super::error::CommandError;
-use super::execute::Call;
-use super::memory_limit::{self, CoreMemory, LARGE_WORK_BYTES, Ledger, WorkBudget};
+use super::memory::{self, CoreMemory, LARGE_WORK_BYTES, Ledger, WorkBudget};
 use super::scheduler::TimeSlice;
 use super::spec::CommandResult;
+use super::stats::CoreStats;
 use super::table::CommandId;
-use crate::base::clock::monotonic_us;
+use crate::base::clock::{NanoClock, monotonic_us};
 use crate::base::steps;
 use crate::keyspace::{Collection, Object};
-use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
+use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
 
 /// How long a handler tries a read, before it pays for a copy and begins again.
 const TRY_US: u64 = 2000;
@@ -52,8 +51,15 @@ struct Running {
     memory_bytes: usize,
 }
 
+/// A read whose client must get its answer.
+pub(super) struct EndedRead {
+    pub command: CommandId,
+    pub caller: Caller,
+    pub sequence: u32,
+    pub result: Result<ReplyBuffer, CommandError>,
+}
+
 /// The reads of one core. They take turns.
-#[derive(Default)]
 pub struct LongReads {
     running: VecDeque<Running>,
     /// The copies of reads that have ended.
@@ -101,10 +107,14 @@ impl Running {
 }
 
 impl LongReads {
-    /// Whether [`run_slice`] has anything to do.
+    pub(super) fn new() -> LongReads {
+        LongReads { running: VecDeque::default(), garbage: Vec::default() }
+    }
+
+    /// Whether a slice has anything to do.
     #[inline]
-    pub fn has_work(&self, core: &Core) -> bool {
-        self.has_reads() && self.next(&core.memory.work, &*core.ledger, core.nanos.now_ns()).is_some()
+    pub fn has_work(&self, memory: &CoreMemory, nanos: &NanoClock) -> bool {
+        self.has_reads() && self.next(&memory.work, memory.ledger(), nanos.now_ns()).is_some()
             || !self.garbage.is_empty()
     }
 
@@ -118,8 +128,7 @@ impl LongReads {
     #[inline(never)]
     fn next(&self, budget: &WorkBudget, ledger: &dyn Ledger, now_ns: u64) -> Option<usize> {
         self.running.iter().position(|running| {
-            running.is_overdue(now_ns)
-                || memory_limit::may_job_grow(budget, ledger, running.number, running.memory_bytes)
+            running.is_overdue(now_ns) || memory::may_job_grow(budget, ledger, running.number, running.memory_bytes)
         })
     }
 
@@ -155,50 +164,46 @@ impl LongReads {
         drop(read.computation);
         self.garbage.extend(Rc::into_inner(read.value));
     }
-}
 
-/// Runs the next read of a core for one slice. If it ends, its answer is among the core's effects.
-pub fn run_slice(core: &mut Core) {
-    let Core { long_reads: reads, nanos, memory, stats, ledger, .. } = core;
-    let slice_begun_ns = nanos.now_ns();
-    let slice = TimeSlice::of_requests(slice_begun_ns, stats.turn_ns());
-    // No read ends while a copy waits, so copies cannot pile up.
-    while !reads.garbage.is_empty() {
-        reads.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
-        if !slice.lasts(nanos) {
-            return;
+    /// Runs the next read for one slice. Returns it if it has ended.
+    pub(super) fn run_slice(
+        &mut self,
+        nanos: &NanoClock,
+        memory: &CoreMemory,
+        stats: &mut CoreStats,
+    ) -> Option<EndedRead> {
+        let slice_begun_ns = nanos.now_ns();
+        let slice = TimeSlice::of_requests(slice_begun_ns, stats.turn_ns());
+        // No read ends while a copy waits, so copies cannot pile up.
+        while !self.garbage.is_empty() {
+            self.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
+            if !slice.lasts(nanos) {
+                return None;
+            }
         }
+        let place = self.next(&memory.work, memory.ledger(), slice_begun_ns);
+        let mut running = self.running.remove(place?)?;
+        let before_bytes = memory.work_bytes();
+        let end_bytes = before_bytes.saturating_add_unsigned(memory.work.step_bytes(running.memory_bytes));
+        let (result, now_ns) = loop {
+            if running.is_overdue(slice_begun_ns) {
+                break (None, slice_begun_ns);
+            }
+            let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
+            let has_grown = memory.work_bytes() >= end_bytes;
+            if result.is_some() || has_grown || now_ns >= slice.end_ns() {
+                break (result, now_ns);
+            }
+        };
+        running.memory_bytes = running.memory_bytes.saturating_add_signed(memory.work_bytes() - before_bytes);
+        stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
+        let is_overdue = running.is_overdue(now_ns);
+        let failure = || memory.work.check_job(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
+        let Some(result) = result.or_else(|| failure().map(Err)) else {
+            self.running.push_back(running);
+            return None;
+        };
+        self.discard(running.read);
+        Some(EndedRead { command: running.command, caller: running.caller, sequence: running.sequence, result })
     }
-    let place = reads.next(&memory.work, &**ledger, slice_begun_ns);
-    let Some(mut running) = place.and_then(|place| reads.running.remove(place)) else { return };
-    let before_bytes = memory.work_bytes();
-    let end_bytes = before_bytes.saturating_add_unsigned(memory.work.step_bytes(running.memory_bytes));
-    let (result, now_ns) = loop {
-        if running.is_overdue(slice_begun_ns) {
-            break (None, slice_begun_ns);
-        }
-        let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
-        let has_grown = memory.work_bytes() >= end_bytes;
-        if result.is_some() || has_grown || now_ns >= slice.end_ns() {
-            break (result, now_ns);
-        }
-    };
-    running.memory_bytes = running.memory_bytes.saturating_add_signed(memory.work_bytes() - before_bytes);
-    stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
-    let is_overdue = running.is_overdue(now_ns);
-    let failure = || memory.work.check_job(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
-    let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
-    reads.discard(running.read);
-    let result = result.and_then(|mut reply| match reply.end_allowance() {
-        Some(overrun) => memory_limit::handle_overrun(core, &running.caller, running.command, overrun).map(|()| reply),
-        None => Ok(reply),
-    });
-    let reply = Box::new(result.unwrap_or_else(|error| {
-        let mut reply = ReplyBuffer::new();
-        core.stats.of(running.command).failed += 1;
-        core.stats.error(error.line());
-        Reply::new(&mut reply, RespVersion::V2).error(error.line());
-        reply
-    }));
-    core.effects.push(Effect::Answer { to: running.caller.client, sequence: running.sequence, reply, has_run: true });
 }

@@ -1,8 +1,8 @@
 //! `maxmemory`: keys go when the node has more data than it may, and commands that add data are refused when none can go.
-//! Only data count (`account`). All other memory is work, which has a budget of its own (`work`).
+//! Only data count (`account`). All other memory is work, which has a budget of its own (`memory::work`).
 //!
 //! The limit is the node's, the keys are the cores'. A core that finds the node above its limit asks the cores with the
-//! coldest keys to free the excess (`shares`). A core works off what it is asked for before its next command and at the
+//! coldest keys to free the excess (`memory::shares`). A core works off what it is asked for before its next command and at the
 //! end of its turns, for no longer than `maxmemory-eviction-tenacity` allows at a time. If its keys turn out to be too
 //! hot, it passes the rest on. No write waits for another core. Each request is for a little more than the excess
 //! (`headroom_bytes`), so that one round makes room for several writes.
@@ -11,51 +11,29 @@
 //! others have counts as free. Then it packs values that are still plain (`packing`).
 //!
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
-//! behind [`Ledger`], which the runtime implements. While there is no limit only [`publish`] is.
+//! behind `memory::Ledger`, which the runtime implements. While there is no limit only [`publish`] is.
 
 mod account;
 mod admission;
-mod available;
 mod by_core;
-mod clients;
-mod jobs;
-mod ledger;
 mod packing;
-mod pressure;
 mod queues;
 mod replies;
-mod room;
-mod shares;
-mod state;
-mod uploads;
-mod work;
 
 use account::{bytes_to_evict, excess_bytes};
-pub use account::{counted_bytes, publish, reserve_for_idle_work};
+pub use account::{counted_bytes, note_growth, publish, reserve_for_idle_work, unbudgeted_room_bytes, update_budget};
 pub use admission::{is_large_call, may_exceed};
-pub use available::{is_full_of_waste, measure_waste, note_available, room_bytes};
 pub use by_core::HeldMemory;
-pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TransitAge, clients_limit_bytes, limits_clients};
-pub use jobs::may_job_grow;
-pub use ledger::{CutContents, Ledger};
-pub use pressure::Transit;
 pub use queues::{is_queue_full, queued_bytes};
-pub use replies::{allowance_of, charge_reply, handle_overrun, read_again};
-pub use room::Room;
-pub use shares::ExcessTrend;
-use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
-pub use state::{CoreMemory, MemoryFigures};
-pub use uploads::Uploads;
-pub use work::{
-    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, admit_large_request,
-    admit_waiting_request, budget_bytes, hard_limit_bytes, lua_limit_bytes, note_growth, pipeline_limit_bytes,
-    unbudgeted_room_bytes, update_budget,
-};
+pub(super) use replies::note_cut_reply;
+pub use replies::{allowance_of, charge_reply, handle_overrun, read_again, reply_bytes_max};
 
+use super::attention;
+use super::call::Call;
 use super::core::{Core, Effect};
-use super::execute::Call;
 use super::flush;
 use super::loans;
+use super::memory::shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 use super::origin::Check;
 use super::spec::Flags;
 use crate::base::account::{DataBuffer, data_bytes};
@@ -129,13 +107,6 @@ pub fn lacks_memory(core: &mut Core) -> bool {
     core.view.config.maxmemory.bytes != 0 && is_full(core)
 }
 
-/// Whether this core has lately found no room. The present state would not do: a refused value is freed at once, so a node
-/// that refuses each large value is below its limit between them.
-pub fn was_full(core: &Core) -> bool {
-    const LATELY_US: u64 = 2_000_000;
-    core.memory.full_at_us.is_some_and(|at_us| core.clock.monotonic_us().saturating_sub(at_us) < LATELY_US)
-}
-
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
 /// there is a limit.
 pub fn end_turn(core: &mut Core) -> bool {
@@ -143,7 +114,7 @@ pub fn end_turn(core: &mut Core) -> bool {
     let is_calm = excess_bytes(core) <= 0 && core.stats.eviction_exceeded_since_us == 0 && !is_asked(core);
     let pressure = if is_calm { Pressure::None } else { relieve(core) };
     if pressure == Pressure::None {
-        *core.ledger.excess_trend() = ExcessTrend::default();
+        core.memory.forget_excess();
     }
     pressure == Pressure::Easing && (is_asked(core) || packing::is_under_way(core) && bytes_to_evict(core) > 0)
 }
@@ -158,7 +129,7 @@ fn is_full(core: &mut Core) -> bool {
 
 #[inline]
 fn is_asked(core: &Core) -> bool {
-    core.ledger.asked(core.keys_owner()) > 0
+    core.memory.ledger().asked(core.keys_owner()) > 0
 }
 
 /// Whether the cores are asked for the whole excess, and this one can do nothing for them.
@@ -168,7 +139,7 @@ fn is_left_to_others(core: &Core, excess_bytes: i64) -> bool {
 
 /// The part of an excess that no core is asked for.
 fn uncovered_bytes(core: &Core, excess_bytes: i64) -> i64 {
-    let asked = (0..core.view.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
+    let asked = (0..core.view.facts.cores_count).map(|other| core.memory.ledger().asked(CoreId::new(other)).max(0));
     asked.fold(excess_bytes, i64::saturating_sub)
 }
 
@@ -178,27 +149,27 @@ fn relieve(core: &mut Core) -> Pressure {
     // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
     // replicas would hear of an eviction.
     let ignores_limit = core.view.replication.role.is_replica() && core.view.config.replica_ignore_maxmemory;
-    if ignores_limit || core.view.disk.loading || core.stalls.is_paused(core.clock.unix()) {
+    if ignores_limit || core.view.disk.loading || core.stalls.is_paused(core.time.clock.unix()) {
         // Packing changes no data, and a replica needs it to hold what its primary holds.
         if core.keyspace.packing.may_make_room() {
-            packing::make_room(core, core.nanos.now_ns());
+            packing::make_room(core, core.time.nanos.now_ns());
         }
         core.stalls.set(Guard::Compression, false);
         return Pressure::None;
     }
-    if core.is_busy() {
+    if core.scripting.parked.is_busy() {
         // Other cores give what this one was asked for.
-        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
+        core.memory.ledger().answer(core.keys_owner(), core.memory.ledger().asked(core.keys_owner()));
         return Pressure::None;
     }
-    let begun_ns = core.nanos.now_ns();
+    let begun_ns = core.time.nanos.now_ns();
     let pressure = ease(core, begun_ns);
     note_exceeded(core, pressure);
     if pressure == Pressure::Full {
-        core.memory.full_at_us = Some(core.clock.monotonic_us());
+        core.memory.note_full(&core.time.clock);
     }
     // What this took is no part of the command that follows.
-    let ended_ns = core.nanos.now_ns();
+    let ended_ns = core.time.nanos.now_ns();
     core.stats.last_instant_ns = core.stats.last_instant_ns.max(ended_ns);
     core.note_latency("eviction-cycle", ended_ns.saturating_sub(begun_ns));
     pressure
@@ -213,7 +184,7 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
         } else if !flush::tell_dropped(core, TOLD_AT_ONCE) {
             break;
         }
-        if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
+        if core.time.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
             return false;
         }
     }
@@ -235,7 +206,7 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
         return Pressure::Easing;
     }
     let Some(rule) = eviction_rule(core) else {
-        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
+        core.memory.ledger().answer(core.keys_owner(), core.memory.ledger().asked(core.keys_owner()));
         return if is_above { Pressure::Full } else { Pressure::None };
     };
     if !is_above {
@@ -250,8 +221,8 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
             return Pressure::Full;
         }
         for lender in loans::lenders(core) {
-            if core.ledger.asked(lender) > 0 {
-                loans::as_owner(core, lender, |core| work_off(core, rule, core.nanos.now_ns()));
+            if core.memory.ledger().asked(lender) > 0 {
+                loans::as_owner(core, lender, |core| work_off(core, rule, core.time.nanos.now_ns()));
             }
         }
         let has_cold_keys = work_off(core, rule, begun_ns);
@@ -268,8 +239,8 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
 /// Asks cores for what is above the limit and nobody is asked for yet. False when no core has a key to evict.
 fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
     let excess_bytes = bytes_to_evict(core);
-    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
-    let offers = || slot_cores(core).map(|other| core.ledger.offered(other, rule));
+    let is_lagging = core.memory.is_lagging(&core.view.config, excess_bytes);
+    let offers = || slot_cores(core).map(|other| core.memory.ledger().offered(other, rule));
     if !is_lagging && offers().any(|offer| offer.is_none()) {
         // New settings have not reached a core, which may have the coldest keys. It shares the excess out when they do.
         return true;
@@ -297,20 +268,15 @@ fn slot_cores(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
     (0..core.view.owners.cores_count()).map(CoreId::new)
 }
 
-/// Whether the writes have got so far ahead of eviction that the limit matters more than the choice of keys.
-fn is_lagging(ledger: &mut dyn Ledger, config: &Config, excess_bytes: i64) -> bool {
-    ledger.excess_trend().observe(excess_bytes) > tolerance_bytes(config.maxmemory.bytes)
-}
-
 /// Compares the samples of the cores. While eviction lags, the cores that are far behind are left out, unless all are.
 fn shares(core: &Core, rule: EvictionRule, is_lagging: bool) -> Shares {
     let contender = |other| {
-        let keys_count = core.ledger.offered(other, rule).filter(|count| *count > 0)?;
-        Some(Contender { core: other, keys_count, sample: core.ledger.sample(other) })
+        let keys_count = core.memory.ledger().offered(other, rule).filter(|count| *count > 0)?;
+        Some(Contender { core: other, keys_count, sample: core.memory.ledger().sample(other) })
     };
     let mut contenders: Vec<Contender> = slot_cores(core).filter_map(contender).collect();
     let keeps_up =
-        |other: &Contender| core.ledger.asked(other.core) <= tolerance_bytes(core.view.config.maxmemory.bytes);
+        |other: &Contender| core.memory.ledger().asked(other.core) <= tolerance_bytes(core.view.config.maxmemory.bytes);
     if is_lagging && contenders.iter().any(keeps_up) {
         contenders.retain(keeps_up);
     }
@@ -322,8 +288,8 @@ fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u
     if !core.view.are_slots_spread() {
         return Some(0);
     }
-    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
-    if is_lagging && core.ledger.asked(core.keys_owner()) > tolerance_bytes(core.view.config.maxmemory.bytes) {
+    let is_lagging = core.memory.is_lagging(&core.view.config, excess_bytes);
+    if is_lagging && core.memory.ledger().asked(core.keys_owner()) > tolerance_bytes(core.view.config.maxmemory.bytes) {
         // The other cores no longer compare their keys with those of this one.
         return Some(0);
     }
@@ -332,8 +298,8 @@ fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u
 }
 
 fn ask(core: &mut Core, of: CoreId, bytes: i64) {
-    let asked = core.ledger.ask(of, bytes);
-    if of != core.id && asked >= WAKE_BYTES && asked - bytes < WAKE_BYTES {
+    let asked = core.memory.ledger().ask(of, bytes);
+    if of != core.view.id && asked >= WAKE_BYTES && asked - bytes < WAKE_BYTES {
         core.effects.push(Effect::FreeMemory(of));
     }
 }
@@ -344,7 +310,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
     let time_ns = time_limit_ns(core.view.config.maxmemory_eviction_tenacity);
     let mut known_threshold = None;
     while is_asked(core) {
-        let asked_bytes = core.ledger.asked(core.keys_owner());
+        let asked_bytes = core.memory.ledger().asked(core.keys_owner());
         let excess_bytes = bytes_to_evict(core);
         let due_bytes = asked_bytes.min(excess_bytes + headroom_bytes(core.view.config.maxmemory.bytes));
         let mut left_bytes = due_bytes;
@@ -354,7 +320,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
             }
             let Some(freed_bytes) = free_one(core, rule, excess_bytes, &mut known_threshold) else {
                 offer_own(core);
-                core.ledger.answer(core.keys_owner(), asked_bytes);
+                core.memory.ledger().answer(core.keys_owner(), asked_bytes);
                 return false;
             };
             left_bytes -= freed_bytes;
@@ -366,8 +332,10 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
         }
         // The sum falls first. Otherwise another core would ask for these bytes again.
         publish(core);
-        core.ledger.answer(core.keys_owner(), if left_bytes <= 0 { asked_bytes } else { due_bytes - left_bytes });
-        if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
+        core.memory
+            .ledger()
+            .answer(core.keys_owner(), if left_bytes <= 0 { asked_bytes } else { due_bytes - left_bytes });
+        if core.time.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
             break;
         }
     }
@@ -389,7 +357,7 @@ fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_thresh
             Err(NoVictim::NoKeys) => return None,
             Err(NoVictim::TooHot) => {
                 // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
-                core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_candidates(rule));
+                core.memory.ledger().offer_sample(core.keys_owner(), &core.keyspace.sample_candidates(rule));
                 *known_threshold = None;
             }
         }
@@ -407,21 +375,21 @@ fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
 /// Evicts a key with a score of at least `threshold`, and tells those who listen. Returns the bytes that are freed.
 fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64, NoVictim> {
     let disposal = if core.view.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
-    let begun_ns = if core.view.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
+    let begun_ns = if core.view.config.latency_monitor_threshold > 0 { core.time.nanos.now_ns() } else { 0 };
     let (evicted, freed_bytes) = freed_by(core, |core| {
         let evicted = core.keyspace.evict(rule, core.view.config.maxmemory_samples, threshold, disposal);
         evicted.inspect(|evicted| search::note_eviction(&mut core.keyspace, evicted.db, &evicted.key))
     });
     let evicted = evicted?;
     if begun_ns > 0 {
-        core.note_latency("eviction-del", core.nanos.now_ns().saturating_sub(begun_ns));
+        core.note_latency("eviction-del", core.time.nanos.now_ns().saturating_sub(begun_ns));
     }
     if core.keyspace.has_notes() {
-        core.settle();
+        attention::settle_background(core);
     }
     // Databases are numbered with 16 bits.
     let db = evicted.db as u16;
-    core.notify(NotifyFlags::EVICTED, "evicted", db, &evicted.key);
+    attention::notify(core, NotifyFlags::EVICTED, "evicted", db, &evicted.key);
     if core.log.journal.is_on() {
         core.log.journal.record_removal(db, &evicted.key, core.view.config.lazyfree_lazy_eviction);
         core.log.journal.close_unit();
@@ -444,10 +412,10 @@ fn time_limit_ns(tenacity: u32) -> u64 {
 
 /// Keeps the time that the node was above its limit; core 0 does, for all.
 fn note_exceeded(core: &mut Core, pressure: Pressure) {
-    if core.id != CoreId::FIRST {
+    if core.view.id != CoreId::FIRST {
         return;
     }
-    let (now_us, stats) = (core.clock.monotonic_us(), &mut core.stats);
+    let (now_us, stats) = (core.time.clock.monotonic_us(), &mut core.stats);
     if pressure == Pressure::None {
         if stats.eviction_exceeded_since_us != 0 {
             stats.eviction_exceeded_us += now_us.saturating_sub(stats.eviction_exceeded_since_us);
@@ -475,19 +443,18 @@ fn offer(core: &mut Core) {
 fn offer_own(core: &mut Core) {
     packing::offer(core);
     let Some(rule) = eviction_rule(core).filter(|_| core.view.config.maxmemory.bytes != 0) else {
-        return core.ledger.offer(core.keys_owner(), None, 0);
+        return core.memory.ledger().offer(core.keys_owner(), None, 0);
     };
-    let keys_count = if core.is_busy() { 0 } else { core.keyspace.evictable_len(rule) };
+    let keys_count = if core.scripting.parked.is_busy() { 0 } else { core.keyspace.evictable_len(rule) };
     if keys_count > 0 && core.view.are_slots_spread() && core.keyspace.is_sample_outdated(rule, keys_count) {
-        core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_keys(rule));
+        core.memory.ledger().offer_sample(core.keys_owner(), &core.keyspace.sample_keys(rule));
     }
-    core.ledger.offer(core.keys_owner(), Some(rule), keys_count);
+    core.memory.ledger().offer(core.keys_owner(), Some(rule), keys_count);
 }
 
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
-    core.memory.full_at_us = None;
-    core.memory.work.configure(&core.view.config);
+    core.memory.configure(&core.view.config);
     update_budget(core);
     core.keyspace.packing.forget_sweeps();
     offer(core);

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::client::{Caller, Endpoint};
+use super::call::{Call, Caller};
+use super::client::Endpoint;
 use super::core::{Core, Effect};
-use super::execute::Call;
 use super::fieldsets;
 use super::redact::redacted;
 use super::spec::Flags;
@@ -34,12 +34,12 @@ pub fn feed_script(core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {
 
 fn send_line(core: &mut Core, caller: &Caller, shown: &Args<'_>, peer: Option<&Endpoint>) {
     let line = Bytes::from(line_of(core, caller, shown, peer));
-    let lines = core.monitors.iter().map(|to| Effect::MonitorLine { to: *to, line: line.clone() });
+    let lines = core.clients.monitors().iter().map(|to| Effect::MonitorLine { to: *to, line: line.clone() });
     core.effects.extend(lines);
 }
 
 fn line_of(core: &mut Core, caller: &Caller, shown: &Args<'_>, peer: Option<&Endpoint>) -> Vec<u8> {
-    let now_us = core.clock.unix_us();
+    let now_us = core.time.clock.unix_us();
     let (db, peer) = match core.own_client(caller.client) {
         Some(client) => (client.db, source(&client.peer)),
         None => (caller.db, peer.map(source).unwrap_or_default()),

@@ -1,13 +1,7 @@
 //! The state that exists once per node. Core 0 owns it.
-//!
-//! Code that needs this state takes a [`FirstCore`], which only [`Core::first`] can make. The handlers of rows that say
-//! `OnFirstCore` get one in their context, and drivers get one from their `FirstHost`.
+//! Code that changes it takes a `FirstCore`.
 
-use super::core::{Core, Effect, StateUpdate};
-use crate::cluster::core_ports::CorePorts;
 use std::collections::BTreeSet;
-use std::ops::{Deref, DerefMut};
-use std::panic::Location;
 
 use bytes::Bytes;
 
@@ -15,12 +9,10 @@ use super::accounts::log::RefusalLog;
 use super::disk_waits::DiskWaits;
 use super::error::CommandError;
 use super::host::Host;
+use super::node_search::NodeSearch;
 use super::readiness::Readiness;
-use crate::base::assertions::test_assert;
 use crate::base::clock::{Clock, MonotonicMillis};
-use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
-use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
 use crate::cluster::group::PortFigures;
@@ -29,7 +21,7 @@ use crate::cluster::membership::{Membership, Step};
 use crate::cluster::migration::{Jobs, Limits};
 use crate::config::Config;
 use crate::persistence::state::Persistence;
-use crate::replication::state::{Replication, ReplicationView};
+use crate::replication::state::{Hold, Replication, ReplicationView};
 
 /// The node's state. The configuration here is the authority; every core has a snapshot of it.
 pub struct Node {
@@ -53,7 +45,7 @@ pub struct Node {
     pub readiness: Readiness,
     /// The connections of `group-port` and `group-sentinel-port`. The runtime keeps this up to date.
     pub group_ports: PortFigures,
-    pub search: super::search::NodeSearch,
+    pub search: NodeSearch,
 }
 
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.
@@ -196,102 +188,10 @@ impl Node {
     pub fn links_bytes(&self) -> u64 {
         self.links.values().map(|link| link.received_bytes + link.allocated_bytes).sum()
     }
-}
 
-impl Core {
-    /// This core with the node's state, or `None` if it is not core 0.
-    #[inline]
-    pub fn first(&mut self) -> Option<FirstCore<'_>> {
-        self.node.is_some().then_some(FirstCore(self))
-    }
-
-    /// Like [`Core::first`], for work that is only ever sent to core 0. On another core it reports a bug, and the caller
-    /// must drop the work.
-    #[inline]
-    #[track_caller]
-    pub fn require_first(&mut self) -> Option<FirstCore<'_>> {
-        if self.node.is_none() {
-            report_wrong_core(self.id, Location::caller());
-        }
-        self.first()
-    }
-
-    /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is
-    /// safe (core 0 only).
-    pub fn awaits_base(&self) -> bool {
-        let has_base = self.node.as_ref().is_some_and(|node| node.persistence.append_only.has_base());
-        self.view.records_in_files() && !self.view.disk.loading && !has_base
-    }
-
-    /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
-    /// then may a file be written from it.
-    pub fn has_whole_data(&self) -> bool {
-        let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
-        !self.view.disk.loading && !self.view.disk.replaces_files && !is_partial
-    }
-}
-
-/// Logs that work for core 0 has reached another core. A test build stops, so that no test passes with such a bug.
-#[cold]
-fn report_wrong_core(core: CoreId, place: &Location<'_>) {
-    let line = format!("Internal error: core {} has refused work that is for core 0 ({place})", core.index());
-    tracing::error!("{line}");
-    test_assert!(false, "{line}");
-}
-
-/// Core 0: a core that is known to have the node's state. `Core::node` is set when a core is made, and is never taken.
-pub struct FirstCore<'a>(&'a mut Core);
-
-const CHECKED: &str = "`Core::first` has seen the node's state";
-
-impl FirstCore<'_> {
-    #[inline]
-    pub fn node(&self) -> &Node {
-        self.0.node.as_deref().expect(CHECKED)
-    }
-
-    #[inline]
-    pub fn node_mut(&mut self) -> &mut Node {
-        self.split().0
-    }
-
-    /// The node's state, with the core's settings and random numbers, which its machines need at the same time.
-    #[inline]
-    pub fn split(&mut self) -> (&mut Node, &Config, &mut Random) {
-        (self.0.node.as_deref_mut().expect(CHECKED), &self.0.view.config, &mut self.0.random)
-    }
-
-    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view.
-    pub fn take_step(&mut self, step: Step) {
-        if let Some(view) = step.view {
-            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
-        }
-        if !step.actions.is_empty() {
-            self.effects.push(Effect::Cluster(step.actions));
-        }
-    }
-
-    /// Tells the cluster which ports the cores have and which slots each core owns now.
-    pub fn tell_cluster_of_core_ports(&mut self) {
-        let ports = CorePorts::of(&self.view.config, self.view.facts.cores_count, &self.view.owners);
-        if let Some(cluster) = self.node_mut().cluster.as_deref_mut() {
-            cluster.note_core_ports(ports);
-        }
-    }
-}
-
-impl Deref for FirstCore<'_> {
-    type Target = Core;
-
-    #[inline]
-    fn deref(&self) -> &Core {
-        self.0
-    }
-}
-
-impl DerefMut for FirstCore<'_> {
-    #[inline]
-    fn deref_mut(&mut self) -> &mut Core {
-        self.0
+    /// The stream of a replica is its primary's, and a replica that takes over has been told where this one ends.
+    pub fn may_write_stream(&self) -> bool {
+        let replication = &self.replication;
+        replication.upstream.is_none() && !replication.are_writes_held_for(Hold::Cluster)
     }
 }

@@ -3,20 +3,15 @@
 //! What the primary has written expires when the primary says so. Of these it knows nothing: without a look of this node's own
 //! they would be hidden when their time is over, and stay.
 
-use super::attention;
-use super::core::Core;
-use super::execute::Call;
-use super::keys;
-use super::loans;
 use super::scheduler::TimeSlice;
+use crate::base::clock::{NanoClock, UnixMillis};
 use crate::base::slot::SlotSet;
-use crate::keyspace::{Key, KeyCursor, KeyMap, Lookup};
+use crate::keyspace::{Key, KeyCursor, KeyMap, Keyspace, Lookup};
 
 /// It goes on before the next tick while one in so many has expired.
 const ONE_DEAD_IN: usize = 10;
 
 /// The keys of one core that clients of a replica have given a time to live.
-#[derive(Default)]
 pub struct OwnExpiries {
     keys: KeyMap<()>,
     /// Where the search for expired keys goes on.
@@ -24,6 +19,10 @@ pub struct OwnExpiries {
 }
 
 impl OwnExpiries {
+    pub(super) fn new() -> OwnExpiries {
+        OwnExpiries { keys: KeyMap::default(), cursor: KeyCursor::default() }
+    }
+
     /// How many keys there are.
     pub fn len(&self) -> usize {
         self.keys.len()
@@ -35,7 +34,7 @@ impl OwnExpiries {
 
     /// Takes out the keys of these slots, which move to another core.
     pub fn take_slots(&mut self, slots: &SlotSet) -> OwnExpiries {
-        OwnExpiries { keys: self.keys.take_slots(slots), ..OwnExpiries::default() }
+        OwnExpiries { keys: self.keys.take_slots(slots), ..OwnExpiries::new() }
     }
 
     /// Adds the keys of slots that have come from another core.
@@ -50,44 +49,36 @@ impl OwnExpiries {
         }
         !self.is_empty()
     }
-}
 
-/// A client of a replica has written.
-#[cold]
-pub fn written(core: &mut Core, call: &Call<'_>) {
-    let db = usize::from(call.caller.db);
-
-    // What could not be found is in no key either.
-    for key in keys::named(call.command.spec(), &call.args) {
-        if core.keyspace.inspect(db, Key::new(key), Lookup::Quiet).is_some_and(|info| info.expiry.is_some()) {
-            loans::as_owner(core, loans::holder(core, key), |core| {
-                *core.own_expiries.keys.get_or_default(db, Key::new(key))
-            });
-        }
+    /// Notes that a client has given this key a time to live.
+    pub(super) fn add(&mut self, db: usize, key: Key<'_>) {
+        self.keys.get_or_default(db, key);
     }
-}
 
-/// Removes those whose time is over, for one slice. True when there is more to do before the next tick.
-pub fn expire(core: &mut Core, slice: TimeSlice) -> bool {
-    if core.own_expiries.is_empty() {
-        return false;
-    }
-    core.keyspace.set_clock(core.clock.unix(), false);
-    let Core { own_expiries: OwnExpiries { keys, cursor }, keyspace, nanos, .. } = core;
-    let mut looked = 0;
-    let count_before = keys.len();
-    let has_more = slice.repeat(nanos, || {
-        let Some(some) = keys.scan(cursor) else { return false };
-        looked += some.len();
-        for (db, key) in some.iter().map(|(db, key)| (*db, Key::new(key))) {
-            if keyspace.inspect(db, key, Lookup::Quiet).is_none_or(|info| info.expiry.is_none()) {
-                keys.remove(db, key);
+    /// Removes those whose time is over, for one slice. True when there is more to do before the next tick.
+    pub(super) fn expire(
+        &mut self,
+        keyspace: &mut Keyspace,
+        now: UnixMillis,
+        nanos: &NanoClock,
+        slice: TimeSlice,
+    ) -> bool {
+        keyspace.set_clock(now, false);
+        let OwnExpiries { keys, cursor } = self;
+        let mut looked = 0;
+        let count_before = keys.len();
+        let has_more = slice.repeat(nanos, || {
+            let Some(some) = keys.scan(cursor) else { return false };
+            looked += some.len();
+            for (db, key) in some.iter().map(|(db, key)| (*db, Key::new(key))) {
+                if keyspace.inspect(db, key, Lookup::Quiet).is_none_or(|info| info.expiry.is_none()) {
+                    keys.remove(db, key);
+                }
             }
-        }
-        true
-    });
-    let gone = count_before - keys.len();
-    core.keyspace.set_clock(core.clock.unix(), true);
-    attention::settle_apart(core);
-    has_more && gone * ONE_DEAD_IN >= looked
+            true
+        });
+        let gone = count_before - keys.len();
+        keyspace.set_clock(now, true);
+        has_more && gone * ONE_DEAD_IN >= looked
+    }
 }

@@ -10,9 +10,9 @@ use std::ops::{Deref, Range};
 
 use bytes::BytesMut;
 
-use super::accounts;
 use super::arguments::is_word;
 use super::flush;
+use super::group_users::group_stream;
 use super::replay::{Destination, Routes};
 use super::spec::Trait;
 use super::table::{CommandId, table};
@@ -345,7 +345,7 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
         if let Some(is_on) = args.get(2).and_then(super::compression::setting::in_capability) {
             return Some(Action::Compression(is_on));
         }
-        if args.get(2).is_some_and(accounts::group_stream::is_list) {
+        if args.get(2).is_some_and(group_stream::is_list) {
             return Some(Action::Users);
         }
         return args.get(1).is_some_and(|word| is_word(word, "GETACK")).then_some(Action::Acknowledge);

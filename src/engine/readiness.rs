@@ -5,8 +5,9 @@
 
 use std::fmt;
 
-use super::core::Core;
 use super::node::Node;
+use super::view::NodeView;
+use crate::base::clock::Clock;
 use crate::base::verdict::{Question, Reason, Verdict};
 use crate::cluster::auth::Refusal;
 use crate::cluster::machine::Machine;
@@ -97,10 +98,9 @@ impl Outage {
 }
 
 /// Takes note of the state of replication. Core 0 calls this with each tick.
-pub fn observe(core: &mut Core) {
-    let Some(mut core) = core.require_first() else { return };
-    let now_ms = core.clock.monotonic_us() / 1000;
-    let node = core.node_mut();
+pub fn observe(node: &mut Node, clock: &Clock) {
+    let now_ms = clock.monotonic_us() / 1000;
+
     let primary = machine_of(node).and_then(primary_of);
     // Without a cluster, a replica does not know its primary's offset.
     let announced = primary.map_or(0, |primary| primary.contact.offset);
@@ -116,25 +116,25 @@ pub fn observe(core: &mut Core) {
 ///
 /// # Errors
 /// The first reason why the node is not ready.
-pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFailure> {
-    let now_ms = core.clock.monotonic_us() / 1000;
+pub fn check(view: &NodeView, clock: &Clock, node: &Node, verdict: Verdict) -> Result<(), ProbeFailure> {
+    let now_ms = clock.monotonic_us() / 1000;
     if node.is_shutting_down() {
         return Err(ProbeFailure::ShuttingDown);
     }
     if verdict.reason(Question::Reads) == Some(Reason::Loading) {
         return Err(ProbeFailure::Loading);
     }
-    if core.view.cluster.is_duplicate {
+    if view.cluster.is_duplicate {
         return Err(ProbeFailure::Duplicate);
     }
-    if core.view.disk.refusal.is_some() {
+    if view.disk.refusal.is_some() {
         return Err(ProbeFailure::FailingDisk);
     }
     let machine = machine_of(node);
     if let Some(upstream) = &node.replication.upstream {
         let outage = machine.zip(node.readiness.primary_down_ms).map(|(machine, since_ms)| Outage {
             lasted_ms: now_ms.saturating_sub(since_ms),
-            node_timeout_ms: core.view.config.cluster_node_timeout,
+            node_timeout_ms: view.config.cluster_node_timeout,
             is_cold_start: machine.peers().is_cold_start(),
             has_data: upstream.resumes && (!machine.data().has_started_empty() || node.replication.log.end() > 0),
         });
@@ -151,12 +151,12 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         Err(ProbeFailure::NoGroup)
     } else if state.is_in_group() && !machine.state().reaches_majority() {
         Err(ProbeFailure::NoMajority)
-    } else if !(core.view.cluster.ok && state.myself().slots_count() > 0) && is_refused_by_all(node) {
+    } else if !(view.cluster.ok && state.myself().slots_count() > 0) && is_refused_by_all(node) {
         Err(ProbeFailure::Refused)
     } else if state.is_replacement_incomplete() {
         // The other members stay ready, so that they keep their clients.
         Err(ProbeFailure::Replacing)
-    } else if state.group_role() == GroupRole::Fenced && !core.view.config.group_witness {
+    } else if state.group_role() == GroupRole::Fenced && !view.config.group_witness {
         Err(ProbeFailure::Rejoining)
     } else if state.nodes().iter().all(|node| node.slots_count() == 0) {
         Err(ProbeFailure::NoCluster)
@@ -164,7 +164,7 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         Err(ProbeFailure::Rejoining)
     } else if !machine.peers().is_known_to_cluster() {
         Err(ProbeFailure::UnknownToCluster)
-    } else if machine.state().is_in_sync() == Some(false) && node.readiness.has_caught_up && core.view.cluster.ok {
+    } else if machine.state().is_in_sync() == Some(false) && node.readiness.has_caught_up && view.cluster.ok {
         // Without a link or a majority it cannot join, and must not keep other nodes from starting.
         Err(ProbeFailure::NotInSync)
     } else {

@@ -4,8 +4,8 @@
 //! or is about a connection, changes nothing and is passed over.
 
 use super::error::CommandError;
-use super::gate::span::{self, Span};
 use super::keys;
+use super::span::{self, Span};
 use super::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;

@@ -9,20 +9,18 @@
 //! (`Caller::is_slot_open`), and `judge_keys` decides right before it runs, by that core's view of the cluster.
 //! For the reads that a replica serves, the open slots of its primary are open too.
 
-use super::blocking;
-use super::client::{Caller, Client, RoutingOptions};
+use super::call::{Caller, RoutingOptions};
+use super::client::Client;
 use super::core::Core;
 use super::error::CommandError;
-use super::flush;
 use super::keys;
 use super::origin::Check;
-use super::pubsub;
 use super::spec::{CommandSpec, Flags, Group, Keys, Trait};
-use super::transactions::Queued;
+use super::transaction_queue::Queued;
 use crate::base::number::parse_i64;
-use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::base::slot::{Slot, key_slot};
 use crate::cluster::announced::ClientKind;
-use crate::cluster::view::{ClusterView, Open, Serving};
+use crate::cluster::view::{Open, Serving};
 use crate::keyspace::Key;
 use crate::resp::Args;
 
@@ -264,38 +262,6 @@ fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> R
         Some(Open::Importing) if standing.asks() && seen.has_several && seen.missing > 0 => Err(UNSTABLE),
         Some(Open::Importing) if standing.asks() => Ok(()),
         _ => judge_owner(core, slot, standing),
-    }
-}
-
-/// Takes over a new view of the cluster. Some clients may wait for keys, or listen to channels, in slots that this node
-/// no longer serves. They are told so.
-pub fn follow(core: &mut Core, view: ClusterView) {
-    let is_closed = view.is_closed;
-    let old = core.view.replace_cluster(view);
-    core.keep_view_for_script(old);
-    core.log.follow_role(&core.view);
-    if is_closed {
-        return;
-    }
-    if core.observed.slot_usage.is_measured() {
-        core.observed.slot_usage.retain(|slot| core.view.cluster.is_of_own_shard(slot));
-    }
-    end_dropping_of_returned(core);
-    blocking::redirect(core);
-    if core.view.cluster.enabled {
-        pubsub::leave_slots(core);
-    }
-}
-
-/// A slot may come back to this node while the removal of its old keys is still being reported. This finishes the
-/// report.
-fn end_dropping_of_returned(core: &mut Core) {
-    let takes_keys = |slot: &Slot| {
-        core.view.cluster.is_of_own_shard(*slot) || core.view.cluster.open(*slot) == Some(Open::Importing)
-    };
-    let returned: SlotSet = core.keyspace.leaving_slots().filter(takes_keys).collect();
-    if !returned.is_empty() {
-        flush::end_dropping(core, |slot| returned.contains(slot));
     }
 }
 

@@ -4,8 +4,8 @@
 //! here, because they take a context, and so know the whole core. Both columns are made while the program is compiled.
 
 use super::context::{Context, DataContext, FirstContext};
+use super::core::FirstCore;
 use super::error::CommandError;
-use super::node::FirstCore;
 use super::spec::Trait;
 use super::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, RunKind};
 use super::table::{self, Column, CommandId, Entry};
@@ -121,7 +121,7 @@ pub const fn rows_count(families: &[&[CommandRow]]) -> usize {
 static HANDLERS: Column<Run> = Column::unset();
 
 impl<const COUNT: usize> Rows<COUNT> {
-    /// Splits the rows. `bundle` has the rights and the statistics of the other row with its name.
+    /// Splits the rows. `bundle` has the rights and the statistics of the row with [`Trait::MigrationProtocol`].
     pub const fn new(families: &[&[CommandRow]], bundle: &CommandRow) -> Rows<COUNT> {
         let mut entries = [Entry { index: 0, position: COUNT - 1, spec: bundle.spec() }; COUNT];
         let mut handlers = [bundle.run; COUNT];
@@ -131,7 +131,7 @@ impl<const COUNT: usize> Rows<COUNT> {
             while let [row, later @ ..] = rest {
                 entries[position] = Entry { index: position, position, spec: row.spec() };
                 handlers[position] = row.run;
-                if row.name.eq_ignore_ascii_case(bundle.name) {
+                if is_migration_protocol(row.traits) {
                     entries[COUNT - 1].index = position;
                 }
                 position += 1;
@@ -179,4 +179,11 @@ pub fn handler_of(command: CommandId) -> &'static Run {
     #[cfg(test)]
     HANDLERS.set(&crate::commands::ROWS.handlers);
     HANDLERS.get(command)
+}
+
+const fn is_migration_protocol(traits: &[Trait]) -> bool {
+    match traits {
+        [] => false,
+        [first, others @ ..] => matches!(first, Trait::MigrationProtocol) || is_migration_protocol(others),
+    }
 }

@@ -7,17 +7,17 @@
 pub mod runners;
 pub mod views;
 
-use std::collections::BTreeMap;
-
 use super::context::FirstContext;
-use super::core::{Core, Effect};
 use super::error::CommandError;
-use super::execute::{self, Call};
-use super::gate::rules;
 use super::origin::{Check, Origin};
 use super::view::NodeState;
 
-use super::node::FirstCore;
+use super::attention;
+use super::call::Call;
+use super::core::{Core, Effect, FirstCore};
+use super::execute;
+use super::node_search::{Attempt, Deferred, Errand, Halt, NodeSearch, Task};
+use super::rules;
 use super::scheduler::TimeSlice;
 use super::series_task::SeriesTask;
 use super::{loans, memory_limit, routing};
@@ -29,14 +29,11 @@ use crate::config::NotifyFlags;
 use crate::keyspace::search::{HeldKeys, delta, with_delta};
 use crate::keyspace::{Disposal, Key};
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
-use crate::search::catalog::{Catalog, Update, Version};
+use crate::search::catalog::{Update, Version};
 use crate::search::error::SearchError;
 use crate::search::index::{Indexes, Lack, Sizes, View, Wish};
-use crate::search::job::{Answers, Cursors, Job, Need, Order, Outcome, Stand, Stop, Supply, Uses};
-use crate::search::scan::{self, Batches, Failure, Fetch, Fetched, Progress, Share, Slice, SlotView};
-
-/// For so long after a flush of this shard, flushes of all others drop the indexes.
-const FLUSH_MEMORY_MS: u64 = 60_000;
+use crate::search::job::{Answers, Need, Order, Outcome, Stand, Stop, Supply};
+use crate::search::scan::{Batches, Failure, Fetch, Fetched, Progress, Share, Slice, SlotView};
 
 /// What INFO shows of search, for one core or summed over all.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,7 +55,8 @@ pub struct SearchFigures {
 impl SearchFigures {
     /// Visits all segments of the node's indexes.
     pub fn of(core: &Core) -> SearchFigures {
-        let mut figures = SearchFigures { results_bytes: core.search_results_bytes, ..SearchFigures::default() };
+        let mut figures =
+            SearchFigures { results_bytes: core.memory.search_results_bytes(), ..SearchFigures::default() };
         if let Some(node) = &core.node {
             figures.indexes_count = node.search.catalog.definitions().count();
             figures.cursors_count = node.search.cursors.count(None);
@@ -85,112 +83,9 @@ impl SearchFigures {
     }
 }
 
-/// What exists once per node.
-#[derive(Default)]
-pub struct NodeSearch {
-    pub catalog: Catalog,
-    pub indexes: Indexes,
-    pub claims: views::Claims,
-    pub runners: runners::Runners,
-    pub cursors: Cursors,
-    /// By index.
-    pub uses: BTreeMap<Version, Uses>,
-    /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that flush, both in
-    /// milliseconds.
-    pub flush: Option<(u64, u64)>,
-    /// The catalog has changes that no other shard has told this one, or a query has shown that the catalogs differ.
-    pub has_news: bool,
-    /// How often the slots have changed their cores.
-    pub layouts_count: u64,
-    /// That of the command whose handler is about to run.
-    pub attempt: Attempt,
-    /// What that handler has left for the driver.
-    pub deferred: Option<Box<Deferred>>,
-}
-
-/// What the earlier runs of a command's handler have done.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Attempt {
-    pub earlier_count: u32,
-    /// When the first one began, by `Core::nanos`.
-    pub begun_ns: u64,
-    pub has_exchanged: bool,
-    /// That exchange has met a release before 0.6.
-    pub has_older_shard: bool,
-    pub has_deleted: bool,
-}
-
-/// A job, and how its command ends.
-pub struct Errand {
-    pub job: Job,
-    /// `None` for no limit.
-    pub timeout_ms: Option<u64>,
-    /// A replica has forwarded the command. It gets the reply in this version, within a bulk string.
-    pub forwarded_in: Option<RespVersion>,
-}
-
-/// A job that its handler has not ended.
-pub struct Deferred {
-    pub errand: Errand,
-    pub attempt: Attempt,
-    pub stand: Halt,
-    /// What the job or its task has allocated so far.
-    pub memory_bytes: usize,
-}
-
-/// Where a handler has left a job.
-pub enum Halt {
-    At(Stand),
-    /// In a round whose only task is this one of core 0, with the batches that it has not sent yet.
-    InTask(Box<Task>, Batches),
-}
-
-/// The work of one core for one order.
-pub enum Task {
-    Index(scan::Task),
-    /// A batch of the scan on this core.
-    Fetch(Fetch, CoreId),
-    Series(SeriesTask),
-}
-
-impl Task {
-    pub fn new(order: Order) -> Task {
-        match order {
-            Order::Index(order) => Task::Index(scan::Task::new(order)),
-            Order::Series(order) => Task::Series(SeriesTask::new(order)),
-        }
-    }
-
-    /// The task, if it works on an index.
-    pub fn on_index(&self) -> Option<&scan::Task> {
-        if let Task::Index(task) = self { Some(task) } else { None }
-    }
-
-    /// The bytes of its rows, about.
-    pub fn memory_bytes(&self) -> usize {
-        match self {
-            Task::Index(task) => task.memory_bytes(),
-            Task::Fetch(fetch, _) => fetch.memory_bytes,
-            Task::Series(task) => task.memory_bytes(),
-        }
-    }
-
-    /// Whether it deletes keys.
-    pub fn deletes(&self) -> bool {
-        matches!(self, Task::Fetch(fetch, _) if fetch.deletes())
-    }
-}
-
 impl From<SearchError> for CommandError {
     fn from(error: SearchError) -> CommandError {
         CommandError::formatted(error.0)
-    }
-}
-
-impl NodeSearch {
-    /// The time up to which a recent flush of this shard asks to drop the catalog's entries.
-    pub fn flushed_until_ms(&self, now_ms: u64) -> Option<u64> {
-        self.flush.filter(|(_, at_ms)| now_ms < at_ms + FLUSH_MEMORY_MS).map(|(until_ms, _)| until_ms)
     }
 }
 
@@ -220,7 +115,7 @@ pub fn check_place(core: &FirstCore<'_>) -> Result<(), CommandError> {
 pub fn next_version(core: &mut FirstCore<'_>) -> Version {
     let search = &core.node().search;
     let latest_ms = search.catalog.latest_ms().max(search.flush.map_or(0, |(until_ms, _)| until_ms));
-    let time_ms = core.clock.unix().get().unsigned_abs().max(latest_ms + 1);
+    let time_ms = core.time.clock.unix().get().unsigned_abs().max(latest_ms + 1);
     Version { time_ms, random: core.random.next_u32() }
 }
 
@@ -253,7 +148,7 @@ pub fn note_flush(core: &mut Core, origin: Origin) {
             apply(&mut core, Update::clearing());
         }
     } else if origin.applies(Check::Consequences) {
-        let now_ms = core.clock.monotonic_us() / 1000;
+        let now_ms = core.time.clock.monotonic_us() / 1000;
         let search = &mut core.node_mut().search;
         search.flush = Some((search.catalog.latest_ms(), now_ms));
         search.has_news |= !search.catalog.is_empty();
@@ -278,13 +173,13 @@ pub fn note_loading(core: &mut Core) {
     }
 }
 
-/// Runs a task with the keys at hand, until `Core::nanos` reads `end_ns`, or for one step of memory. It fails if its rows
+/// Runs a task with the keys at hand, until `Clocks::nanos` reads `end_ns`, or for one step of memory. It fails if its rows
 /// exceed `maxmemory-work`. A fetch ends with an empty share. Keys are deleted in the name of `client`.
 pub fn run_task(core: &mut Core, task: &mut Task, client: ClientRef, end_ns: u64) -> Progress {
     let end_bytes = core.memory.work_bytes().saturating_add_unsigned(core.memory.work.step_bytes(task.memory_bytes()));
     let (progress, cores_count) = match task {
         Task::Index(task) => {
-            let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
+            let is_over = || core.time.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
             let (owner_of, slots) = (&|slot| core.view.owners.owner(slot), &|| slot_view(core, None));
             (with_keys(core, |keys| task.run(Slice { keys, owner_of, slots, is_over: &is_over })), 1)
         }
@@ -314,7 +209,7 @@ fn run_fetch(core: &mut Core, fetch: &mut Fetch, client: ClientRef, end_ns: u64)
             Fetched::Doomed(key) => delete(core, &key, client),
             Fetched::Ended => return Progress::Done(Ok(Share::default())),
         }
-        if core.nanos.now_ns() >= end_ns {
+        if core.time.nanos.now_ns() >= end_ns {
             return Progress::Paused;
         }
     }
@@ -324,17 +219,17 @@ fn run_fetch(core: &mut Core, fetch: &mut Fetch, client: ClientRef, end_ns: u64)
 fn run_series(core: &mut Core, task: &mut SeriesTask, end_ns: u64, end_bytes: isize) -> Progress {
     for holder in loans::here(core) {
         while core.keyspace.keyspace_of(holder).update_labels() {
-            if core.nanos.now_ns() >= end_ns {
+            if core.time.nanos.now_ns() >= end_ns {
                 return Progress::Paused;
             }
         }
     }
-    let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
-    let view = core.view.cluster.enabled.then(|| slot_view(core, Some(core.id)));
+    let is_over = || core.time.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
+    let view = core.view.cluster.enabled.then(|| slot_view(core, Some(core.view.id)));
     let slots = || view.clone().unwrap_or_default();
     let here = loans::here(core);
     let has_slot = |slot| here.contains(core.view.owners.owner(slot));
-    task.run((&mut core.keyspace, &has_slot), (&core.accounts, &core.view.config), &slots, &is_over)
+    task.run((&mut core.keyspace, &has_slot), (&core.view.accounts, &core.view.config), &slots, &is_over)
         .transpose()
         .map_or(Progress::Paused, Progress::Done)
 }
@@ -372,7 +267,7 @@ fn delete(core: &mut Core, key: &[u8], client: ClientRef) {
         if core.log.journal.is_on() {
             core.log.journal.record(0, [b"UNLINK", key].into_iter());
         }
-        core.notify(NotifyFlags::GENERIC, "del", 0, key);
+        attention::notify(core, NotifyFlags::GENERIC, "del", 0, key);
         core.dependencies().note_write(client, None);
         core.log.journal.close_unit();
         core.log.note_file_change(None);
@@ -386,7 +281,7 @@ fn delete(core: &mut Core, key: &[u8], client: ClientRef) {
 pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) -> Result<bool, CommandError> {
     let has_keys = has_all_documents(&cx.core);
     // A task over borrowed keys must end before they go back.
-    let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.is_borrowing());
+    let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.key_users.is_borrowing());
     check_place(&cx.core)?;
     let end_ns = match errand.timeout_ms {
         _ if may_defer => TimeSlice::of_requests(cx.core.stats.last_instant_ns, 0).end_ns(),
@@ -400,7 +295,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
     let stand = loop {
         check_rows(&cx.core, grown_bytes(&cx.core))?;
         supply = match errand.job.resume(supply) {
-            Stand::Needs(Need::Pause) if cx.core.nanos.now_ns() < end_ns => Supply::Nothing,
+            Stand::Needs(Need::Pause) if cx.core.time.nanos.now_ns() < end_ns => Supply::Nothing,
             Stand::Needs(Need::View(wish)) if runs_tasks => match take_view(&mut cx.core, wish, may_defer, end_ns) {
                 view @ (Ok(_) | Err(Lack::Index)) => Supply::View(view.ok()),
                 Err(_) => break Halt::At(Stand::Needs(Need::View(wish))),
@@ -464,7 +359,7 @@ fn run_round(
                 }
             }
             (Progress::Fetch(batches), _) => return Err((Box::new(task), batches)),
-            (Progress::Paused, _) if core.nanos.now_ns() >= end_ns => break,
+            (Progress::Paused, _) if core.time.nanos.now_ns() >= end_ns => break,
             (Progress::Paused, _) => {}
         }
     }
@@ -485,12 +380,12 @@ pub fn reply_of(
     let reply = match result {
         Ok(Outcome::Reply(reply)) => Ok(reply),
         Ok(Outcome::TimedReply(mut reply)) => {
-            let duration_us = core.nanos.now_ns().saturating_sub(attempt.begun_ns) / 1000;
+            let duration_us = core.time.nanos.now_ns().saturating_sub(attempt.begun_ns) / 1000;
             Reply::new(&mut reply, forwarded_in.unwrap_or(resp)).double(duration_us as f64 / 1000.0);
             Ok(reply)
         }
         Ok(Outcome::Page(reply, cursor)) => {
-            let now_ms = core.clock.monotonic_us() / 1000;
+            let now_ms = core.time.clock.monotonic_us() / 1000;
             let limit_bytes = core.memory.work.limit_bytes();
             core.node_mut().search.cursors.keep(cursor, now_ms, limit_bytes).map(|()| reply).map_err(CommandError::from)
         }
@@ -519,7 +414,7 @@ pub fn count_call(
     attempt: Attempt,
     reply: Result<ReplyBuffer, CommandError>,
 ) -> Box<ReplyBuffer> {
-    execute::count_late(core, call, core.nanos.now_ns().saturating_sub(attempt.begun_ns), reply.is_err());
+    execute::count_late(core, call, core.time.nanos.now_ns().saturating_sub(attempt.begun_ns), reply.is_err());
     Box::new(reply.unwrap_or_else(|error| {
         let mut reply = ReplyBuffer::new();
         execute::refuse(core, None, &error, &mut reply);

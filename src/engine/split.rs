@@ -11,7 +11,7 @@ use super::client::Client;
 use super::core::Core;
 pub use super::spec::footprint::Join;
 use super::spec::{CommandSpec, Flags, Keys, RunKind};
-use super::transactions::Queued;
+use super::transaction_queue::Queued;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::resp::Args;
@@ -20,9 +20,9 @@ use crate::resp::Args;
 pub fn is_allowed(core: &Core) -> bool {
     core.view.are_slots_spread()
         && !core.view.cluster.enabled
-        && core.monitors.is_empty()
-        && core.observed.reply_bytes > 0
-        && core.observed.slow_threshold_ns > 0
+        && core.clients.monitors().is_empty()
+        && core.observed.thresholds().reply_bytes > 0
+        && core.observed.thresholds().slow_threshold_ns > 0
 }
 
 /// How the replies to the parts of this command are joined. `None` if it cannot be split.
@@ -51,9 +51,9 @@ pub fn can_split_transaction(core: &Core, client: &Client, queue: &[Queued]) -> 
     // The user may have changed since the commands were queued.
     let is_permitted = |queued: &Queued| {
         let request = Request::new(queued.command, queued.args.as_args(), client.db, &core.view.config);
-        core.accounts.get(client.user).rights.check(&request).is_ok()
+        core.view.accounts.get(client.user).rights.check(&request).is_ok()
     };
     client.watch_cores.is_empty()
         && queue.iter().all(is_part)
-        && (core.accounts.trusts(client.user) || queue.iter().all(is_permitted))
+        && (core.view.accounts.trusts(client.user) || queue.iter().all(is_permitted))
 }

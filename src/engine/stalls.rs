@@ -9,13 +9,13 @@
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
 //! | Large requests | Those with large replies or arguments (`runtime::server::congestion`) | `WorkMemory` |
 //!
-//! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `gate::rules`.
+//! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `rules`.
 
-use super::core::Core;
-use crate::base::clock::UnixMillis;
+use super::view::NodeView;
+use crate::base::clock::{Clock, UnixMillis};
 use crate::base::guards::{Guard, GuardSet};
 use crate::base::verdict::Reason;
-use crate::keyspace::search;
+use crate::keyspace::{Keyspace, search};
 
 const NODE_PAUSES: GuardSet = GuardSet::NONE.with(Guard::Handover).with(Guard::CutOff).with(Guard::SlowCore);
 const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression);
@@ -26,9 +26,9 @@ const OF_RECORDS: GuardSet = THROTTLES.with(Guard::Merge);
 /// The stalls of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stalls {
-    /// Those that have been reported. [`present`] adds those that follow from the time or from the keys.
+    /// Those that have been reported. [`Stalls::present`] adds those that follow from the time or from the keys.
     reported: GuardSet,
-    /// Whether `reported` had one of `NO_ROOM` at the last [`update`]. It changes only between requests of the slow path, so
+    /// Whether `reported` had one of `NO_ROOM` at the last [`Stalls::update`]. It changes only between requests of the slow path, so
     /// that the fast path and the gate agree.
     lacks_room: bool,
     client_pause_end: Option<UnixMillis>,
@@ -43,7 +43,7 @@ impl Stalls {
     /// Reports that a stall has begun or ended. Returns true if this is a change.
     ///
     /// # Panics
-    /// The stall is one that only [`present`] knows.
+    /// The stall is one that only [`Stalls::present`] knows.
     #[inline]
     pub fn set(&mut self, stall: Guard, is_on: bool) -> bool {
         let was_on = self.has(stall);
@@ -139,61 +139,57 @@ impl Stalls {
             () => Reason::CutOff,
         })
     }
-}
 
-/// All stalls of this core.
-pub fn present(core: &Core) -> GuardSet {
-    let mut stalls = core.stalls.reported;
-    stalls.set(Guard::ClientPause, core.stalls.is_paused_by_client(core.clock.unix()));
-    stalls.set(Guard::Search, search::is_behind(&core.keyspace));
-    stalls.set(Guard::Migration, core.view.migration.held.is_some());
-    stalls.set(Guard::Snapshot, core.keyspace.is_snapshot_awaited());
-    stalls
-}
-
-/// The guard for which a request waits that a pause, a migration or a brief load holds.
-pub fn pausing_guard(core: &Core) -> Guard {
-    match core.stalls.reported.iter().find(|guard| NODE_PAUSES.has(*guard)) {
-        _ if core.stalls.is_paused_by_client(core.clock.unix()) => Guard::ClientPause,
-        Some(guard) => guard,
-        None if core.view.disk.loading => Guard::Loading,
-        None => Guard::Migration,
+    /// All stalls of this core.
+    pub fn present(&self, view: &NodeView, clock: &Clock, keyspace: &Keyspace) -> GuardSet {
+        let mut stalls = self.reported;
+        stalls.set(Guard::ClientPause, self.is_paused_by_client(clock.unix()));
+        stalls.set(Guard::Search, search::is_behind(keyspace));
+        stalls.set(Guard::Migration, view.migration.held.is_some());
+        stalls.set(Guard::Snapshot, keyspace.is_snapshot_awaited());
+        stalls
     }
-}
 
-/// Whether a pause or a migration may make requests wait at the gate.
-#[inline]
-pub fn has_pause_or_migration(core: &Core) -> bool {
-    core.stalls.is_paused(core.clock.unix()) || core.view.migration.held.is_some()
-}
+    /// The guard for which a request waits that a pause, a migration or a brief load holds.
+    pub fn pausing_guard(&self, view: &NodeView, clock: &Clock) -> Guard {
+        match self.reported.iter().find(|guard| NODE_PAUSES.has(*guard)) {
+            _ if self.is_paused_by_client(clock.unix()) => Guard::ClientPause,
+            Some(guard) => guard,
+            None if view.disk.loading => Guard::Loading,
+            None => Guard::Migration,
+        }
+    }
 
-/// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
-pub fn has_only_client_pause(core: &Core) -> bool {
-    let is_held = core.stalls.reported.has_any(NODE_PAUSES) || core.view.migration.held.is_some();
-    core.stalls.is_paused_by_client(core.clock.unix()) && !is_held
-}
+    /// Whether a pause or a migration may make requests wait at the gate.
+    #[inline]
+    pub fn has_pause_or_migration(&self, view: &NodeView, clock: &Clock) -> bool {
+        self.is_paused(clock.unix()) || view.migration.held.is_some()
+    }
 
-/// For how long the disk has been behind without a break, in microseconds.
-pub fn disk_behind_us(core: &Core) -> u64 {
-    core.stalls.disk_behind_since_us.map_or(0, |since_us| core.clock.monotonic_us().saturating_sub(since_us))
-}
+    /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
+    pub fn has_only_client_pause(&self, view: &NodeView, clock: &Clock) -> bool {
+        let is_held = self.reported.has_any(NODE_PAUSES) || view.migration.held.is_some();
+        self.is_paused_by_client(clock.unix()) && !is_held
+    }
 
-/// Reads from the positions of the write logs whether the disk is behind.
-#[inline]
-pub fn follow_disk(core: &mut Core) {
-    let is_behind = core.log.journal.has_file() && core.log.positions().is_any_behind();
-    let since_us = &mut core.stalls.disk_behind_since_us;
-    *since_us = is_behind.then(|| since_us.unwrap_or(core.clock.monotonic_us()));
-    update(core);
-}
+    /// For how long the disk has been behind without a break, in microseconds.
+    pub fn disk_behind_us(&self, clock: &Clock) -> u64 {
+        self.disk_behind_since_us.map_or(0, |since_us| clock.monotonic_us().saturating_sub(since_us))
+    }
 
-/// Decides whether the writes that come next have room.
-#[inline]
-pub fn update(core: &mut Core) {
-    let stalls = &mut core.stalls;
-    let is_spent = core.log.is_budget_spent();
-    stalls.set(Guard::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.view.disk.refusal.is_none());
-    stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
+    /// Notes whether the file of any core is behind.
+    #[inline]
+    pub(super) fn follow_disk(&mut self, is_behind: bool, clock: &Clock) {
+        let since_us = &mut self.disk_behind_since_us;
+        *since_us = is_behind.then(|| since_us.unwrap_or(clock.monotonic_us()));
+    }
+
+    /// Decides whether the writes that come next have room.
+    #[inline]
+    pub(super) fn update(&mut self, view: &NodeView, is_budget_spent: bool) {
+        self.set(Guard::Disk, (is_budget_spent || self.disk_behind_since_us.is_some()) && view.disk.refusal.is_none());
+        self.lacks_room = self.reported.has_any(NO_ROOM);
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
 //! What a core counts: calls per command, errors per code, traffic. Merged over cores when INFO asks.
 
 use super::accounts::log::Reason;
-use super::core::Core;
 use super::defragmentation::DefragStats;
 use super::durations::{Buckets, Durations};
 use super::table::{CommandId, table};
-use crate::base::guards::{Guard, GuardCounts};
+use crate::base::guards::GuardCounts;
 use crate::base::hash::HashMap;
 use crate::base::sorting::CompactSort;
 
@@ -215,14 +214,6 @@ const RATES_COUNT: usize = 8;
 const SAMPLES_COUNT: usize = 16;
 /// Shortest time between samples, in microseconds.
 const SAMPLE_EVERY_US: u64 = 100_000;
-
-impl Core {
-    /// Counts that a guard has closed, refused or discarded so many things.
-    #[inline]
-    pub fn note_guard(&mut self, guard: Guard, count: usize) {
-        self.stats.guards.note(guard, count, self.clock.monotonic_us());
-    }
-}
 
 impl CoreStats {
     /// Takes a sample of the rates; called by the tick.

@@ -2,108 +2,34 @@
 //!
 //! The gate queues requests in the client's [`Transaction`] on its connection's core. EXEC asks [`plan`] where they run:
 //! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
-//!   of the client there (`Core::guest`), whose settings go back with the reply; if its keys, or those that
+//!   of the client there (`RunningCommand::guest`), whose settings go back with the reply; if its keys, or those that
 //!   its client watches, are on several cores, the core that runs it borrows them (`loans`);
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
 //!   outside of a transaction. All cores stand at the barrier meanwhile.
 //!   Before that, every core can object ([`objection`]).
 
-use super::accounts;
+use super::access;
 use super::accounts::log::RefusalContext;
 use super::accounts::rights::Request;
-use super::client::{Caller, Client};
+use super::call::{Call, Caller};
+use super::client::Client;
 use super::core::{Core, Effect};
 use super::error::CommandError;
-use super::execute::{self, Call};
-use super::fieldsets::Fieldsets;
-use super::gate::{self, Placed, RunsOn};
+use super::execute;
 use super::loans;
-use super::memory_limit::hard_limit_bytes;
+use super::memory_limit;
 use super::monitor;
+use super::placement::{self, Placed, RunsOn};
 use super::routing::{self, Standing};
-use super::scripting::{attempt, reach};
+use super::scripting::attempt;
+use super::span;
 use super::spec::footprint::Links;
 use super::spec::{CommandSpec, Flags, Group, Keys, RunKind, Trait};
 use super::table::CommandId;
+use super::transaction_queue::{Objection, Queued, Transaction};
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
-
-/// A request that was queued.
-#[derive(Clone)]
-pub struct Queued {
-    pub command: CommandId,
-    /// The command's, but for a script that says something of itself (`Scripting::flags_of`).
-    pub flags: Flags,
-    pub slot: Option<Slot>,
-    /// It may use keys of any slot.
-    pub needs_all_keys: bool,
-    pub args: ArgsBuf,
-}
-
-impl Queued {
-    /// The database that this selects, if it is a SELECT of one of so many.
-    #[inline]
-    pub fn selected_db(&self, databases_count: u32) -> Option<u16> {
-        if !self.command.spec().has(Trait::SelectsDatabase) {
-            return None;
-        }
-        let db = parse_i64(&self.args.as_args()[1]).and_then(|db| u16::try_from(db).ok());
-        db.filter(|db| u32::from(*db) < databases_count)
-    }
-}
-
-/// What a client has queued since MULTI.
-#[derive(Clone, Default)]
-pub struct Transaction {
-    pub queue: Vec<Queued>,
-    /// The size of all queued requests. `client-query-buffer-limit` bounds it.
-    pub requests_bytes: usize,
-    /// The size of the largest one. As outside of a transaction, `maxmemory-work` does not limit that.
-    pub largest_bytes: usize,
-    /// A request was refused: EXEC will be, too.
-    pub failed: bool,
-    /// It has failed for `maxmemory-work`, and its queue has been freed.
-    pub is_over_budget: bool,
-    /// Whether it may run depends on which keys are here (set by `plan`).
-    pub is_slot_open: bool,
-    /// The database of the next command, if SELECT has been queued.
-    pub selected_db: Option<u16>,
-    /// The fieldsets for the next command, if HIMPORT has been queued.
-    pub fieldsets: Option<Fieldsets>,
-    /// The strongest objection of any core, at the barrier.
-    pub objection: Option<Objection>,
-}
-
-impl Transaction {
-    /// What replaces a transaction for which `maxmemory-work` has no room.
-    #[cold]
-    pub fn over_budget() -> Box<Transaction> {
-        Box::new(Transaction { failed: true, is_over_budget: true, ..Transaction::default() })
-    }
-
-    /// Queues a request, on a node with this many databases.
-    pub fn add(&mut self, queued: Queued, databases_count: u32) {
-        if let Some(db) = queued.selected_db(databases_count) {
-            self.selected_db = Some(db);
-        }
-        let bytes = queued.args.as_args().total_bytes();
-        self.requests_bytes += bytes;
-        self.largest_bytes = self.largest_bytes.max(bytes);
-        self.queue.push(queued);
-    }
-
-    /// Bytes that the queue takes.
-    pub fn memory_bytes(&self) -> usize {
-        self.requests_bytes + self.queue.capacity() * size_of::<Queued>()
-    }
-
-    /// Whether EXEC is refused while the node lacks memory: when any of its commands would be.
-    pub fn needs_memory(&self) -> bool {
-        self.queue.iter().any(|queued| queued.flags.has(Flags::DENYOOM))
-    }
-}
 
 /// Where a transaction runs.
 pub enum Plan {
@@ -122,7 +48,7 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
     let mut common = None;
     for queued in transaction.queue.iter_mut().filter(|_| core.view.cluster.enabled) {
         let spec = queued.command.spec();
-        let Placed { slot, is_slot_open, .. } = gate::place(core, spec, &queued.args.as_args(), standing)?;
+        let Placed { slot, is_slot_open, .. } = placement::place(core, spec, &queued.args.as_args(), standing)?;
         queued.slot = slot;
         transaction.is_slot_open |= is_slot_open;
         if let Some(slot) = slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_))) {
@@ -190,7 +116,7 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
     let loads_scripts = has_any(Trait::LoadsScript);
     queue.iter().filter(|queued| queued.command.spec().runs_script()).any(|queued| {
         let spec = queued.command.spec();
-        let roams = core.does_script_roam(spec, &queued.args.as_args());
+        let roams = core.scripting.does_script_roam(&core.view, spec, &queued.args.as_args());
         match spec.has(Trait::CallsFunction) {
             true => loads_functions || roams == Some(true),
             false => roams.unwrap_or(loads_scripts),
@@ -200,7 +126,7 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
 
 /// Whether a transaction has a script that may be undone if it does not get all keys.
 pub fn may_be_undone(core: &Core, queue: &[Queued]) -> bool {
-    queue.iter().any(|queued| reach::may_be_undone(core, queued.command.spec(), &queued.args.as_args()))
+    queue.iter().any(|queued| core.scripting.may_be_undone(&core.view, queued.command.spec(), &queued.args.as_args()))
 }
 
 /// The slots that the commands of a transaction name.
@@ -211,10 +137,10 @@ fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
 /// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
 /// can run the others, so one is chosen on which the client watches keys.
 pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> CoreId {
-    let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != RunsOn::Connection;
+    let needs_first = |queued: &Queued| placement::place_without_keys(queued.command.spec().run) != RunsOn::Connection;
     let of_keys = slots(queue).next().map(|slot| core.view.owners.owner(slot));
     let needed = of_keys.or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
-    needed.or(watch_cores.iter().next()).unwrap_or(core.id)
+    needed.or(watch_cores.iter().next()).unwrap_or(core.view.id)
 }
 
 /// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, core 0 can have them.
@@ -236,50 +162,29 @@ pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
 
 /// The slots of the keys that a transaction uses. `None` if it may use any key, or needs core 0.
 pub fn slots_of(core: &Core, queue: &[Queued]) -> Option<Vec<Slot>> {
-    // `loans::linked_owners` cannot see the rules of a time series that the transaction itself restores.
+    // `span::linked_owners` cannot see the rules of a time series that the transaction itself restores.
     let mut from_restore = queue.iter().skip_while(|one| one.command.spec().footprint().links != Links::Restored);
-    if from_restore.any(|one| loans::uses_links(core, one.command.spec(), &one.args.as_args())) {
+    if from_restore.any(|one| span::uses_links(core, one.command.spec(), &one.args.as_args())) {
         return None;
     }
     let mut slots = Vec::new();
-    queue.iter().try_for_each(|one| loans::add_slots(core, one.command.spec(), &one.args.as_args(), &mut slots))?;
+    queue.iter().try_for_each(|one| placement::add_slots(core, one.command.spec(), &one.args.as_args(), &mut slots))?;
     (!has_roaming_script(core, queue)).then_some(slots)
-}
-
-/// Why a core does not let a transaction run at the barrier. Later variants are stronger.
-#[derive(Clone)]
-pub enum Objection {
-    /// EXEC replies nil.
-    WatchedKeyChanged,
-    /// EXEC replies with this error.
-    Refused(CommandError),
-    /// MIGRATE or RESTORE has locked keys that the transaction writes. It must try again later.
-    KeysLocked,
-}
-
-impl Transaction {
-    /// Keeps an objection, unless there is a stronger one.
-    pub fn object(&mut self, objection: Objection) {
-        match (&self.objection, &objection) {
-            (Some(Objection::KeysLocked), _) | (Some(_), Objection::WatchedKeyChanged) => {}
-            _ => self.objection = Some(objection),
-        }
-    }
 }
 
 /// What this core has against a transaction that is about to run at the barrier.
 pub fn objection(core: &Core, caller: &Caller, queue: &[Queued]) -> Option<Objection> {
-    if core.key_moves.obstructs(queue) {
+    if core.key_users.key_moves.obstructs(queue) {
         return Some(Objection::KeysLocked);
     }
     // Only the owner of an open slot knows which keys have left.
     let is_open = |slot| matches!(routing::serve(core, slot, Standing::of_transaction(caller, queue)), Ok(true));
-    if slot_of(queue).is_some_and(|slot| core.view.owners.owner(slot) == core.id && is_open(slot))
+    if slot_of(queue).is_some_and(|slot| core.view.owners.owner(slot) == core.view.id && is_open(slot))
         && let Err(redirection) = routing::judge_transaction(core, caller, queue)
     {
         return Some(Objection::Refused(redirection));
     }
-    let are_intact = core.watches.are_intact(&core.keyspace, caller.client.id)?;
+    let are_intact = core.key_users.watches.are_intact(&core.keyspace, caller.client.id)?;
     (!are_intact).then_some(Objection::WatchedKeyChanged)
 }
 
@@ -388,7 +293,7 @@ pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
 
 /// Shows EXEC itself to the monitors, after the commands of its transaction.
 pub fn feed_exec(core: &mut Core, exec: &Exec) {
-    if !core.monitors.is_empty() {
+    if !core.clients.monitors().is_empty() {
         let args: ArgsBuf = [&exec.spelling[..]].into_iter().collect();
         // A SELECT of the transaction has changed the copy of the client.
         let caller = Caller { db: exec.guest.as_ref().map_or(exec.caller.db, |guest| guest.db), ..exec.caller };
@@ -450,16 +355,16 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     let stands_at = exec.queue.iter().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
         has_only_read &= queued.command.spec().flags.has(Flags::READONLY);
-        let is_overrun = last_write < Some(place) && output.len_bytes() > hard_limit_bytes(core);
+        let is_overrun = last_write < Some(place) && output.len_bytes() > core.memory.hard_limit_bytes(&core.view);
         core.memory.work.begin_part(has_only_read || is_overrun);
         run_queued(core, exec, queued, output);
         is_aborted = core.memory.work.end_part() && has_only_read;
-        if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
+        if memory_limit::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
             // The transaction runs to its end, but its client is closed.
             output.clear();
             core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
         }
-        is_aborted || core.has_parked_script() || core.scripting.attempt.has_failed()
+        is_aborted || core.scripting.parked.has_parked_script() || core.scripting.attempt.has_failed()
     });
     core.scripting.follows_writes = false;
     if core.scripting.attempt.is_on() {
@@ -500,7 +405,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
     if let Err(error) = admit_queued(core, &call) {
         return execute::refuse(core, Some(call.command), &error, output);
     }
-    if !core.monitors.is_empty() {
+    if !core.clients.monitors().is_empty() {
         monitor::feed_script(core, &call, None);
     }
     match call.command.spec().run {
@@ -509,10 +414,10 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
             core.scripting.may_park = true;
             execute::run(core, &call, output);
             core.scripting.may_park = false;
-            attempt::end_command(core);
+            core.scripting.attempt.end_command(&core.memory, &core.keyspace);
         }
     }
-    if !core.monitors.is_empty() {
+    if !core.clients.monitors().is_empty() {
         monitor::feed(core, &call, None);
     }
 }
@@ -523,7 +428,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
 /// The reply to that command. The rest of the transaction still runs.
 pub fn admit_queued(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
     let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
-    accounts::admit(core, &call.caller, &request, RefusalContext::Transaction).map_err(|denial| denial.error_at_exec())
+    access::admit(core, &call.caller, &request, RefusalContext::Transaction).map_err(|denial| denial.error_at_exec())
 }
 
 /// Answers what is left of a transaction with this error.
@@ -536,7 +441,7 @@ pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> 
     let client = &mut core.clients[index as usize];
     let transaction = client.transaction.take();
     let cores = std::mem::take(&mut client.watch_cores);
-    let caller = client.caller(core.id);
+    let caller = client.caller(core.view.id);
     client.asking = false;
     client.watched_keys.clear();
     if !cores.is_empty() {

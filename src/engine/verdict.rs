@@ -3,9 +3,9 @@
 //! Each core judges its own state, and the answers are merged. Core 0 adds what exists once per node.
 
 use super::core::Core;
-use super::gate::rules;
 use super::node::Node;
-use super::{memory_limit, routing};
+use super::routing;
+use super::rules;
 use crate::base::leadership::Condition;
 use crate::base::verdict::{Question, Reason, Verdict};
 use crate::config::AppendFsync;
@@ -17,11 +17,11 @@ pub fn of_core(core: &Core) -> Verdict {
     let mut verdict = Verdict::default();
     for (question, writes) in [(Question::Reads, false), (Question::Writes, true)] {
         verdict.add(question, rules::reason(core, writes));
-        verdict.add(question, core.stalls.pause_reason(writes, core.clock.unix()));
+        verdict.add(question, core.stalls.pause_reason(writes, core.time.clock.unix()));
         verdict.add(question, routing::is_down_for(core, writes).then_some(Reason::ClusterDown));
         verdict.add(question, core.view.migration.may_hold(writes).then_some(Reason::Migration));
     }
-    verdict.add(Question::Writes, memory_limit::was_full(core).then_some(Reason::OutOfMemory));
+    verdict.add(Question::Writes, core.memory.was_full(&core.time.clock).then_some(Reason::OutOfMemory));
     verdict.add(Question::Writes, core.log.file_stats().is_stalled.then_some(Reason::SlowDisk));
     // With `always`, a read of a changed key waits for the fsync too.
     let holds_reads = core.log.file_stats().is_stalled && core.view.config.appendfsync == AppendFsync::Always;

@@ -1,15 +1,17 @@
-//! The node's state as one core knows it: settings, cluster, replication, data files and the owners of slots.
+//! The node's state as one core knows it: settings, users, cluster, replication, data files and the owners of slots.
 //!
 //! All code reads it. Core 0 owns the originals (`node`), and publishes their changes as state updates. So the fields can be
 //! assigned only by the few methods here.
 
+use std::collections::BTreeMap;
 use std::mem::replace;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use super::migration::MigrationView;
+use super::accounts::{Accounts, AccountsCopy, UserChanges, UserId};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
+use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::view::{ClusterView, GroupRole, SlotOwners};
 use crate::config::{AppendFsync, Config};
 use crate::persistence::state::DiskView;
@@ -46,6 +48,11 @@ pub struct NodeFacts {
 
 /// What a [`NodeView`] shows.
 pub struct NodeState {
+    /// The core that has this copy.
+    pub id: CoreId,
+    /// The users.
+    pub accounts: Accounts,
+    pub debug: DebugSwitches,
     pub facts: Rc<NodeFacts>,
     pub config: Box<Config>,
     /// What new TLS connections use. `Some` whenever the settings want TLS for anything.
@@ -63,7 +70,6 @@ pub struct NodeState {
 
 /// One core's read-only copy of the node's state.
 pub struct NodeView {
-    core: CoreId,
     state: NodeState,
 }
 
@@ -77,8 +83,8 @@ impl Deref for NodeView {
 }
 
 impl NodeView {
-    pub fn new(core: CoreId, state: NodeState) -> NodeView {
-        NodeView { core, state }
+    pub fn new(state: NodeState) -> NodeView {
+        NodeView { state }
     }
 
     /// Whether data are being loaded, and clients must not use the keyspace meanwhile. A primary never serves data that
@@ -101,7 +107,7 @@ impl NodeView {
     /// Whether this core never has an append-only file, and sends its records to that of core 0.
     #[inline]
     pub fn relays_records(&self) -> bool {
-        self.core != CoreId::FIRST && !self.config.cluster_enabled
+        self.id != CoreId::FIRST && !self.config.cluster_enabled
     }
 
     /// Whether all writes of the node pass core 0: for replicas, from a primary, or for a standalone node's file.
@@ -149,6 +155,11 @@ impl NodeView {
         replace(&mut self.state.cluster, cluster)
     }
 
+    /// Returns the users that have changed. `None` if this core has these changes already.
+    pub(super) fn change_users(&mut self, changes: UserChanges) -> Option<hashbrown::HashSet<UserId>> {
+        self.state.accounts.apply(changes)
+    }
+
     pub(super) fn set_migration(&mut self, migration: MigrationView) {
         self.state.migration = migration;
     }
@@ -179,6 +190,16 @@ impl NodeView {
         self.state.tls = Some(credentials);
     }
 
+    /// Takes over the users of a core that has worked while this one rested.
+    pub fn adopt_accounts(&mut self, copy: &AccountsCopy) {
+        self.state.accounts.adopt(copy);
+    }
+
+    /// Changes what DEBUG switches for tests.
+    pub fn switch_debug(&mut self, change: impl FnOnce(&mut DebugSwitches)) {
+        change(&mut self.state.debug);
+    }
+
     pub fn set_active_cores(&mut self, count: usize, reason: &'static str) {
         self.state.active_cores = count;
         self.state.active_cores_reason = reason;
@@ -197,5 +218,75 @@ impl NodeView {
     /// Notes whether the data that are being loaded are compressed. Returns true if that is a change.
     pub fn set_data_compressed(&mut self, is_on: bool) -> bool {
         replace(&mut self.state.config.are_data_compressed, is_on) != is_on
+    }
+}
+
+/// What every core must know of migrations: a snapshot that core 0 publishes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MigrationView {
+    /// Slots to which writes wait.
+    pub held: Option<Box<SlotSet>>,
+    /// Slots whose keys are here and are shown to nobody.
+    pub hidden: Option<Box<SlotSet>>,
+    /// Slots that may have old copies of keys which have moved. All requests for them wait while they are open.
+    pub unverified: Option<Box<SlotSet>>,
+    pub confirmed_moves: Option<Box<ConfirmedMoves>>,
+}
+
+impl MigrationView {
+    /// Whether `migration::is_held` can be true for any request.
+    #[inline]
+    pub fn may_hold_requests(&self) -> bool {
+        self.may_hold(true)
+    }
+
+    /// Whether `migration::is_held` can be true for a read, or with `writes` for any request.
+    #[inline]
+    pub fn may_hold(&self, writes: bool) -> bool {
+        writes && self.held.is_some() || self.unverified.is_some()
+    }
+}
+
+/// The key-by-key moves whose target may be a slotcore node (`key_moves::confirmation`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfirmedMoves {
+    /// This primary's term.
+    pub term: HexId,
+    /// The slots, each with the client ports of its target.
+    pub target_ports: BTreeMap<Slot, [u16; 2]>,
+}
+
+impl ConfirmedMoves {
+    /// Whether a key of `slot` that is sent to this port is part of such a move. The host may have any name.
+    pub fn includes(&self, slot: Slot, port: u16) -> bool {
+        self.target_ports.get(&slot).is_some_and(|ports| ports.contains(&port))
+    }
+}
+
+/// What DEBUG has switched, for tests.
+#[derive(Clone, Copy)]
+pub struct DebugSwitches {
+    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may call commands that they normally may not. For tests only.
+    pub allows_all_in_scripts: bool,
+    /// DEBUG SET-ACTIVE-EXPIRE. Only tests switch this off.
+    pub active_expire: bool,
+    /// DEBUG PAUSE-CRON: the tick does nothing. For tests only.
+    pub paused_tick: bool,
+    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
+    /// only.
+    pub skips_checksums: bool,
+    /// DEBUG has changed data, which the journal does not record.
+    pub has_changed_data: bool,
+}
+
+impl Default for DebugSwitches {
+    fn default() -> DebugSwitches {
+        DebugSwitches {
+            allows_all_in_scripts: false,
+            active_expire: true,
+            paused_tick: false,
+            skips_checksums: false,
+            has_changed_data: false,
+        }
     }
 }

@@ -50,7 +50,6 @@ impl WatchedKeys {
 }
 
 /// Everything watched on one core, or in some slots on their way to another.
-#[derive(Default)]
 pub struct Watches {
     by_key: KeyMap<Vec<u64>>,
     by_client: HashMap<u64, Watching>,
@@ -72,6 +71,10 @@ struct Watched {
 }
 
 impl Watches {
+    pub(super) fn new() -> Watches {
+        Watches { by_key: KeyMap::default(), by_client: HashMap::default() }
+    }
+
     /// Whether nothing is watched on this core.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty() && self.by_client.is_empty()
@@ -84,7 +87,7 @@ impl Watches {
 
     /// Takes out what clients watch of these slots. That takes a step for each slot of each client, however many keys it watches there.
     pub fn take_slots(&mut self, slots: &SlotSet) -> Watches {
-        let mut moved = Watches { by_key: self.by_key.take_slots(slots), ..Watches::default() };
+        let mut moved = Watches { by_key: self.by_key.take_slots(slots), ..Watches::new() };
         self.by_client.retain(|client_id, watching| {
             let by_slot: BTreeMap<_, _> = watching.by_slot.extract_if(.., |slot, _| slots.contains(*slot)).collect();
             if !by_slot.is_empty() {

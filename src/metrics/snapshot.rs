@@ -51,7 +51,7 @@ impl Collector {
     /// Takes note of the core's state. Must precede each [`Collector::snapshot`].
     pub fn observe(&mut self, core: &Core) {
         let Some(node) = &core.node else { return };
-        self.offsets.note(core.clock.monotonic_us() / 1000, node.replication.log.end());
+        self.offsets.note(core.time.clock.monotonic_us() / 1000, node.replication.log.end());
     }
 
     /// Copies the core's figures. `clients` has the sums over its clients. All memory that this allocates and does not
@@ -63,10 +63,10 @@ impl Collector {
         let commands = core.stats.commands.iter().enumerate();
         let durations = commands.filter_map(|(index, stats)| Some((index, stats.latency.as_ref()?.buckets())));
         Snapshot {
-            clock: core.clock,
+            clock: core.time.clock,
             share,
             durations: durations.collect(),
-            has_busy_script: core.scripting.slow_script().is_some(),
+            has_busy_script: core.scripting.parked.slow_script().is_some(),
             node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node, verdict))),
         }
     }
@@ -74,7 +74,7 @@ impl Collector {
     fn node_snapshot(&self, core: &Core, node: &Node, verdict: Verdict) -> NodeSnapshot {
         let mut common = CommonFigures::of(core);
         common.count_slots(core);
-        let (now_ms, offset) = (core.clock.monotonic_us() / 1000, node.replication.log.end());
+        let (now_ms, offset) = (core.time.clock.monotonic_us() / 1000, node.replication.log.end());
         // A client of SYNC, such as `redis-cli --replica`, acknowledges nothing, so it has no lag to show.
         let replicas = node.replication.replicas.list.iter().filter(|replica| !replica.is_old);
         let moving_slots = |end| {
@@ -90,7 +90,7 @@ impl Collector {
             moving_slots: [End::Export, End::Import].map(moving_slots),
             migrations: node.migrations.totals(),
             replicas: replicas.map(|replica| self.offsets.lag_of(replica, offset, now_ms)).collect(),
-            readiness: readiness::check(core, node, verdict),
+            readiness: readiness::check(&core.view, &core.time.clock, node, verdict),
         }
     }
 }

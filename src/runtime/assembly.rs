@@ -6,8 +6,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-use slab::Slab;
-
 use super::cores::census::Census;
 use super::cores::ledger::CoreLedger;
 use super::cores::mesh::Mesh;
@@ -27,7 +25,7 @@ use super::server::message::Message;
 use super::server::worker::Worker;
 use super::server::{CoreServer, host};
 use crate::acl::Users;
-use crate::base::clock::{Clock, CoreClock, NanoClock};
+use crate::base::clock::Clock;
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
@@ -37,13 +35,14 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::engine::accounts::Accounts;
-use crate::engine::core::{Core, CoreMemory};
+use crate::engine::core::Core;
+use crate::engine::memory::CoreMemory;
 use crate::engine::node::Node;
 use crate::engine::relocation::Layout;
 use crate::engine::relocation::room::CoreRoom;
+use crate::engine::settings;
 use crate::engine::spec::Part;
-use crate::engine::stalls::Stalls;
-use crate::engine::stats::CoreStats;
+use crate::engine::updates;
 use crate::engine::view::NodeFacts;
 use crate::engine::view::{NodeState, NodeView};
 use crate::engine::write_log::WriteLog;
@@ -275,8 +274,10 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     let databases = config.databases_count() as usize;
     let access = crate::engine::settings::access_policy(&config);
     let census = setup.census.clone();
-    let is_active = id.index() < setup.layout().active_cores;
     let state = NodeState {
+        id,
+        accounts: Accounts::new(&setup.users),
+        debug: Default::default(),
         facts: Rc::new(setup.facts.clone()),
         tls: setup.tls.clone(),
         owners: setup.slot_owners(),
@@ -288,46 +289,14 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         disk: DiskView { loading: setup.loads, ..DiskView::default() },
         config: Box::new(config),
     };
-    let mut core = Core {
-        resting_figures: Box::new(move |working_count| Part::new(census.resting_figures(working_count))),
-        id,
-        view: NodeView::new(id, state),
-        keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),
-        clients: Slab::new(),
-        active_clients: Default::default(),
-        client_sums: None,
-        accounts: Accounts::new(&setup.users),
-        own_expiries: Default::default(),
-        log: WriteLog::new(id, Box::new(CorePositions { node: setup.census.positions.clone(), id })),
-        clock: Clock::read(),
-        core_clock: CoreClock::read(),
-        order_time: None,
-        nanos: NanoClock::new(),
-        random,
-        stats: CoreStats::new(if is_active { crate::engine::table::table().len() } else { 0 }),
-        blocked: Default::default(),
-        key_moves: Default::default(),
-        long_reads: Default::default(),
-        search_results_bytes: 0,
-        watches: Default::default(),
-        keys_at_hand: Default::default(),
-        scripting: Default::default(),
-        subscriptions: Default::default(),
-        monitors: Vec::new(),
-        stalls: Stalls::default(),
-        debug: Default::default(),
-        memory: CoreMemory::new(allocator::figures, allocator::count, setup.system_bytes),
-        limits_replies: false,
-        running: Default::default(),
-        is_at_barrier: false,
-        observed: Default::default(),
-        caching: Default::default(),
-        effects: Vec::new(),
-        node,
-        ledger: Box::new(CoreLedger::new(setup.census.ledger.clone(), id)),
-    };
-    core.settings_changed();
-    core.follow_owners();
+    let keyspace = Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access });
+    let log = WriteLog::new(id, Box::new(CorePositions { node: setup.census.positions.clone(), id }));
+    let ledger = Box::new(CoreLedger::new(setup.census.ledger.clone(), id));
+    let memory = CoreMemory::new(allocator::figures, allocator::count, setup.system_bytes, ledger);
+    let resting_figures = Box::new(move |working_count| Part::new(census.resting_figures(working_count)));
+    let mut core = Core::new(NodeView::new(state), keyspace, log, memory, random, node, resting_figures);
+    settings::follow(&mut core);
+    updates::follow_owners(&mut core);
     core.log.follow_role(&core.view);
     core
 }

@@ -62,7 +62,7 @@ use crate::base::version::{COMMIT, VERSION};
 use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::config::{Config, Cores, Primary};
-use crate::engine::accounts;
+use crate::engine::group_users;
 use crate::engine::memory_limit;
 use crate::engine::relocation::room::auto_cores_count;
 use crate::persistence::aof::orders::AppendFile;
@@ -132,7 +132,7 @@ pub fn start(
     let bus = config.has_bus().then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
     if let Some(group) = membership.as_deref_mut().filter(|_| config.is_in_group()) {
-        accounts::group::start(group, &Clock::read(), &mut users, &mut config);
+        group_users::start(group, &Clock::read(), &mut users, &mut config);
     }
     let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
     if !metrics_listeners.is_empty() {

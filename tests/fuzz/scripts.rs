@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use mlua::{Function, Lua, LuaString};
 use slotcore::commands::ROWS;
 use slotcore::engine::keys::key_indexes;
-use slotcore::engine::scripting::reach::Reach;
+use slotcore::engine::scripts::reach::Reach;
 use slotcore::engine::table;
 use slotcore::resp::{Args, ArgsBuf, Reply, RespVersion};
 use slotcore::script::tokens::{Token, tokens};

@@ -82,9 +82,9 @@ const MAY_NAME: &[(&str, &[&str])] = &[
 /// What the handlers of data commands may name of the engine.
 const ENGINE_FOR_DATA: &[&str] = &[
     "arguments",
-    "blocking::Nothing",
-    "blocking::Timeout",
-    "blocking::Wait",
+    "waiters::Nothing",
+    "waiters::Timeout",
+    "waiters::Wait",
     "context::DataContext",
     "error",
     "row::CommandRow",

@@ -1,5 +1,6 @@
-//! Holds the shape of the source tree: which folder may import which (`imports`), what drivers may name (`drivers`),
-//! who may change what (`ownership`), which structs may be large (`sizes`), and what stays inside `runtime/`.
+//! Holds the shape of the source tree: which folder may import which (`imports`), the layers of the engine (`layers`),
+//! what drivers may name (`drivers`), who may change what (`ownership`), which structs may be large (`sizes`),
+//! and what stays inside `runtime/`.
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
@@ -7,6 +8,7 @@ mod command_names;
 mod drivers;
 mod guards;
 mod imports;
+mod layers;
 mod ownership;
 mod sizes;
 mod source;
@@ -156,6 +158,7 @@ fn sockets_executors_and_shared_state_stay_in_the_runtime() {
 const MACHINES: &[&str] = &[
     "cluster/machine/",
     "cluster/migration/",
+    "engine/key_locks/",
     "engine/key_moves/",
     "engine/migration/",
     "engine/relocation/",

@@ -18,7 +18,6 @@ const LARGE: &[(&str, &str, &str)] = &[
     ("commands", "Figures", "everything that INFO shows"),
     ("engine", "Caller", "flags that travel with each request, flat so that they are copied quickly"),
     ("engine", "Client", "what CLIENT LIST shows, and the client's settings"),
-    ("engine", "Core", "the list of everything that a core owns. Data commands do not see it"),
     ("engine", "CoreStats", "counters for INFO"),
     ("keyspace", "Bucket", "the only code that knows the layout of its unsafe memory"),
     ("keyspace", "Keyspace", "the one way to all keys, in one file per subject"),

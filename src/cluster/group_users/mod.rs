@@ -2,7 +2,7 @@
 //!
 //! Commands and edits of files become [`Change`]s, on any member. The latest change of a name counts (`history`), so members
 //! that know the same changes have the same users, whichever of them leads. A name without a change is as configured.
-//! `machine::group::users` exchanges the changes, and `engine::accounts::group` applies them. Here a user is only a line.
+//! `machine::group::users` exchanges the changes, and `engine::group_users` applies them. Here a user is only a line.
 //!
 //! Versions come from a hybrid logical clock: the Unix time, but above every version that the member knows. So the wall clock
 //! only orders changes whose members did not know of each other, as in a partition.

@@ -16,7 +16,14 @@ const SHOWN_BY_DEFAULT: i64 = 10;
 pub fn client_line(core: &Core, client: ClientRef) -> Vec<u8> {
     let mut line = Vec::new();
     if let Some(client) = core.clients.get(client.index as usize).filter(|found| found.id == client.id) {
-        describe(client, core.id, &core.accounts.get(client.user).name, core.clock.monotonic(), None, &mut line);
+        describe(
+            client,
+            core.view.id,
+            &core.view.accounts.get(client.user).name,
+            core.time.clock.monotonic(),
+            None,
+            &mut line,
+        );
         line.pop();
     }
     line
@@ -24,7 +31,7 @@ pub fn client_line(core: &Core, client: ClientRef) -> Vec<u8> {
 
 /// ACL LOG [count | RESET].
 pub(super) fn show(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.clock.unix();
+    let now = cx.core.time.clock.unix();
     let (entries, reply) = (&mut cx.core.node_mut().refusals.entries, &mut cx.reply);
     let count = match optional_argument(args)? {
         None => SHOWN_BY_DEFAULT,

@@ -173,7 +173,7 @@ fn categories(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// ACL DRYRUN username command [arg ...], in the database that the caller has selected.
 fn dry_run(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let accounts = &cx.core.accounts;
+    let accounts = &cx.core.view.accounts;
     let user = accounts.find(&args[2]).ok_or_else(|| CommandError::quoting("ERR User '", &args[2], "' not found"))?;
     let words: ArgsBuf = args.iter().skip(3).collect();
     let words = words.as_args();
@@ -209,7 +209,7 @@ fn generate_password(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// ACL WHOAMI.
 fn who_am_i(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.bulk(&cx.core.accounts.get(cx.caller.user).name);
+    cx.reply.bulk(&cx.core.view.accounts.get(cx.caller.user).name);
     Ok(())
 }
 

@@ -3,9 +3,9 @@
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
 use crate::engine::accounts::check_rule;
-use crate::engine::accounts::group::{self, change_for, end_needless_requirepass};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
+use crate::engine::group_users::{self, change_for, end_needless_requirepass};
 use crate::engine::spec::CommandResult;
 use crate::resp::{Args, Reply};
 
@@ -21,7 +21,7 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !acl::is_valid_name(name) {
         return Err(CommandError::text_static("ERR Usernames can't contain spaces or null characters"));
     }
-    let (known, dialect) = (&cx.core.accounts, cx.core.view.config.dialect(check_rule));
+    let (known, dialect) = (&cx.core.view.accounts, cx.core.view.config.dialect(check_rule));
     let user = known.find(name).map_or_else(|| User::new(dialect), |id| known.get(id).user.clone());
     let rules: Vec<&[u8]> = args.iter().skip(3).collect();
     let user = user.with_rules(&rules, dialect).map_err(|RuleError { rule, fault }| match fault {
@@ -30,7 +30,7 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => CommandError::quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {}", fault.text())),
     })?;
-    group::check_change(&cx.core, name, &user)?;
+    group_users::check_change(&cx.core, name, &user)?;
     change_for(&mut cx.core, vec![(name.to_vec(), Some(user))], &cx.caller)?;
     if name == DEFAULT_USER {
         end_needless_requirepass(&mut cx.core);
@@ -44,15 +44,15 @@ pub(super) fn delete(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResul
     if args.iter().skip(2).any(|name| name == DEFAULT_USER) {
         return Err(CommandError::text_static("ERR The 'default' user cannot be removed"));
     }
-    let count_before = cx.core.accounts.all().len();
+    let count_before = cx.core.view.accounts.all().len();
     change_for(&mut cx.core, args.iter().skip(2).map(|name| (name.to_vec(), None)).collect(), &cx.caller)?;
-    cx.reply.integer((count_before - cx.core.accounts.all().len()) as i64);
+    cx.reply.integer((count_before - cx.core.view.accounts.all().len()) as i64);
     Ok(())
 }
 
 /// ACL GETUSER username.
 pub(super) fn get(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let (known, reply) = (&cx.core.accounts, &mut cx.reply);
+    let (known, reply) = (&cx.core.view.accounts, &mut cx.reply);
     let Some(user) = known.find(&args[2]).map(|id| &known.get(id).user) else {
         reply.null();
         return Ok(());
@@ -101,8 +101,8 @@ fn write_fields(reply: &mut Reply<'_>, fields: &[Field]) {
 
 /// ACL LIST.
 pub(super) fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.array(cx.core.accounts.all().len());
-    for account in cx.core.accounts.all() {
+    cx.reply.array(cx.core.view.accounts.all().len());
+    for account in cx.core.view.accounts.all() {
         cx.reply.bulk(&acl::write_line(&account.name, &account.user, Notation::AclFile));
     }
     Ok(())
@@ -110,8 +110,8 @@ pub(super) fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// ACL USERS.
 pub(super) fn names(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.array(cx.core.accounts.all().len());
-    cx.core.accounts.all().for_each(|account| cx.reply.bulk(&account.name));
+    cx.reply.array(cx.core.view.accounts.all().len());
+    cx.core.view.accounts.all().for_each(|account| cx.reply.bulk(&account.name));
     Ok(())
 }
 
@@ -133,7 +133,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             error.reason
         ))
     })?;
-    group::load(&mut cx.core, loaded, default, &cx.caller)?;
+    group_users::load(&mut cx.core, loaded, default, &cx.caller)?;
     cx.reply.ok();
     Ok(())
 }
@@ -144,11 +144,11 @@ pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         return Err(NO_FILE);
     }
     let mut text = Vec::new();
-    for account in cx.core.accounts.all() {
+    for account in cx.core.view.accounts.all() {
         text.extend(acl::write_line(&account.name, &account.user, Notation::AclFile));
         text.push(b'\n');
     }
-    let users = cx.core.accounts.users();
+    let users = cx.core.view.accounts.users();
     let node = cx.core.node_mut();
     let path = node.config.aclfile.clone();
     let saved = node.disk_waits.run(move || whole_file::replace(&path, &text).map(|()| users))?.map_err(|error| {
@@ -157,7 +157,7 @@ pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
         )
     })?;
-    group::note_save(&mut cx.core, &saved);
+    group_users::note_save(&mut cx.core, &saved);
     cx.reply.ok();
     Ok(())
 }

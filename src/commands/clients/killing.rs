@@ -9,10 +9,10 @@ use crate::engine::spec::{CommandResult, Part};
 use crate::resp::Args;
 
 pub(super) fn kill_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let filter = Filter::parse(args, Purpose::Kill, &cx.core.accounts, cx.core.view.config.databases_count())?;
-    let (caller, now) = (cx.caller.client.id, cx.core.clock.monotonic());
+    let filter = Filter::parse(args, Purpose::Kill, &cx.core.view.accounts, cx.core.view.config.databases_count())?;
+    let (caller, now) = (cx.caller.client.id, cx.core.time.clock.monotonic());
     let mut killed_count = 0usize;
-    for (index, client) in &cx.core.clients {
+    for (index, client) in cx.core.clients.iter() {
         if client.is_gone() || !filter.matches(client, caller, now) {
             continue;
         }

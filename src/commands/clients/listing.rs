@@ -19,7 +19,7 @@ const QUERY_BUFFER_BYTES: usize = 16 * 1024;
 const OWN_OUTPUT_BYTES: usize = 16 * 1024;
 
 fn filter<'a>(core: &Core, args: &Args<'a>) -> Result<Filter<'a>, CommandError> {
-    Filter::parse(args, Purpose::List, &core.accounts, core.view.config.databases_count())
+    Filter::parse(args, Purpose::List, &core.view.accounts, core.view.config.databases_count())
 }
 
 /// A core's lines with the numbers of their clients.
@@ -27,12 +27,12 @@ type Lines = Vec<(u64, Vec<u8>)>;
 
 pub(super) fn list_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let core = &*cx.core;
-    let (filter, now, own) = (filter(core, args)?, core.clock.monotonic(), cx.caller.client.id);
+    let (filter, now, own) = (filter(core, args)?, core.time.clock.monotonic(), cx.caller.client.id);
     let mut lines = Lines::new();
     for (_, client) in core.clients.iter().filter(|(_, client)| !client.is_gone() && filter.matches(client, own, now)) {
         let mut line = Vec::with_capacity(512);
-        let (user, request) = (&core.accounts.get(client.user).name, (client.id == own).then_some(args));
-        describe(client, core.id, user, now, request, &mut line);
+        let (user, request) = (&core.view.accounts.get(client.user).name, (client.id == own).then_some(args));
+        describe(client, core.view.id, user, now, request, &mut line);
         lines.push((client.id, line));
     }
     Ok(Part::new(lines))

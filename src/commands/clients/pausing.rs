@@ -11,7 +11,7 @@ use crate::resp::Args;
 
 /// CLIENT PAUSE timeout [WRITE | ALL], the timeout in milliseconds.
 pub(super) fn pause_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let now = cx.core.clock.unix();
+    let now = cx.core.time.clock.unix();
     let everything = match args.get(3) {
         _ if args.len() > 4 => return Err(unknown_form(args, "CLIENT")),
         None => true,

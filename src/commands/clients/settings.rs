@@ -15,9 +15,9 @@ pub(super) fn id(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 pub(super) fn info(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let (core, now) = (cx.core.id, cx.core.clock.monotonic());
+    let (core, now) = (cx.core.view.id, cx.core.time.clock.monotonic());
     let mut line = Vec::new();
-    let account = cx.core.accounts.get(cx.caller.user).clone();
+    let account = cx.core.view.accounts.get(cx.caller.user).clone();
     describe(cx.client(), core, &account.name, now, Some(args), &mut line);
     cx.reply.verbatim("txt", &line);
     Ok(())

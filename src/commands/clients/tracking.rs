@@ -3,13 +3,14 @@
 use crate::base::client_ref::ClientRef;
 use crate::base::sorting::CompactSort;
 use crate::engine::arguments::{integer, is_word};
+use crate::engine::caching::Tracking;
 use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Part, Trait};
-use crate::engine::tracking::{Tracking, prefixes_changed, redirection};
+use crate::engine::tracking::{prefixes_changed, redirection};
 use crate::resp::Args;
 
 /// The options of CLIENT TRACKING.
@@ -64,10 +65,10 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
     let client = cx.caller.client;
     let core = &mut *cx.core;
     if options.on && options.tracking.bcast {
-        options.tracking.prefixes.iter().for_each(|prefix| core.caching.prefixes.add_prefix(prefix, client));
+        options.tracking.prefixes.iter().for_each(|prefix| core.clients.caching.prefixes.add_prefix(prefix, client));
     } else if !options.on {
-        core.caching.prefixes.remove_client(client.id);
-        core.caching.redirects.set(client.id, None);
+        core.clients.caching.prefixes.remove_client(client.id);
+        core.clients.caching.redirects.set(client.id, None);
     }
     prefixes_changed(core);
     let wanted = options.redirect.and_then(|id| u64::try_from(id).ok());
@@ -75,7 +76,7 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
     Ok(Part::new(found.map(|(_, receiver)| {
         // All cores must hear when it goes.
         (receiver.has_footprint, receiver.is_receiver) = (true, true);
-        receiver.caller(core.id).client
+        receiver.caller(core.view.id).client
     })))
 }
 
@@ -97,7 +98,7 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
     let cores_count = cx.core.view.active_cores;
     switch_on(cx.client(), options.tracking, redirect, cores_count);
     let redirect = cx.client().tracking.as_ref().and_then(|tracking| tracking.redirect_of(own));
-    if redirect.is_some() || cx.core.caching.redirects.get(own.id).is_some() {
+    if redirect.is_some() || cx.core.clients.caching.redirects.get(own.id).is_some() {
         cx.core.effects.push(Effect::Redirect { client_id: own.id, redirect: redirect.map(Box::new) });
     }
     cx.reply.ok();

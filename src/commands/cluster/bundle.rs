@@ -1,9 +1,10 @@
 //! Runs a bundle of a slot migration on the core of its slot. `engine::migration::bundle` has the format.
 
-use crate::engine::accounts;
+use crate::engine::access;
+use crate::engine::call::Call;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call};
+use crate::engine::execute;
 use crate::engine::keys::likely_key;
 use crate::engine::migration::bundle::{COMMANDS_AT, SLOT_AT};
 use crate::engine::monitor;
@@ -65,9 +66,9 @@ fn run_one(cx: &mut Context<'_>, args: Args<'_>, scratch: &mut ReplyBuffer) -> C
         return Err(CommandError::text_static("ERR not a command for a bundle"));
     };
     let call = Call { command, caller: cx.caller, slot: cx.slot, args };
-    accounts::admit_again(cx.core, &call)?;
+    access::admit_again(cx.core, &call)?;
     execute::run(cx.core, &call, scratch);
-    if !cx.core.monitors.is_empty() {
+    if !cx.core.clients.monitors().is_empty() {
         monitor::feed(cx.core, &call, None);
     }
     Ok(())

@@ -264,7 +264,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 /// CLUSTER COUNT-FAILURE-REPORTS node-id.
 fn count_failure_reports(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let index = find(cx, &args[2])?;
-    let clock = cx.core.clock;
+    let clock = cx.core.time.clock;
     let (count, step) = membership(cx)?.step_with(&clock, |machine, now| machine.reports_count(now, index));
     cx.core.take_step(step);
     cx.reply.integer(count as i64);

@@ -16,20 +16,21 @@ use crate::cluster::migration::{Act, End, Event, Job, Moment, facts};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
 use crate::commands::data::fields::{bulk_field, integer_field};
-use crate::engine::accounts;
+use crate::engine::access;
 use crate::engine::accounts::log::RefusalContext;
 use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::is_word;
 use crate::engine::client::MigrationEnd;
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::core::{Core, Effect};
+use crate::engine::core::{Core, Effect, FirstCore};
+use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
-use crate::engine::gate::{self, Awaited, RunsOn, Verdict};
+use crate::engine::gate::{self, Awaited, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
-use crate::engine::migration::{MigrationEffect, bundle};
-use crate::engine::node::FirstCore;
+use crate::engine::migration::bundle;
 use crate::engine::origin::{Check, Origin};
+use crate::engine::placement::RunsOn;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Trait};
 use crate::engine::table::table;
@@ -87,7 +88,7 @@ pub const COMMANDS: &[CommandRow] = &[
 // ---- of an operator -----------------------------------------------------------------------------------------------
 
 fn moment(core: &Core) -> Moment {
-    Moment { ms: core.clock.monotonic_us() / 1000, unix_s: core.clock.unix().seconds() }
+    Moment { ms: core.time.clock.monotonic_us() / 1000, unix_s: core.time.clock.unix().seconds() }
 }
 
 fn refused(text: &'static str) -> CommandError {
@@ -508,10 +509,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Err(error) => return refusal(error),
     };
     // The right to SYNCSLOTS alone must not be one to write every key.
-    let caller = core.clients[index as usize].caller(core.id);
+    let caller = core.clients[index as usize].caller(core.view.id);
     let request = Request::new(command, *args, caller.db, &core.view.config);
-    if let Err(denial) = accounts::admit(core, &caller, &request, RefusalContext::Alone) {
-        return refusal(denial.error(&core.accounts.get(caller.user).name, &request));
+    if let Err(denial) = access::admit(core, &caller, &request, RefusalContext::Alone) {
+        return refusal(denial.error(&core.view.accounts.get(caller.user).name, &request));
     }
     if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);

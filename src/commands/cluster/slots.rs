@@ -12,13 +12,14 @@ use crate::cluster::migration::Job;
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::config::AppendFsync;
 use crate::engine::arguments::is_word;
-use crate::engine::blocking::Timeout;
+use crate::engine::attention;
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::core::{Effect, FirstCore, StateUpdate};
+use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
-use crate::engine::migration::MigrationEffect;
-use crate::engine::node::{FirstCore, Node};
+use crate::engine::node::Node;
 use crate::engine::spec::{CommandResult, Part};
+use crate::engine::waiters::Timeout;
 use crate::keyspace::{Key, Lookup};
 use crate::resp::{Args, write_request};
 
@@ -189,7 +190,7 @@ pub fn open_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
     if !core.node_mut().closing_slots.remove(&slot) {
         return;
     }
-    let clock = core.clock;
+    let clock = core.time.clock;
     let Ok(cluster) = core.node_mut().cluster() else { return };
     // Whether it can be saved at once or not.
     let (_, step) = cluster.step_with(&clock, |machine, now| machine.set_slot(now, slot, SetSlot::Stable, true));
@@ -215,7 +216,7 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
         }
         keys_count += cx.core.keyspace.slot_len(db, slot);
     }
-    cx.core.settle();
+    attention::settle_background(cx.core);
     Ok(Part::new(keys_count))
 }
 

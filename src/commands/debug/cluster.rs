@@ -11,7 +11,7 @@ use crate::resp::Args;
 
 /// Lets the machine do something, where there is one: on core 0, in cluster mode.
 fn on_machine<T>(cx: &mut Context<'_>, act: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
-    let clock = cx.core.clock;
+    let clock = cx.core.time.clock;
     let mut core = cx.core.first()?;
     let membership = core.node_mut().cluster.as_mut()?;
     let (outcome, step) = membership.step_with(&clock, act);

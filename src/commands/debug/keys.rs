@@ -116,7 +116,7 @@ struct ObjectFigures {
 /// removed yet is shown, and stays.
 pub fn object_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let db = cx.db();
-    let now = cx.core.clock.unix();
+    let now = cx.core.time.clock.unix();
     let Some(key) = own_key(cx, &args[2]) else {
         return Ok(Part::new(None::<ObjectFigures>));
     };
@@ -243,7 +243,7 @@ pub fn populate(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandEr
         .ok()
         .filter(|size| *size as u64 <= cx.core.view.config.proto_max_bulk_len)
         .ok_or(CommandError::StringTooLong)?;
-    cx.core.debug.has_changed_data = true;
+    cx.core.view.switch_debug(|debug| debug.has_changed_data = true);
     let prefix = args.get(3).unwrap_or(b"key");
     let db = cx.db();
     let _scope = Account::Data.enter();

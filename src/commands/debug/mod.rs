@@ -305,34 +305,34 @@ fn is_on(argument: &[u8]) -> bool {
 }
 
 fn set_active_expire(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.debug.active_expire = is_on(&args[2]);
+    cx.core.view.switch_debug(|debug| debug.active_expire = is_on(&args[2]));
     Ok(Part::done())
 }
 
 fn allow_all_in_scripts(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.debug.allows_all_in_scripts = is_on(&args[2]);
+    cx.core.view.switch_debug(|debug| debug.allows_all_in_scripts = is_on(&args[2]));
     Ok(Part::done())
 }
 
 fn skip_checksums(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.debug.skips_checksums = is_on(&args[2]);
+    cx.core.view.switch_debug(|debug| debug.skips_checksums = is_on(&args[2]));
     Ok(Part::done())
 }
 
 fn jump_counter(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.nanos.jump(integer(&args[2])?.saturating_mul(1_000_000_000));
+    cx.core.time.jump_nanos(integer(&args[2])?.saturating_mul(1_000_000_000));
     Ok(Part::done())
 }
 
 fn pause_cron(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.debug.paused_tick = is_on(&args[2]);
+    cx.core.view.switch_debug(|debug| debug.paused_tick = is_on(&args[2]));
     Ok(Part::done())
 }
 
 /// DEBUG SLEEP: the one place where a handler blocks its core, because that is what is asked for.
 fn sleep(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     // Other cores get their shares only afterwards, and would double the time. A script has only one share.
-    if cx.caller.client.core == cx.core.id || cx.caller.needs_all_keys {
+    if cx.caller.client.core == cx.core.view.id || cx.caller.needs_all_keys {
         let seconds = parse_f64(&args[2]).unwrap_or(0.0);
         crate::base::clock::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
     }
@@ -436,7 +436,7 @@ fn reload(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult 
             }
         }
     }
-    cx.core.debug.has_changed_data |= !order.saves;
+    cx.core.view.switch_debug(|debug| debug.has_changed_data |= !order.saves);
     load_again(cx, order)
 }
 

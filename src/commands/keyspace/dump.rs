@@ -1,6 +1,6 @@
 //! DUMP and RESTORE: one value in the format of RDB files, out of this node and into it.
 //!
-//! A large value is made in slices between which the core serves others (`key_moves::Restore`): RESTORE is run twice then, the first time to
+//! A large value is made in slices between which the core serves others (`Restore`): RESTORE is run twice then, the first time to
 //! look whether it may and to begin, the second time with the value.
 
 use crate::base::clock::UnixMillis;
@@ -8,9 +8,9 @@ use crate::base::user_data;
 use crate::commands::data::footprints;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
+use crate::engine::call;
 use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
-use crate::engine::key_moves;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::hash::Hash;
@@ -144,16 +144,16 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// The value of a RESTORE; none when it has begun to be made.
 fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedValue<'a>>, PayloadError> {
-    if let Some(made) = cx.core.key_moves.take_made() {
+    if let Some(made) = cx.core.key_users.key_moves.take_made() {
         return made.map(Some);
     }
-    let (limits, trusted) = (LoadLimits::of(&cx.core.view.config), cx.core.debug.skips_checksums);
+    let (limits, trusted) = (LoadLimits::of(&cx.core.view.config), cx.core.view.debug.skips_checksums);
     let check = cx.core.view.config.rdb_version_check;
-    let large = args.shared(3).filter(|_| key_moves::may_be_sliced(&cx.caller, args));
+    let large = args.shared(3).filter(|_| call::may_be_sliced(&cx.caller, args));
     if let Some(payload) = large
         && let Some(sliced) = payload::open_in_slices(&payload, trusted, check, &limits)?
     {
-        cx.core.key_moves.begin_restore(sliced);
+        cx.core.key_users.key_moves.begin_restore(sliced);
         return Ok(None);
     }
     payload::open_with(args.get(3).unwrap_or_default(), trusted, check)?.value(&limits).map(Some)

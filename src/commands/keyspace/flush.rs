@@ -5,6 +5,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::commands::answer_ok;
 use crate::commands::server::flush::tell_node;
 use crate::engine::arguments::is_word;
+use crate::engine::attention;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
@@ -84,7 +85,7 @@ fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
     for (db, slot) in core.keyspace.used_slots(&shown).into_iter().filter(|(used, _)| db.is_none_or(|db| db == *used)) {
         let keys = if is_told { core.keyspace.slot_keys(db, slot) } else { Vec::new() };
         core.keyspace.flush_slot(db, slot, disposal);
-        core.settle();
+        attention::settle_background(core);
         tell_removals(core, db, &keys, is_recorded.then_some(command));
     }
     if disposal == Disposal::Now {

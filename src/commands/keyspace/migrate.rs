@@ -3,7 +3,7 @@
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::key_moves::{Login, MoveOptions};
+use crate::engine::key_locks::{Login, MoveOptions};
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::Lookup;
@@ -96,7 +96,7 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         replaces: options.replace,
         login: options.login,
     };
-    cx.core.key_moves.begin(order, db, keys);
+    cx.core.key_users.key_moves.begin(order, db, keys);
     Ok(())
 }
 

@@ -19,10 +19,10 @@ fn swapdb(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let second = number(2, "ERR invalid second DB index")?;
     let (first, second) = (database(&cx.data(), first)?, database(&cx.data(), second)?);
     let dirty = cx.core.keyspace.stats.dirty;
-    for owner in loans::lenders(&cx.core).chain([cx.core.id]) {
+    for owner in loans::lenders(&cx.core).chain([cx.core.view.id]) {
         loans::as_owner(&mut cx.core, owner, |core| {
             core.keyspace.swap_databases(first, second);
-            core.key_moves.databases_swapped(first, second);
+            core.key_users.key_moves.databases_swapped(first, second);
         });
     }
     cx.core.keyspace.stats.dirty = dirty + 1;

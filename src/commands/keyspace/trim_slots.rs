@@ -5,6 +5,7 @@ use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
 use crate::commands::answer_ok;
 use crate::engine::arguments::{integer, is_word};
+use crate::engine::attention;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::flush::tell_removals;
@@ -56,7 +57,7 @@ fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     for (db, slot) in core.keyspace.used_slots(&slots) {
         let keys = if is_told { core.keyspace.slot_keys(db, slot) } else { Vec::new() };
         core.keyspace.flush_slot(db, slot, Disposal::Background);
-        core.settle();
+        attention::settle_background(core);
         tell_removals(core, db, &keys, recorded_as);
     }
     cx.data().journal_nothing();

@@ -30,7 +30,7 @@ fn bgrewriteaof(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         return Err(INCOMPLETE);
     }
     let in_transaction = cx.caller.must_not_wait;
-    let now_s = cx.core.clock.unix().seconds();
+    let now_s = cx.core.time.clock.unix().seconds();
     let persistence = &mut cx.core.node_mut().persistence;
     let is_saving = persistence.saving.is_under_way();
     let files = &mut persistence.append_only;

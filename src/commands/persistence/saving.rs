@@ -60,7 +60,7 @@ fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if !cx.core.has_whole_data() {
         return Err(INCOMPLETE);
     }
-    let now_s = cx.core.clock.unix().seconds();
+    let now_s = cx.core.time.clock.unix().seconds();
     let saving = &mut cx.core.node_mut().persistence.saving;
     if saving.is_under_way() {
         return Err(IN_PROGRESS);
@@ -82,7 +82,7 @@ fn bgsave(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !cx.core.has_whole_data() {
         return Err(INCOMPLETE);
     }
-    let (now_s, in_transaction) = (cx.core.clock.unix().seconds(), cx.caller.must_not_wait);
+    let (now_s, in_transaction) = (cx.core.time.clock.unix().seconds(), cx.caller.must_not_wait);
     let persistence = &mut cx.core.node_mut().persistence;
     let is_busy = persistence.is_rewriting();
     let saving = &mut persistence.saving;

@@ -65,7 +65,7 @@ fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.view.config.is_in_group() {
         return super::group_failover::failover(cx, args);
     }
-    let now_ms = cx.core.clock.monotonic_us() / 1000;
+    let now_ms = cx.core.time.clock.monotonic_us() / 1000;
     let replication = &mut cx.core.node_mut().replication;
     if args.len() == 2 && is_word(&args[1], "ABORT") {
         if replication.failover.is_none() {

@@ -95,7 +95,7 @@ fn ask(cx: &mut Context<'_>, request: SyncRequest) -> CommandResult {
 fn send_filtered(cx: &mut Context<'_>, filter: SnapshotFilter, is_old: bool) {
     let facts = FileFacts {
         server_version: REDIS_VERSION,
-        created_s: cx.core.clock.unix().seconds(),
+        created_s: cx.core.time.clock.unix().seconds(),
         used_memory: 0,
         replication: None,
         aof_base: false,
@@ -144,7 +144,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let mut facts = cx.client().replica_facts.take().unwrap_or_default();
     let master_user: &[u8] =
         if cx.core.view.config.masteruser.is_empty() { b"default" } else { &cx.core.view.config.masteruser };
-    facts.is_master_user = *cx.core.accounts.get(cx.caller.user).name == *master_user;
+    facts.is_master_user = *cx.core.view.accounts.get(cx.caller.user).name == *master_user;
     let mut at = 1;
     let outcome = loop {
         let (Some(option), Some(value)) = (args.get(at), args.get(at + 1)) else { break Ok(true) };
@@ -235,7 +235,7 @@ fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     if !cx.client().is_replica || parse_i64(&args[2]).is_none() {
         return;
     }
-    let (id, now) = (cx.caller.client.id, cx.core.clock.monotonic());
+    let (id, now) = (cx.caller.client.id, cx.core.time.clock.monotonic());
     if let Some(mut core) = cx.core.require_first() {
         let replicas = &mut core.node_mut().replication.replicas;
         let Some(applied) = place(2) else { return replicas.begin_early_stream(id) };

@@ -7,9 +7,8 @@ use crate::cluster::view::GroupRole;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
-use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::core::{Core, Effect, FirstCore, StateUpdate};
 use crate::engine::error::CommandError;
-use crate::engine::node::FirstCore;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Trait};
 use crate::replication::upstream::FollowOrder;
@@ -20,7 +19,7 @@ const ELECTED: CommandError =
 
 /// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
 pub fn follow(core: &mut FirstCore<'_>, primary: &Primary) {
-    let now = core.clock.monotonic();
+    let now = core.time.clock.monotonic();
     core.node_mut().replication.follow(primary, now);
     core.effects.push(Effect::Follow(FollowOrder::Begin));
     role_changed(core, Some(primary.clone()));
@@ -28,7 +27,7 @@ pub fn follow(core: &mut FirstCore<'_>, primary: &Primary) {
 
 /// Makes this node a primary, with the data that it has.
 pub fn lead(core: &mut FirstCore<'_>) {
-    let now = core.clock.monotonic();
+    let now = core.time.clock.monotonic();
     let (node, _, random) = core.split();
     node.replication.lead(now, random);
     core.effects.push(Effect::Follow(FollowOrder::End));
@@ -48,7 +47,7 @@ fn role_changed(core: &mut FirstCore<'_>, primary: Option<Primary>) {
 
 /// Tells a failover group that has not formed yet whether this member was promoted, and so must found it.
 fn note_role(core: &mut FirstCore<'_>, is_promoted: bool) {
-    let clock = core.clock;
+    let clock = core.time.clock;
     if let Some(group) =
         core.node_mut().cluster.as_deref_mut().filter(|group| group.machine().group().takes_replicaof())
     {

@@ -3,12 +3,12 @@
 use crate::base::lsn::Lsn;
 use crate::commands::data::arguments::plain_count;
 use crate::engine::arguments::integer;
-use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, waits};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
+use crate::engine::waiters::{CopiesWait, Nothing, Timeout, Wanted, no_files, waits};
 use crate::resp::Args;
 
 /// The rows of this family.

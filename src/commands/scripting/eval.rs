@@ -5,8 +5,9 @@ use bytes::Bytes;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::scripting::cache::{NO_SCRIPT, add, prepare_run};
+use crate::engine::scripting::cache::{add, prepare_run};
 use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
+use crate::engine::scripts::NO_SCRIPT;
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
@@ -14,7 +15,7 @@ use crate::script::{Digest, Inputs, Job};
 /// EVAL and EVAL_RO: script numkeys [key ...] [arg ...].
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let keys_count = keys_count(args, CommandError::NotAnInteger)?;
-    let digest = match cx.core.scripting.cache.digest_of(&args[1]) {
+    let digest = match cx.core.scripting.cache().digest_of(&args[1]) {
         Some(digest) => digest,
         None => add(cx.core, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
     };

@@ -7,9 +7,9 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::scripting::Running;
-use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
+use crate::engine::scripting::libraries::{self, compile};
 use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
+use crate::engine::scripts::{LibraryChange, RestorePolicy, Running};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
@@ -174,8 +174,9 @@ fn restore(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => return Err(subcommand_error(&args[1])),
     };
-    let sealed = payload::open_with(&args[2], cx.core.debug.skips_checksums, cx.core.view.config.rdb_version_check)
-        .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
+    let sealed =
+        payload::open_with(&args[2], cx.core.view.debug.skips_checksums, cx.core.view.config.rdb_version_check)
+            .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
     libraries::restore(&mut cx.core, &codes, policy).map_err(failed)?;
     if !sealed.is_portable() {

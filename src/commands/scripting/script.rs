@@ -16,7 +16,7 @@ use crate::script::Digest;
 
 /// SCRIPT LOAD script: every core learns it.
 fn load_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let announces = cx.caller.client.core == cx.core.id && cx.caller.origin.applies(Check::Consequences);
+    let announces = cx.caller.client.core == cx.core.view.id && cx.caller.origin.applies(Check::Consequences);
     cache::load(cx.core, &args[2], announces).map(Part::new)
 }
 
@@ -28,7 +28,7 @@ fn load_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRe
 
 /// SCRIPT EXISTS sha1 [sha1 ...]: what one core knows is as good as known.
 fn exists_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let cache = &cx.core.scripting.cache;
+    let cache = cx.core.scripting.cache();
     // Unlike EVALSHA, this knows only lower case.
     let known =
         |text: &[u8]| Digest::named(text).is_some_and(|digest| digest.as_bytes() == text && cache.contains(digest));
@@ -46,7 +46,7 @@ fn exists_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comm
 
 /// SCRIPT SHOW sha1: the code of a script that any core knows.
 fn show_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Part::new(Digest::named(&args[2]).and_then(|digest| cx.core.scripting.cache.code_of(digest))))
+    Ok(Part::new(Digest::named(&args[2]).and_then(|digest| cx.core.scripting.cache().code_of(digest))))
 }
 
 fn show_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {

@@ -3,8 +3,7 @@
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::scripting::Running;
-use crate::engine::scripting::parked::BUSY_WITH_SCRIPT;
+use crate::engine::scripts::{BUSY_WITH_SCRIPT, Running};
 use crate::engine::spec::{CommandResult, Part};
 use crate::resp::{Args, Reply};
 
@@ -16,12 +15,12 @@ const UNKILLABLE: CommandError = CommandError::text_static(
 
 /// SCRIPT KILL or FUNCTION KILL on one core: `None` where there is nothing to kill.
 pub(super) fn kill(core: &mut Core, of_functions: bool) -> Result<Part, CommandError> {
-    let outcome = match core.scripting.slow_script().map(|running| running.is_function) {
+    let outcome = match core.scripting.parked.slow_script().map(|running| running.is_function) {
         None => None,
-        Some(_) if core.scripting.has_slow_script_written() => Some(Err(UNKILLABLE)),
-        Some(is_function) if is_function != of_functions => Some(Err(core.busy_error())),
+        Some(_) if core.scripting.parked.has_slow_script_written() => Some(Err(UNKILLABLE)),
+        Some(is_function) if is_function != of_functions => Some(Err(core.scripting.parked.busy_error())),
         Some(_) => {
-            core.scripting.kill_slow_script();
+            core.scripting.parked.kill_slow_script();
             Some(Ok(()))
         }
     };
@@ -41,7 +40,7 @@ pub(super) fn kill_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -
 
 /// FUNCTION STATS on one core: the function that has been running for too long.
 pub(super) fn running_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    match cx.core.scripting.slow_script() {
+    match cx.core.scripting.parked.slow_script() {
         Some(running) if !running.is_function => Err(BUSY_WITH_SCRIPT),
         running => Ok(Part::new(running.cloned())),
     }

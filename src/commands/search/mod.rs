@@ -10,13 +10,15 @@ mod shards;
 mod vocabulary;
 
 use crate::acl::KeyUse;
+use crate::engine::access;
+use crate::engine::accounts::UserId;
 use crate::engine::accounts::rights::Request;
-use crate::engine::accounts::{self, UserId};
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
+use crate::engine::node_search::{Attempt, Errand};
 use crate::engine::origin::Check;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::search::{self, Attempt, Errand};
+use crate::engine::search;
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::engine::table::table;
 use crate::resp::{Args, RespVersion};
@@ -50,7 +52,7 @@ impl<'a> SearchCall<'a> {
 
     /// Whether the user may run this command, and use every key that an index can have.
     fn may_use(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> bool {
-        let accounts = &cx.core.accounts;
+        let accounts = &cx.core.view.accounts;
         let allows = |command| {
             let request = Request::new(command, self.args, 0, &cx.core.view.config);
             accounts.get(self.user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
@@ -75,7 +77,7 @@ impl<'a> SearchCall<'a> {
     /// Returns the error for an index with these prefixes that the user may not use. ACL LOG gets them as patterns.
     fn deny(&self, cx: &mut FirstContext<'_>, prefixes: &[Box<[u8]>]) -> CommandError {
         let patterns: Vec<Vec<u8>> = prefixes.iter().map(|prefix| [prefix, &b"*"[..]].concat()).collect();
-        accounts::report_keys(&mut cx.core, self.user, &cx.caller, patterns.join(&b' '));
+        access::report_keys(&mut cx.core, self.user, &cx.caller, patterns.join(&b' '));
         CommandError::text_static("NOPERM User does not have the required permissions to query the index")
     }
 
@@ -97,7 +99,7 @@ impl<'a> SearchCall<'a> {
 
     /// What other nodes are told of this command.
     fn for_cluster(&self, cx: &FirstContext<'_>) -> ClusterCall {
-        let user = cx.core.accounts.get(self.user).name[..].into();
+        let user = cx.core.view.accounts.get(self.user).name[..].into();
         let asker =
             Asker { user, resp: self.resp, defaults: self.defaults, digest: cx.core.node().search.catalog.digest() };
         ClusterCall { asker, command: (&self.args).into(), reads_replica: cx.core.view.replication.role.is_replica() }
@@ -120,7 +122,7 @@ fn write_set(cx: &mut FirstContext<'_>, items: &[Vec<u8>]) {
 fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     const DENIED: CommandError =
         CommandError::text_static("NOPERM The user of a node needs +ft._shard +ft._define and all keys");
-    let accounts = &cx.core.accounts;
+    let accounts = &cx.core.view.accounts;
     let allows = |command| {
         let request = Request::new(command, *args, 0, &cx.core.view.config);
         let rights = &accounts.get(cx.caller.user).rights;

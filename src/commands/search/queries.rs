@@ -59,7 +59,7 @@ pub fn run(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 /// Runs a command whose number of arguments has been checked.
 pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Kind) -> CommandResult {
     let name = &call.args[if kind == Kind::Cursor { 2 } else { 1 }];
-    let now_ms = cx.core.clock.monotonic_us() / 1000;
+    let now_ms = cx.core.time.clock.monotonic_us() / 1000;
     let own = &cx.core.node().search;
     let created_ms = own.catalog.find(name).ok().map(|listed| listed.version.time_ms);
     let is_known = created_ms.is_some();

@@ -2,8 +2,9 @@
 
 use super::SearchCall;
 use crate::engine::context::FirstContext;
+use crate::engine::node_search::Errand;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::search::{self, Errand};
+use crate::engine::search;
 use crate::engine::series_task::{self, error_of};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::time_series::write_merged;
@@ -31,7 +32,7 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// What the cores of this node must do for such a command.
 pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> SeriesOrder {
-    let accounts = &cx.core.accounts;
+    let accounts = &cx.core.view.accounts;
     let user = (!accounts.trusts(call.user)).then(|| accounts.get(call.user).name[..].into());
     SeriesOrder { command: (&call.args).into(), db, user, touches: !cx.caller.no_touch, scope: None }
 }

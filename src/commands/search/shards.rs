@@ -32,7 +32,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !cx.core.view.cluster.enabled {
         return Err(CommandError::ClusterDisabled);
     }
-    let accounts = &cx.core.accounts;
+    let accounts = &cx.core.view.accounts;
     let Some(user) = accounts.find(&asker.user).filter(|user| accounts.get(*user).user.is_on) else {
         return Err(CommandError::formatted(format!("NOPERM it does not have the user '{}'", Quoted(&asker.user))));
     };
@@ -107,7 +107,7 @@ pub fn define(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         && senders_digest != Some(&own.catalog.full_digest().to_le_bytes());
     let catalog =
         is_wanted.then(|| own.catalog.encode()).filter(|catalog| *catalog != args[1] || senders_digest.is_some());
-    let reply = reply_to_exchange(own.flushed_until_ms(cx.core.clock.monotonic_us() / 1000), catalog.as_deref());
+    let reply = reply_to_exchange(own.flushed_until_ms(cx.core.time.clock.monotonic_us() / 1000), catalog.as_deref());
     cx.reply.bulk(&reply);
     Ok(())
 }

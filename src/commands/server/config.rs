@@ -11,16 +11,16 @@ use crate::cluster::settings::ClusterSettings;
 use crate::commands::answer_ok;
 use crate::config::ReplicationMode;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
-use crate::engine::accounts;
-use crate::engine::client::{Caller, ClientPort};
+use crate::engine::call::{Caller, ClientPort};
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::core::{Effect, FirstCore, StateUpdate};
 use crate::engine::disk_waits::FileKind;
 use crate::engine::error::CommandError;
+use crate::engine::group_users;
 use crate::engine::host::Host;
-use crate::engine::node::FirstCore;
 use crate::engine::node::Node;
 use crate::engine::row::{CommandRow, Run};
+use crate::engine::settings;
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::resp::Args;
 use crate::tls::{self, Credentials};
@@ -128,9 +128,9 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let password = &config.requirepass;
     if changed.contains(&"requirepass")
         && *password == node.config.requirepass
-        && (password.is_empty() || cx.core.accounts.default_user().accepts(&PasswordDigest::of(password)))
+        && (password.is_empty() || cx.core.view.accounts.default_user().accepts(&PasswordDigest::of(password)))
     {
-        if password.is_empty() && config.is_in_group() && cx.core.accounts.default_user().passwords.is_some() {
+        if password.is_empty() && config.is_in_group() && cx.core.view.accounts.default_user().passwords.is_some() {
             let reason = "the group's default user has its passwords from elsewhere. Use ACL SETUSER default nopass";
             return Err(refusal(SetError::failed("requirepass", reason)));
         }
@@ -138,7 +138,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         config.file_rows.clone_from(&cx.core.view.config.file_rows);
     }
     if changed.contains(&"requirepass") {
-        accounts::group::check_member(&cx.core)?;
+        group_users::check_member(&cx.core)?;
     }
     let node = cx.core.node_mut();
     if changed.contains(&"replication-mode") && config.replication_mode == ReplicationMode::Sync {
@@ -164,13 +164,13 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.core.effects.push(Effect::Publish(StateUpdate::Tls(credentials)));
     }
     if !changed.is_empty() {
-        cx.core.publish_settings(&changed);
+        settings::publish(&mut cx.core, &changed);
     }
     if changed.contains(&"requirepass") {
-        let user = cx.core.accounts.default_user().with_requirepass(&cx.core.view.config.requirepass);
+        let user = cx.core.view.accounts.default_user().with_requirepass(&cx.core.view.config.requirepass);
         // The setting has changed already, so a handover must not refuse this.
         let caller = Caller { port: ClientPort::Node, ..cx.caller };
-        accounts::group::change_for(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], &caller)?;
+        group_users::change_for(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], &caller)?;
     }
     cx.reply.ok();
     Ok(())
@@ -304,7 +304,7 @@ fn reason(error: &std::io::Error) -> String {
 fn rewrite(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let job = rewrite_job(&cx.core)?;
     let saved = cx.core.node_mut().disk_waits.run(job)??;
-    accounts::group::note_rewrite(&mut cx.core, &saved);
+    group_users::note_rewrite(&mut cx.core, &saved);
     cx.reply.ok();
     Ok(())
 }
@@ -312,7 +312,7 @@ fn rewrite(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 /// As CONFIG REWRITE, but the core waits for the disk.
 pub fn rewrite_file(core: &mut FirstCore<'_>) -> CommandResult {
     let saved = core.node().disk_waits.run_now(rewrite_job(core)?)?;
-    accounts::group::note_rewrite(core, &saved);
+    group_users::note_rewrite(core, &saved);
     Ok(())
 }
 
@@ -324,7 +324,7 @@ fn rewrite_job(
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
     }
-    let users = core.accounts.users();
+    let users = core.view.accounts.users();
     let node = core.node();
     // Once a failover group has formed, nodes.conf says whom a member follows.
     let replicaof = node.config.replicaof.clone().filter(|_| !node.has_elected_role());

@@ -7,7 +7,8 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::hot_keys::{self, Options, Session};
+use crate::engine::hot_key_session::{Options, Session};
+use crate::engine::hot_keys;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
 use crate::resp::{Args, Reply};
@@ -171,7 +172,7 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
     if hot_keys::is_active(cx.core) {
         return Err(CommandError::text_static("ERR hotkey tracking session in progress, stop tracking first"));
     }
-    cx.core.observed.hot_keys = None;
+    hot_keys::replace(cx.core, None);
     Ok(Part::done())
 }
 
@@ -191,7 +192,7 @@ fn get_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRes
     let own_slots =
         || Slot::all().filter(|slot| !core.view.cluster.enabled || core.view.cluster.is_of_own_shard(*slot));
     let slots: SlotSet = options.slots.as_deref().cloned().unwrap_or_else(|| own_slots().collect());
-    let totals = totals(&session, session.ended.unwrap_or(core.clock.unix()).since(session.begun).max(0));
+    let totals = totals(&session, session.ended.unwrap_or(core.time.clock.unix()).since(session.begun).max(0));
     let lists = [
         options.tracks_cpu.then_some(("by-cpu-time-us", &session.by_cpu, 1000)),
         options.tracks_net.then_some(("by-net-bytes", &session.by_net, 1)),

@@ -4,9 +4,8 @@ use super::config::rewrite_file;
 use crate::config;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
-use crate::engine::core::Effect;
+use crate::engine::core::{Effect, FirstCore};
 use crate::engine::error::CommandError;
-use crate::engine::node::FirstCore;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -114,8 +113,8 @@ fn shutdown(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.ok();
         return Ok(());
     };
-    if cx.core.is_busy() && options.save != Some(false) {
-        return Err(cx.core.busy_error());
+    if cx.core.scripting.parked.is_busy() && options.save != Some(false) {
+        return Err(cx.core.scripting.parked.busy_error());
     }
     tracing::info!("User requested shutdown...");
     let options = with_default_handover(options, &cx.core.view.config);

@@ -1,12 +1,9 @@
 //! The users of the node on one core: who may log in, and what each may do.
 //!
-//! Every core has all users, compiled (`rights`). Core 0 changes them by a state update, so all cores have a change
-//! before its reply leaves. A request is judged by the gate, and again where it runs later: at EXEC, in a script, after
-//! a wait. Core 0 keeps the log of refusals (`log`).
+//! Every core has all users, compiled (`rights`), in its `view`. Core 0 keeps the log of refusals (`log`). `access` applies the
+//! rights to requests.
 
 mod commands;
-pub mod group;
-pub mod group_stream;
 pub mod log;
 mod patterns;
 pub mod rights;
@@ -15,19 +12,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub use commands::check_rule;
-use log::{Reason, Refusal, RefusalContext};
-use rights::{Denial, Request, Rights};
 
-use super::client::{Caller, Client, CloseReason};
-use super::core::{Core, Effect, StateUpdate};
 use super::error::CommandError;
-use super::execute::Call;
-use super::pubsub::Kind;
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
-use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::base::immutable::Immutable;
 use crate::config::Config;
+use rights::Rights;
 
 /// Names a user on all cores. A user that is deleted and created again gets another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -197,133 +188,30 @@ impl Accounts {
         assert_ne!(name, DEFAULT_USER, "the default user always exists");
         self.ids.remove(name).inspect(|id| _ = self.by_id.remove(id))
     }
-}
 
-/// Changes users on every core (core 0 only). `caller` is the client that asks for it.
-///
-/// # Errors
-/// The node has used up the ids for new users. Nothing is changed.
-pub fn change(core: &mut Core, users: Vec<(Vec<u8>, Option<User>)>, caller: ClientRef) -> Result<(), CommandError> {
-    let left = u32::MAX - core.accounts.last_id;
-    if users.iter().filter(|(name, _)| core.accounts.find(name).is_none()).count() > left as usize {
-        return Err(CommandError::text_static("ERR Too many users were created since the start of the node"));
-    }
-    let changes = UserChanges { number: core.accounts.changes_count + 1, users };
-    // At once here, for the next command of a transaction.
-    apply(core, changes.clone(), caller);
-    core.effects.push(Effect::Publish(StateUpdate::Users(changes, caller)));
-    Ok(())
-}
-
-/// Takes over a change, unless this core has it already. Closes the clients of deleted users, and subscribers of channels
-/// that they may no longer use. `caller` still gets its reply.
-pub(super) fn apply(core: &mut Core, changes: UserChanges, caller: ClientRef) {
-    if changes.number <= core.accounts.changes_count {
-        return;
-    }
-    core.accounts.changes_count = changes.number;
-    let mut changed = hashbrown::HashSet::new();
-    for (name, user) in changes.users {
-        match user {
-            Some(user) => _ = changed.insert(core.accounts.set(&name, user)),
-            None => changed.extend(core.accounts.remove(&name)),
+    /// Makes the next change of users (core 0). It fails if there are no ids left for the new users.
+    pub(super) fn prepare(&self, users: Vec<(Vec<u8>, Option<User>)>) -> Result<UserChanges, CommandError> {
+        let left = u32::MAX - self.last_id;
+        if users.iter().filter(|(name, _)| self.find(name).is_none()).count() > left as usize {
+            return Err(CommandError::text_static("ERR Too many users were created since the start of the node"));
         }
+        Ok(UserChanges { number: self.changes_count + 1, users })
+        // At once here, for the next command of a transaction.
     }
-    let lost = core.clients.iter().filter(|(_, client)| changed.contains(&client.user) && must_leave(core, client));
-    let close = |(_, client): (usize, &Client)| Effect::Close {
-        index: client.index,
-        reason: if client.id == caller.id { CloseReason::AfterReply } else { CloseReason::Killed },
-    };
-    let closes: Vec<Effect> = lost.map(close).collect();
-    core.effects.extend(closes);
-}
 
-/// Whether a client's user is gone, or may not use a channel that the client has subscribed to.
-fn must_leave(core: &Core, client: &Client) -> bool {
-    let rights = &core.accounts.get(client.user).rights;
-    let has_forbidden = |kind| {
-        let names = core.subscriptions.names_of(kind, client.id);
-        names.iter().any(|name| !rights.allows_channel(name, kind == Kind::Pattern))
-    };
-    !core.accounts.exists(client.user) || [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().any(has_forbidden)
-}
-
-/// Judges a request of a user, and reports a refusal to the log.
-///
-/// # Errors
-/// Why the user may not run it.
-#[inline]
-pub fn admit(core: &mut Core, caller: &Caller, request: &Request<'_>, place: RefusalContext) -> Result<(), Denial> {
-    let Caller { user, client, .. } = *caller;
-    if core.accounts.trusts(user) {
-        return Ok(());
-    }
-    let verdict = core.accounts.get(user).rights.check(request);
-    verdict.inspect_err(|denial| report_denial(core, user, client, request, *denial, place))
-}
-
-/// Judges a request that has passed the gate and has waited since. Its user may have changed meanwhile.
-///
-/// # Errors
-/// The reply to the request.
-pub fn admit_again(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
-    let verdict = admit(core, &call.caller, &request, RefusalContext::Alone);
-    verdict.map_err(|denial| denial.error(&core.accounts.get(call.caller.user).name, &request))
-}
-
-/// Counts and logs a request that was refused.
-#[cold]
-pub fn report_denial(
-    core: &mut Core,
-    user: UserId,
-    client: ClientRef,
-    request: &Request<'_>,
-    denial: Denial,
-    place: RefusalContext,
-) {
-    let (username, object) = (core.accounts.get(user).name.clone(), denial.object(request).to_vec());
-    report(core, client, Refusal { reason: denial.reason(), place, object, username });
-}
-
-/// Counts and logs a request that was refused for keys which it does not name. `object` describes these keys.
-#[cold]
-pub fn report_keys(core: &mut Core, user: UserId, caller: &Caller, object: Vec<u8>) {
-    let place = if caller.must_not_wait { RefusalContext::Transaction } else { RefusalContext::Alone };
-    let username = core.accounts.get(user).name.clone();
-    report(core, caller.client, Refusal { reason: Reason::Key, place, object, username });
-}
-
-/// Logs a new client in as the first user that is on among the `names` of its verified certificate. If there is none, the
-/// client goes on like one without a certificate.
-pub fn log_in_by_certificate(core: &mut Core, index: u32, names: &[Vec<u8>]) {
-    let accounts = &core.accounts;
-    let user = names.iter().filter_map(|name| accounts.find(name)).find(|user| accounts.get(*user).user.is_on);
-    let client = &mut core.clients[index as usize];
-    match (user, names.first()) {
-        (Some(user), _) => (client.user, client.authenticated) = (user, true),
-        (None, Some(name)) => {
-            let client = client.caller(core.id).client;
-            report_login(core, client, Reason::Certificate, name, b"", RefusalContext::Alone);
+    /// Returns the users that have changed. `None` if these changes have been applied before.
+    pub(super) fn apply(&mut self, changes: UserChanges) -> Option<hashbrown::HashSet<UserId>> {
+        if changes.number <= self.changes_count {
+            return None;
         }
-        (None, None) => {}
+        self.changes_count = changes.number;
+        let mut changed = hashbrown::HashSet::new();
+        for (name, user) in changes.users {
+            match user {
+                Some(user) => _ = changed.insert(self.set(&name, user)),
+                None => changed.extend(self.remove(&name)),
+            }
+        }
+        Some(changed)
     }
-}
-
-/// Counts and logs a login that has failed. `object` is the command as the client wrote it.
-#[cold]
-pub fn report_login(
-    core: &mut Core,
-    client: ClientRef,
-    reason: Reason,
-    username: &[u8],
-    object: &[u8],
-    place: RefusalContext,
-) {
-    report(core, client, Refusal { reason, place, object: object.to_vec(), username: username.to_vec() });
-}
-
-fn report(core: &mut Core, client: ClientRef, refusal: Refusal) {
-    core.stats.access_denied[refusal.reason as usize] += 1;
-    core.effects.push(Effect::Refused { client, refusal: Box::new(refusal) });
 }

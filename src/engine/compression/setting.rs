@@ -11,8 +11,8 @@
 
 use crate::base::core_id::CoreId;
 use crate::config::ValueCompression;
-use crate::engine::accounts::group_stream::may_write_stream;
-use crate::engine::node::FirstCore;
+use crate::engine::core::FirstCore;
+use crate::engine::settings;
 use crate::persistence::aof::format::compression_annotation;
 use crate::resp::write_request;
 
@@ -40,7 +40,7 @@ pub fn note_loaded(core: &mut FirstCore<'_>, is_on: bool) -> bool {
         (ValueCompression::No, true) => warn_of_plain_data(),
         _ => {}
     }
-    core.publish_settings(&[]);
+    settings::publish(core, &[]);
     true
 }
 
@@ -86,7 +86,7 @@ fn record(core: &mut FirstCore<'_>, is_on: bool) {
 }
 
 fn write_to_stream(core: &mut FirstCore<'_>, is_on: bool) {
-    if may_write_stream(core) {
+    if core.node().may_write_stream() {
         let mut bytes = Vec::new();
         write_request(&mut bytes, [&b"REPLCONF"[..], b"capa", capability(is_on)].into_iter());
         core.node_mut().replication.say(CoreId::FIRST.index(), &bytes);

@@ -4,18 +4,19 @@
 //! [`FastPath`] checks that once for a run of requests. It only accepts. A request that it is not sure about goes to
 //! [`check`](super::check), which has all reasons and error texts. Test builds assert that `check` agrees.
 
-use super::span::{self, Span};
-use super::{RunsOn, Verdict, common_slot, rules};
+use super::Verdict;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::accounts::AccountRef;
 use crate::engine::accounts::rights::Request;
+use crate::engine::call::Call;
 use crate::engine::client::ReplyMode;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
+use crate::engine::placement::{RunsOn, common_slot};
+use crate::engine::rules;
+use crate::engine::span::{self, Span};
 use crate::engine::spec::{CommandSpec, Flags, Keys, RunKind};
 use crate::engine::split;
-use crate::engine::stalls;
 use crate::engine::table::{CommandTable, table};
 use crate::keyspace::Key;
 use crate::resp::Args;
@@ -50,19 +51,19 @@ impl<'a> FastPath<'a> {
             && !client.is_in_series
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
-            && !stalls::has_pause_or_migration(core)
+            && !core.stalls.has_pause_or_migration(&core.view, &core.time.clock)
             && !core.memory.work.screens_requests()
-            && core.monitors.is_empty()
-            && !core.key_moves.is_active();
+            && core.clients.monitors().is_empty()
+            && !core.key_users.key_moves.is_active();
         if !is_client_ordinary || !is_node_ordinary {
             return None;
         }
         let may_write = may_write && !rules::is_read_only(core) && !core.keyspace.is_in_snapshot();
         let (commands, args) = (table(), Args::from_parts(&[], &[], &[]));
         Some(FastPath {
-            call: Call { command: commands.rows().next()?.0, caller: client.caller(core.id), slot: None, args },
+            call: Call { command: commands.rows().next()?.0, caller: client.caller(core.view.id), slot: None, args },
             left_out: if may_write { SPECIAL } else { SPECIAL.and(Flags::WRITE) },
-            account: (!core.accounts.trusts(client.user)).then(|| core.accounts.get(client.user).clone()),
+            account: (!core.view.accounts.trusts(client.user)).then(|| core.view.accounts.get(client.user).clone()),
             commands,
         })
     }

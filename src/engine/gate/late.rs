@@ -5,14 +5,12 @@
 //! left. So the same `routing` and the same `rules` judge it again. The result says whether the slot is open (see
 //! `routing`), or is the error that the gate would return now.
 
-use super::rules::{self, Asked};
-
 use crate::base::slot::Slot;
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::Call;
 use crate::engine::routing::{self, Standing};
+use crate::engine::rules::{self, Asked};
 use crate::engine::spec::{CommandSpec, Flags, Keys, Trait};
 use crate::engine::transactions::{self, Exec};
 use crate::resp::Args;
@@ -20,7 +18,7 @@ use crate::resp::Args;
 /// Whether this core may refuse what another core accepts although both have applied the same state updates.
 #[inline]
 pub fn has_own_objections(core: &Core) -> bool {
-    core.is_busy() || !core.view.cluster.ok
+    core.scripting.parked.is_busy() || !core.view.cluster.ok
 }
 
 /// Judges a single request.
@@ -52,7 +50,7 @@ fn judge_call_by(core: &Core, call: &Call<'_>, refusal: Refusal) -> Result<bool,
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
     // The keys of a transaction in pieces have been judged together.
-    let is_piece = call.caller.must_not_wait && core.is_at_barrier;
+    let is_piece = call.caller.must_not_wait && core.running.is_at_barrier();
     let of_fence = || rules::fence_refusal(core, asked).filter(|_| !is_piece);
     let refusal =
         redirection(core, asked, &call.caller).or_else(of_fence).or_else(|| refusal(core, asked, &call.caller));
@@ -74,14 +72,16 @@ pub fn judge_bound_part(core: &Core, call: &Call<'_>) -> Result<bool, CommandErr
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let has_keys = core.view.cluster.enabled || core.id.index() < core.view.owners.cores_count();
+    let has_keys = core.view.cluster.enabled || core.view.id.index() < core.view.owners.cores_count();
     let spec = call.command.spec();
     // It would see the first writes of a script without the later ones.
-    if core.is_any_script_half_done() && (spec.flags.has(Flags::READONLY) || spec.has(Trait::ReportsSections)) {
-        return Err(core.busy_error());
+    if core.scripting.parked.is_any_script_half_done()
+        && (spec.flags.has(Flags::READONLY) || spec.has(Trait::ReportsSections))
+    {
+        return Err(core.scripting.parked.busy_error());
     }
     let uses_keys = spec.flags.has_any(Flags::WRITE.and(Flags::READONLY));
-    if !has_keys || !uses_keys || core.is_at_barrier {
+    if !has_keys || !uses_keys || core.running.is_at_barrier() {
         return Ok(());
     }
     let asked = asked_by(call);
@@ -121,7 +121,8 @@ fn judge_transaction_by(core: &Core, exec: &Exec, has_begun: bool, refusal: Refu
 
 /// A client's own slow script does not refuse the rest of its pipeline: that follows the script in the order.
 fn refusal(core: &Core, asked: Asked<'_>, caller: &Caller) -> Option<CommandError> {
-    let busy_refusal = || rules::busy_refusal(core, asked).filter(|_| core.is_busy_for(caller.client.id));
+    let busy_refusal =
+        || rules::busy_refusal(core, asked).filter(|_| core.scripting.parked.is_busy_for(caller.client.id));
     rules::data_refusal(core, asked).or_else(busy_refusal)
 }
 

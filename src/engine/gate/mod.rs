@@ -7,34 +7,30 @@
 pub mod fast_path;
 pub mod late;
 pub mod order;
-pub mod rules;
-pub mod span;
 mod stalled;
 
-use rules::Asked;
-
-use super::accounts;
+use super::access;
 use super::accounts::log::RefusalContext;
 use super::accounts::rights::Request;
 use super::arguments::{is_word, text};
 use super::client::{Client, CloseReason};
+use super::command_log::{LogEntry, LogKind};
 use super::core::{Core, Effect};
 use super::error::CommandError;
-use super::fieldsets;
 use super::flush;
-use super::keys::for_each_key;
 use super::memory_limit;
 use super::origin::{Check, Origin};
-use super::routing::{self, Standing};
-use super::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
+use super::placement::{Placed, RunsOn, place};
+use super::routing::Standing;
+use super::rules::{self, Asked};
+use super::span;
+use super::spec::{CommandSpec, Flags, RunKind, Trait};
 use super::table::{CommandId, table};
-use super::transactions::{self, Queued};
-use crate::base::core_id::CoreId;
-use crate::base::number::parse_i64;
+use super::transaction_queue::{Queued, Transaction};
+use super::transactions;
+use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, key_slot};
-use crate::cluster::view::Serving;
 use crate::resp::{Args, ArgsBuf, RespVersion};
-use span::Span;
 
 /// What happens to a request.
 pub enum Verdict {
@@ -71,19 +67,6 @@ pub enum Awaited {
     EarlierRequests,
 }
 
-/// Where an accepted request runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunsOn {
-    /// On the connection's core, with access to the client.
-    Connection,
-    Core(CoreId),
-    /// On a core that borrows the keys which it lacks (`loans`).
-    AllKeys,
-    Every,
-    /// EXEC of a transaction that may run. `transactions::plan` decides where.
-    Transaction,
-}
-
 /// Shortest time between two log messages about HTTP requests.
 const HTTP_SILENCE_S: i64 = 60;
 /// Most bytes that an error message quotes of an unknown command's name, and of its arguments.
@@ -93,7 +76,7 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let verdict = judge(core, index, args);
     if matches!(verdict, Verdict::Refused { error: CommandError::Loading, .. })
-        && core.view.disk.is_load_awaited(core.clock.monotonic_us())
+        && core.view.disk.is_load_awaited(core.time.clock.monotonic_us())
     {
         return Verdict::Wait(Awaited::EndOfPause);
     }
@@ -117,12 +100,12 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             verdict
         }
         Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
-            let restores_series = super::loans::restores_series(core, command.spec(), args);
+            let restores_series = span::restores_series(core, command.spec(), args);
             let client = &mut core.clients[index as usize];
             match !command.spec().has(Trait::NeverQueued) {
                 true => {
                     let uses_fieldsets = command.spec().flags.has(Flags::FIELDSETS);
-                    let bound = uses_fieldsets.then(|| fieldsets::queue(client, command.spec(), args));
+                    let bound = uses_fieldsets.then(|| queue_with_fieldsets(client, command.spec(), args));
                     let transaction = client.transaction.as_mut().expect("looked at above");
                     // A transaction that has failed will not run, so it needs no more commands. The slots of later keys
                     // do not matter either.
@@ -185,7 +168,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());
     let needs_barrier = core.view.facts.cores_count > 1
-        && !core.is_at_barrier
+        && !core.running.is_at_barrier()
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
             || command.spec().has(Trait::RunsTransaction) && transactions::needs_barrier(core, queue));
@@ -226,7 +209,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     };
     let spec = command.spec();
     let client = &core.clients[index as usize];
-    if core.stalls.is_paused_by_client(core.clock.unix())
+    if core.stalls.is_paused_by_client(core.time.clock.unix())
         && stalled::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
     {
         return Verdict::Wait(Awaited::EndOfPause);
@@ -234,7 +217,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if let Some(error) = refusal(core, client, spec) {
         return Verdict::Refused { error, command: Some(command) };
     }
-    if !core.accounts.trusts(client.user)
+    if !core.view.accounts.trusts(client.user)
         && let Some(error) = refusal_of_user(core, index, command, args)
     {
         return Verdict::Refused { error, command: Some(command) };
@@ -251,7 +234,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
     let client = &core.clients[index as usize];
     if memory_limit::is_queue_full(core, client, args) && !spec.has(Trait::NeverQueued) {
-        core.clients[index as usize].transaction = Some(transactions::Transaction::over_budget());
+        core.clients[index as usize].transaction = Some(Transaction::over_budget());
         return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
     }
     let asked = Asked { spec, args, queue: queue_of_exec(client, spec) };
@@ -301,7 +284,7 @@ fn is_http(args: &Args<'_>) -> bool {
 /// Closes the connection before any later request on it runs. Logs this at most once per minute.
 #[cold]
 fn end_http(core: &mut Core, index: u32) -> Verdict {
-    let now_s = core.clock.unix().seconds();
+    let now_s = core.time.clock.unix().seconds();
     if now_s.saturating_sub(core.stats.http_told_s) >= HTTP_SILENCE_S {
         core.stats.http_told_s = now_s;
         tracing::warn!(
@@ -388,7 +371,7 @@ fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandEr
     if client.transaction.is_some() && (spec.flags.has(Flags::NO_MULTI) || spec.flags.has(Flags::LATE)) {
         return Some(CommandError::text_static("ERR Command not allowed inside a transaction"));
     }
-    if !client.authenticated && !core.accounts.is_open() && !spec.flags.has(Flags::NO_AUTH) {
+    if !client.authenticated && !core.view.accounts.is_open() && !spec.flags.has(Flags::NO_AUTH) {
         return Some(CommandError::NoAuth);
     }
     None
@@ -400,12 +383,12 @@ fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<
     let client = &core.clients[index as usize];
     let db = client.transaction.as_ref().and_then(|transaction| transaction.selected_db).unwrap_or(client.db);
     let (user, request) = (client.user, Request::new(command, *args, db, &core.view.config));
-    let denial = core.accounts.get(user).rights.check(&request).err()?;
+    let denial = core.view.accounts.get(user).rights.check(&request).err()?;
     let place = if client.transaction.is_some() { RefusalContext::Transaction } else { RefusalContext::Alone };
-    let (who, error) = (client.caller(core.id).client, denial.error(&core.accounts.get(user).name, &request));
+    let (who, error) = (client.caller(core.view.id).client, denial.error(&core.view.accounts.get(user).name, &request));
     core.clients[index as usize].last_command = Some(command.spec());
-    accounts::report_denial(core, user, who, &request, denial, place);
-    if !core.accounts.exists(user) {
+    access::report_denial(core, user, who, &request, denial, place);
+    if !core.view.accounts.exists(user) {
         // The client has logged in within a transaction on another core, and the user was deleted meanwhile.
         core.effects.push(Effect::Close { index, reason: CloseReason::AfterReply });
     }
@@ -430,93 +413,43 @@ fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError
     ))
 }
 
-/// Where a command runs if its keys do not decide it.
-#[inline]
-pub fn place_without_keys(run: RunKind) -> RunsOn {
-    match run {
-        RunKind::OnConnection | RunKind::Anywhere | RunKind::Container | RunKind::ContainerOr => RunsOn::Connection,
-        RunKind::OnFirstCore | RunKind::OnFirstCoreAfterAll | RunKind::OnKeys | RunKind::OnOwner => {
-            RunsOn::Core(CoreId::FIRST)
-        }
-        RunKind::OnEveryCore => RunsOn::Every,
+/// Returns what the client's transaction queues for a request of HIMPORT, and notes what it will do to the fieldsets.
+#[cold]
+fn queue_with_fieldsets(client: &mut Client, spec: &CommandSpec, args: &Args<'_>) -> ArgsBuf {
+    let transaction = client.transaction.as_mut().expect("only a transaction queues requests");
+    let fieldsets = transaction.fieldsets.get_or_insert_with(|| client.fieldsets.clone());
+    match () {
+        // An error is the reply of the command when it runs.
+        () if spec.has(Trait::PreparesFieldset) => _ = fieldsets.prepare(&args[2], &args.skip(3)),
+        () if spec.has(Trait::DiscardsFieldset) => _ = fieldsets.discard(&args[2]),
+        () if spec.has(Trait::DiscardsAllFieldsets) => _ = fieldsets.discard_all(),
+        () => return fieldsets.bind(args),
     }
+    ArgsBuf::from(args)
 }
 
-/// Where a command runs.
-pub(super) struct Placed {
-    pub place: RunsOn,
-    /// The slot of the keys, if the gate had to compute it.
-    pub slot: Option<Slot>,
-    pub is_slot_open: bool,
-}
-
-/// Decides where a command runs. Fails if this node does not serve its keys.
-#[inline]
-pub(super) fn place(
-    core: &Core,
-    spec: &CommandSpec,
-    args: &Args<'_>,
-    standing: Standing<'_>,
-) -> Result<Placed, CommandError> {
-    let settled = |place, slot| Ok(Placed { place, slot, is_slot_open: false });
-    let place = place_without_keys(spec.run);
-    if let Keys::SlotNumber(at) = spec.keys {
-        // If the argument is not a slot, the command still goes to its handler, which returns the error.
-        let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
-        return settled(slot.map_or(place, |slot| RunsOn::Core(core.view.owners.owner(slot))), slot);
+/// Logs a request of a client of this core if it reaches `commandlog-request-larger-than`. The runtime calls this where
+/// it parses, and only for input that is large enough, so that small requests need no check of their own.
+#[cold]
+pub fn note_large_request(core: &mut Core, client: ClientRef, args: &Args<'_>) {
+    let bytes = args.wire_bytes();
+    if bytes < core.observed.thresholds().large_request_bytes {
+        return;
     }
-    // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
-    let publisher = || if core.view.are_slots_spread() { RunsOn::Core(core.id) } else { place };
-    let roams = core.is_roaming_script(spec, args);
-    if !core.view.cluster.enabled {
-        let span = match place {
-            _ if core.view.facts.cores_count == 1 => Span::NoKeys,
-            _ if spec.is_publish() => return settled(publisher(), None),
-            RunsOn::Every if flush::drops_all_keys(spec) => Span::AllKeys,
-            _ if roams => Span::AllKeys,
-            _ => span::of_arguments(spec, args),
-        };
-        return match span {
-            Span::NoKeys => settled(place, None),
-            Span::Slot(slot) => settled(RunsOn::Core(core.view.owners.owner(slot)), Some(slot)),
-            Span::AllKeys => settled(RunsOn::AllKeys, None),
-        };
+    let is_open = core.view.accounts.is_open();
+    let is_user = core.own_client(client).is_some_and(|own| (own.authenticated || is_open) && !own.is_node());
+    // The secrets in an unknown command could not be covered.
+    if is_user
+        && let Ok(command) = find(args)
+        && let Some(entry) = LogEntry::new(
+            &core.view.config,
+            &core.time.clock,
+            LogKind::LargeRequest,
+            bytes as u64,
+            command.spec(),
+            args,
+        )
+    {
+        core.log_command(client, entry);
     }
-    let slot = if spec.flags.has(Flags::ANY_NODE) { None } else { common_slot(core, spec, args)? };
-    let is_slot_open = slot.map_or(Ok(false), |slot| routing::serve(core, slot, standing))?;
-    let place = match slot {
-        _ if roams => RunsOn::AllKeys,
-        Some(slot) if spec.run.is_for_owner() => RunsOn::Core(core.view.owners.owner(slot)),
-        None if spec.is_publish() => publisher(),
-        // The reply could never leave, because this node is no member of its own in-sync set.
-        None if core.view.cluster.has_lost_data && core.log.is_sync_primary() && spec.flags.has(Flags::READONLY) => {
-            return Err(CommandError::ClusterDown);
-        }
-        _ => place,
-    };
-    Ok(Placed { place, slot, is_slot_open })
-}
-
-/// Returns the slot that all keys share, or `None` for a command without keys. If nobody serves the first key's slot,
-/// the command is refused before the other keys are checked.
-#[inline]
-fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, CommandError> {
-    let bound = |slot| match core.view.cluster.serving(slot) {
-        Serving::Nobody if !routing::skips_ownership(core) => Err(CommandError::ClusterDownUnbound),
-        _ => Ok(slot),
-    };
-    if let Keys::At(at, _) = spec.keys {
-        return Ok(args.get(at).map(key_slot));
-    }
-    let mut common = None;
-    for_each_key(spec, args, &mut |key| {
-        let slot = key_slot(key);
-        match common {
-            None => common = Some(bound(slot)?),
-            Some(common) if common != slot => return Err(CommandError::CrossSlot),
-            Some(_) => {}
-        }
-        Ok(())
-    })?;
-    Ok(common)
 }

@@ -4,12 +4,13 @@
 //! *fence*: it begins when all earlier requests of its connection have run, and later ones begin when it has run. A
 //! command opts out with `Flags::UNORDERED`.
 
-use super::span;
 use super::{find, queue_of_exec};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::{split, transactions};
 
+use crate::engine::placement::{self, RunsOn};
+use crate::engine::span;
 use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::resp::Args;
 
@@ -42,7 +43,11 @@ impl PipelineOrder {
         }
         let order = PipelineOrder::without_monitors(core, client, spec, args);
         // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
-        if core.monitors.is_empty() || order == PipelineOrder::FenceAfterReplies { order } else { PipelineOrder::Fence }
+        if core.clients.monitors().is_empty() || order == PipelineOrder::FenceAfterReplies {
+            order
+        } else {
+            PipelineOrder::Fence
+        }
     }
 
     #[inline]
@@ -81,7 +86,7 @@ impl PipelineOrder {
         let has_code = spec.has(Trait::CarriesScript);
         match () {
             // The core that runs new or nearly evicted code gives it to the others. A later EVALSHA must find it there.
-            () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => {
+            () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache().holds_safely(code)) => {
                 PipelineOrder::Fence
             }
             // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
@@ -121,7 +126,7 @@ pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
 pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
     find(args).ok().map(|command| command.spec()).is_none_or(|spec| match &client.transaction {
         Some(transaction) => !spec.has(Trait::RunsTransaction) || transaction.failed,
-        None => super::place_without_keys(spec.run) == super::RunsOn::Connection,
+        None => placement::place_without_keys(spec.run) == RunsOn::Connection,
     })
 }
 

@@ -1,19 +1,19 @@
 //! Which requests the present `stalls` make wait at the gate.
 
 use super::Awaited;
-use super::rules::{self, Asked};
 use crate::base::guards::Guard;
 use crate::base::slot::Slot;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::migration;
+use crate::engine::rules::{self, Asked};
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
 
 /// What a request must wait for that the gate would accept. `slot` is that of its keys.
 #[inline]
 pub(super) fn awaited(core: &Core, client: &Client, asked: Asked<'_>, slot: Option<Slot>) -> Option<Awaited> {
-    if core.stalls.is_paused(core.clock.unix()) && is_held_by_pause(core, client, asked)
+    if core.stalls.is_paused(core.time.clock.unix()) && is_held_by_pause(core, client, asked)
         || core.view.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
     {
         return Some(Awaited::EndOfPause);
@@ -31,7 +31,7 @@ fn needs_room(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
         Some(_) => asked.queue.iter().any(|queued| writes(queued.command.spec(), queued.flags)),
         None => writes(asked.spec, core.scripting.flags_of(asked.spec, asked.args)),
     };
-    may_write && !(client.is_node() || core.is_at_barrier || rules::is_read_only(core))
+    may_write && !(client.is_node() || core.running.is_at_barrier() || rules::is_read_only(core))
 }
 
 /// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,
@@ -53,7 +53,7 @@ fn is_held_by_pause(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
     // The primary of an in-sync set could not answer a read that runs while its successor is elected.
     let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue.is_empty();
     let is_too_late = core.log.is_sync_primary() && core.stalls.has(Guard::Handover) && reads();
-    core.stalls.pauses(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
+    core.stalls.pauses(writes(spec, args) || executes_writes || is_too_late, core.time.clock.unix())
         && !client.monitor
         && !client.is_replica
 }

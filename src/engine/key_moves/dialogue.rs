@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::job::MoveOptions;
 use crate::engine::error::CommandError;
+use crate::engine::key_locks::MoveOptions;
 use crate::resp::write_request;
 
 /// How Redis, Valkey and slotcore refuse the version of a payload.
@@ -180,7 +180,7 @@ impl Dialogue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::key_moves::job::Login;
+    use crate::engine::key_locks::Login;
 
     fn order(login: Option<Login>) -> MoveOptions {
         let (host, port) = (b"h".to_vec(), b"1".to_vec());

@@ -9,9 +9,9 @@
 
 use bytes::Bytes;
 
-use super::job::Job;
 use crate::base::clock::UnixMillis;
 use crate::engine::core::Core;
+use crate::engine::key_locks::Job;
 use crate::keyspace::Key;
 use crate::persistence::rdb::active_times::ActiveTimes;
 use crate::persistence::rdb::payload::{self, Partial};
@@ -90,7 +90,7 @@ impl Dumper {
     pub fn go_on(&mut self, core: &mut Core, number: usize, budget: usize) -> usize {
         let mut made = 0;
         while made < budget {
-            let job = core.key_moves.job(number);
+            let job = core.key_users.key_moves.job(number);
             let (db, replaces) = (job.db, job.order.replaces);
             let Some(bytes) = job.keys.get(self.next).cloned() else { break };
             if self.repeated.as_ref().is_some_and(|places| places.binary_search(&self.next).is_err()) {

@@ -32,7 +32,7 @@
 //!   told where the slot is by then.
 //! - *The node ends*: as if it had been killed. The key is on both sides then, and `slotcore cluster fix` puts that right.
 //!
-//! The other side: RESTORE of a large value is a job of this core, too (`restore`). Its key is on its way in the same sense until the value
+//! The other side: RESTORE of a large value is a job of this core, too (`key_locks::restore`). Its key is on its way in the same sense until the value
 //! is made, in slices, and put in its place at once.
 //!
 //! Called by the gate's way to handlers, by `blocking::run` (which admits the job) and by the runtime. Knows no socket.
@@ -42,10 +42,8 @@ mod dialogue;
 mod dump;
 mod job;
 mod mover;
-mod restore;
 
 pub use dialogue::{Dialogue, Outcome, Selection};
 pub use dump::Dumper;
-pub use job::{Job, KeyMoves, Login, MoveOptions, end};
+pub use job::end;
 pub use mover::{LinkEvent, Mover, Network, Target};
-pub use restore::{Restore, may_be_sliced, may_lock};

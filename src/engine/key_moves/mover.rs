@@ -16,10 +16,11 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 
 use super::confirmation::{Confirmation, Verdict};
-use super::{Dialogue, Dumper, Job, Outcome, Selection};
+use super::{Dialogue, Dumper, Outcome, Selection};
 use crate::base::number::parse_u64_lenient;
 use crate::base::slot::key_slot;
 use crate::engine::core::Core;
+use crate::engine::key_locks::Job;
 
 /// While so many bytes of a job wait to leave, no more are made.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -152,7 +153,7 @@ impl<N: Network> Default for Mover<N> {
 impl<N: Network> Mover<N> {
     /// Begins the job of this number.
     pub fn take_up(&mut self, core: &Core, network: &mut N, number: usize) {
-        let Job { order, keys, db, .. } = core.key_moves.job(number);
+        let Job { order, keys, db, .. } = core.key_users.key_moves.job(number);
         let is_move = !order.copies && usize::try_from(order.db) == Ok(*db);
         let target = Target { host: order.host.clone(), port: order.port.clone() };
         let confirmed = core.view.migration.confirmed_moves.as_ref();
@@ -291,7 +292,7 @@ impl<N: Network> Move<N> {
     fn has_keys_to_send(&self, core: &Core) -> bool {
         self.dialogue.takes_keys()
             && self.confirmation.as_ref().is_none_or(Confirmation::takes_keys)
-            && !self.dumper.is_done(core.key_moves.job(self.number))
+            && !self.dumper.is_done(core.key_users.key_moves.job(self.number))
     }
 
     fn wants_to_dump(&self, core: &Core, network: &N) -> bool {
@@ -348,7 +349,8 @@ impl<N: Network> Move<N> {
 
     fn talk(&mut self, core: &Core, network: &mut N, link: u32) {
         let mut bytes = Vec::new();
-        self.dialogue = Dialogue::begin(&core.key_moves.job(self.number).order, network.selection(link), &mut bytes);
+        self.dialogue =
+            Dialogue::begin(&core.key_users.key_moves.job(self.number).order, network.selection(link), &mut bytes);
         self.dumper.restart();
         self.confirmation.iter_mut().for_each(Confirmation::restart);
         if !bytes.is_empty() {
@@ -374,11 +376,11 @@ impl<N: Network> Move<N> {
             if self.confirmation.as_ref().is_some_and(Confirmation::awaits_reply) {
                 return;
             }
-            if let Some(request) = self.confirming_request(core.key_moves.job(self.number)) {
+            if let Some(request) = self.confirming_request(core.key_users.key_moves.job(self.number)) {
                 network.push(link, Bytes::from(request));
                 return self.send(core, network);
             }
-            let selection = self.dialogue.selection(core.key_moves.job(self.number).order.db);
+            let selection = self.dialogue.selection(core.key_users.key_moves.job(self.number).order.db);
             network.keep(link, selection, now_ms(core));
             self.end(None);
         }
@@ -442,7 +444,7 @@ impl<N: Network> Move<N> {
 }
 
 fn now_ms(core: &Core) -> u64 {
-    core.clock.monotonic_us() / 1000
+    core.time.clock.monotonic_us() / 1000
 }
 
 #[cfg(test)]

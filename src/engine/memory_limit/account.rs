@@ -3,31 +3,14 @@
 //! Removed keys and documents that a snapshot or a search index still has are no data any more. The keyspace says how much
 //! of that it *retains*.
 
-use super::state::CoreMemory;
-use crate::base::account;
 use crate::engine::core::Core;
 use crate::engine::loans;
-use crate::keyspace::retained_bytes;
-
-/// The most work memory that a new limit sets aside.
-const RESERVED_BYTES_MAX: i64 = 1 << 20;
-/// A core whose data have grown by this much in one step may have copied a value that a snapshot retains.
-const LARGE_STEP_BYTES: i64 = 64 << 10;
-
-/// One core's part of what counts, with what its keyspace retains.
-#[inline]
-pub(super) fn own_bytes(memory: &CoreMemory) -> i64 {
-    account::data_bytes() + memory.fixed_bytes()
-}
+use crate::engine::memory::{LARGE_WORK_BYTES, size};
 
 /// The bytes of the whole node that count against `maxmemory`.
 #[inline]
 pub fn counted_bytes(core: &Core) -> i64 {
-    let own_bytes = own_bytes(&core.memory);
-    if own_bytes - core.memory.judged_bytes.replace(own_bytes) >= LARGE_STEP_BYTES {
-        publish(core);
-    }
-    core.ledger.settle_counted(own_bytes)
+    core.memory.counted_bytes(|| publish(core))
 }
 
 /// Bytes above the limit; negative below it.
@@ -40,26 +23,43 @@ pub(super) fn excess_bytes(core: &Core) -> i64 {
 pub(super) fn bytes_to_evict(core: &Core) -> i64 {
     publish(core);
     // Read first: what another core frees between the two reads must not count as data.
-    let waste_bytes = core.ledger.waste_elsewhere();
+    let waste_bytes = core.memory.ledger().waste_elsewhere();
     excess_bytes(core) - waste_bytes
 }
 
 /// Tells all cores of this one's memory: in each turn, and before it evicts.
 pub fn publish(core: &Core) {
-    let own_bytes = own_bytes(&core.memory);
-    for (owner, keyspace) in loans::keyspaces(core) {
-        let waste_bytes = keyspace.garbage_bytes().cast_signed();
-        core.ledger.enter_removed(owner, retained_bytes(keyspace).cast_signed(), waste_bytes, own_bytes);
-    }
-    core.ledger.settle(core.allocated_bytes());
-    core.ledger.hold(core.keyspace.held_for_snapshot_bytes());
+    core.memory.publish(&core.keyspace, loans::keyspaces(core));
 }
 
 /// Sets the present work memory aside, up to 1 MiB, when `maxmemory` changes. So a quiet node keeps a limit that was
 /// computed from its `used_memory`. The amount then stays fixed, and later work evicts nothing.
 pub fn reserve_for_idle_work(core: &mut Core) {
-    let work_bytes = core.ledger.settle(core.allocated_bytes()) - counted_bytes(core) + core.memory.reserved_bytes;
-    let bytes_max = if core.view.config.maxmemory.bytes == 0 { 0 } else { RESERVED_BYTES_MAX };
-    core.memory.reserved_bytes = work_bytes.clamp(0, bytes_max);
+    let work_bytes = core.memory.ledger().settle(core.memory.allocated_bytes()) - counted_bytes(core);
+    core.memory.reserve(&core.view.config, work_bytes);
     publish(core);
+}
+
+/// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
+pub fn unbudgeted_room_bytes(core: &Core) -> usize {
+    if core.memory.work.is_on() && core.view.config.maxmemory_work.is_some() {
+        0
+    } else {
+        core.memory.room_for_work_bytes(&core.view, size(counted_bytes(core)))
+    }
+}
+
+/// Takes note of a step of a query, which has allocated so many bytes.
+pub fn note_growth(core: &mut Core, bytes: isize) {
+    if core.memory.work.is_on() && bytes >= LARGE_WORK_BYTES as isize / 4 {
+        update_budget(core);
+    }
+}
+
+/// Measures the node's work, and sets this core's level.
+pub fn update_budget(core: &mut Core) {
+    let counted_bytes = counted_bytes(core);
+    let oldest_read = core.running.long_reads.oldest_large_number();
+    let Core { memory, view, time, stalls, stats, .. } = core;
+    memory.update_budget(view, &time.clock, counted_bytes, oldest_read, stalls, &mut stats.guards);
 }

@@ -1,14 +1,13 @@
-//! Which requests are large, and may have to wait for memory (`work`).
+//! Which requests are large, and may have to wait for memory (`memory::work`).
 //!
 //! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys.
 //! A wrong guess costs only time.
 
-use super::work::LARGE_REQUEST_BYTES;
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::context::Context;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
 use crate::engine::keys;
+use crate::engine::memory::LARGE_REQUEST_BYTES;
 use crate::engine::row::{DataHandler, Run, handler_of};
 use crate::engine::spec::{CommandSpec, Flags, Group};
 use crate::keyspace::{Key, NotesWanted, stored_bytes};
@@ -24,7 +23,7 @@ pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> boo
     let spec = call.command.spec();
     match *handler_of(call.command) {
         _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
-        Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.is_borrowing()) => {
+        Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.key_users.is_borrowing()) => {
             // Scarcity can last, so small values are not read twice then.
             (core.memory.work.is_congested() || may_exceed(core, call.caller.db, [(spec, call.args)], 0))
                 && has_large_reply(core, call, handler)

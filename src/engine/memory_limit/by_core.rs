@@ -5,36 +5,6 @@
 
 use crate::engine::core::Core;
 
-/// The memory that has changed its core, which the allocator does not see.
-#[derive(Default)]
-pub struct Transfers {
-    message_bytes: i64,
-    slot_bytes: i64,
-    has_shared_keys: bool,
-}
-
-impl Transfers {
-    /// Sets the memory that other cores have allocated and sent here, minus the reverse.
-    pub fn set_messages(&mut self, bytes: i64) {
-        self.message_bytes = bytes;
-    }
-
-    /// Adds about the memory of slots that have come from another core. It is negative for slots that have left.
-    pub fn add_slots(&mut self, bytes: i64) {
-        self.slot_bytes += bytes;
-    }
-
-    /// This core lends or borrows keys.
-    pub fn note_loan(&mut self) {
-        self.has_shared_keys = true;
-    }
-
-    /// What this core has gained in all.
-    pub fn bytes(&self) -> i64 {
-        self.message_bytes + self.slot_bytes
-    }
-}
-
 /// What one core knows about its memory.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldMemory {
@@ -55,7 +25,7 @@ impl HeldMemory {
         };
         HeldMemory {
             counted_bytes: allocated_bytes + memory.transfers.bytes(),
-            estimated_bytes: memory.transfers.has_shared_keys.then(estimate),
+            estimated_bytes: memory.transfers.has_shared_keys().then(estimate),
         }
     }
 

@@ -9,13 +9,10 @@
 //! | Are faster | Wait at the gate (`stalls`) | Evict keys, or are refused |
 
 use super::account::excess_bytes;
-use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
+use super::{eviction_rule, slot_cores, time_limit_ns};
 use crate::base::guards::Guard;
 use crate::engine::core::{Core, Effect};
 use crate::engine::loans;
-
-/// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
-const WAKE_INTERVAL_US: u64 = 2000;
 
 /// How the node stands to its limit after a slice of packing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,7 +41,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
                 // Beside evictions, a sweep that frees nothing gets only single steps.
                 has_work = core.keyspace.packer().sweep(can_evict, core_bytes)
                     && !(can_evict && core.keyspace.packing.is_sweep_vain());
-                if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
+                if core.time.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
                     break;
                 }
             }
@@ -60,20 +57,23 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
         return Outcome::HasRoom;
     }
     let outcome = |will_help| if will_help { Outcome::UnderWay } else { Outcome::NoHelp };
-    let is_lagging = is_lagging(&mut *core.ledger, &core.view.config, excess_bytes);
-    let (now_us, mut is_awaited) = (core.clock.monotonic_us(), false);
-    let may_wake = now_us >= core.memory.wake_packers_at_us;
-    for packer in slot_cores(core).filter(|other| core.ledger.would_pack(*other)) {
+    let is_lagging = core.memory.is_lagging(&core.view.config, excess_bytes);
+    let (now_us, mut is_awaited) = (core.time.clock.monotonic_us(), false);
+    let may_wake = core.memory.may_wake_packers(now_us);
+    for packer in slot_cores(core) {
+        if !core.memory.ledger().would_pack(packer) {
+            continue;
+        }
         is_awaited = true;
         if may_wake && !here.contains(packer) {
             // It may sleep on values that are still plain.
             core.effects.push(Effect::FreeMemory(packer));
-            core.memory.wake_packers_at_us = now_us + WAKE_INTERVAL_US;
+            core.memory.note_packer_woken(now_us);
         }
     }
     if is_awaited {
         // No key is evicted meanwhile, and a request that stayed open would keep this core awake.
-        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
+        core.memory.ledger().answer(core.keys_owner(), core.memory.ledger().asked(core.keys_owner()));
     }
     core.stalls.set(Guard::Compression, is_awaited && is_lagging);
     outcome(is_awaited || has_work && !is_lagging)
@@ -88,8 +88,9 @@ pub(super) fn is_under_way(core: &Core) -> bool {
 #[inline]
 pub(super) fn offer(core: &Core) {
     let packing = &core.keyspace.packing;
-    let would_pack = packing.has_compression() && !core.is_busy() && packing.promises_room(can_evict(core));
-    core.ledger.offer_packing(core.keys_owner(), would_pack);
+    let would_pack =
+        packing.has_compression() && !core.scripting.parked.is_busy() && packing.promises_room(can_evict(core));
+    core.memory.ledger().offer_packing(core.keys_owner(), would_pack);
 }
 
 /// Whether the policy evicts keys. Under a volatile one, that takes a key with an expiry on this core.

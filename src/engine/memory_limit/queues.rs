@@ -3,9 +3,9 @@
 //! A queue is freed only when it is complete, so queues that waited for each other's memory would wait for ever. The one
 //! that finds no room fails instead. Small ones never do.
 
-use super::work::{LARGE_WORK_BYTES, WorkBudget, hard_limit_bytes};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
+use crate::engine::memory::{LARGE_WORK_BYTES, WorkBudget};
 use crate::resp::Args;
 
 /// A client's part in the sum of all queues. One request may have any size, and must not take all room from the others.
@@ -25,6 +25,6 @@ pub fn is_queue_full(core: &Core, client: &Client, args: &Args<'_>) -> bool {
         return own.is_over_budget;
     }
     let own_bytes = own.memory_bytes() - own.largest_bytes;
-    let others_bytes = usize::try_from(core.ledger.queued_bytes() - client.charge.queued_bytes).unwrap_or(0);
-    work.is_exceeded_by(own_bytes) || own_bytes + others_bytes > hard_limit_bytes(core)
+    let others_bytes = usize::try_from(core.memory.ledger().queued_bytes() - client.charge.queued_bytes).unwrap_or(0);
+    work.is_exceeded_by(own_bytes) || own_bytes + others_bytes > core.memory.hard_limit_bytes(&core.view)
 }

@@ -1,14 +1,12 @@
 //! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients`, `maxmemory-work`, and
 //! CLIENT REPLY BOUNDED.
 
-use super::available::size;
-use super::clients::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, keeps_reply};
-use super::work::{pipeline_limit_bytes, update_budget};
-use crate::engine::client::Caller;
+use super::account::update_budget;
+use crate::engine::call::{Call, Caller};
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call};
+use crate::engine::memory::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, size};
 use crate::engine::row::{Run, handler_of};
 use crate::engine::spec::{Flags, RunKind};
 use crate::engine::table::CommandId;
@@ -21,7 +19,7 @@ const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds m
 /// How far the reply to a call may grow.
 #[inline]
 pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
-    let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
+    let output_bytes = reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
     let memory_bytes = match call.command.spec().run {
         _ if !may_refuse(core, call) => usize::MAX,
         RunKind::OnKeys => core.memory.work.share_bytes(),
@@ -80,7 +78,7 @@ pub fn read_again(
     (core.keyspace.stats.hits, core.keyspace.stats.misses) = (stats.hits, stats.misses);
     // The other cores learn of the reply before its claim ends.
     update_budget(core);
-    core.ledger.settle_claimed(0);
+    core.memory.ledger().settle_claimed(0);
     outcome?.map_or(Ok(()), |overrun| handle_overrun(core, &call.caller, call.command, overrun))
 }
 
@@ -91,9 +89,9 @@ fn claim(core: &mut Core, bytes: usize) -> Option<usize> {
     let spare_bytes = core.memory.work.spare_bytes();
     let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.view.active_cores);
     let wanted_bytes = bytes.saturating_mul(4).min(pool_bytes);
-    let others_bytes = size(core.ledger.settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
+    let others_bytes = size(core.memory.ledger().settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
     let granted_bytes = wanted_bytes.min(pool_bytes.saturating_sub(others_bytes));
-    core.ledger.settle_claimed(granted_bytes as i64);
+    core.memory.ledger().settle_claimed(granted_bytes as i64);
     (granted_bytes > bytes).then_some(granted_bytes)
 }
 
@@ -114,8 +112,8 @@ pub fn handle_overrun(
     if is_bounded(core, caller, command) {
         return Err(CommandError::text_static(REPLY_TOO_LONG));
     }
-    if execute::reply_bytes_max(core, caller).is_some_and(|bytes| bytes <= client_bytes_max(core, caller)) {
-        return execute::note_cut_reply(core, caller);
+    if reply_bytes_max(core, caller).is_some_and(|bytes| bytes <= client_bytes_max(core, caller)) {
+        return note_cut_reply(core, caller);
     }
     core.effects.push(Effect::Evict(caller.client));
     Err(EVICTED)
@@ -135,7 +133,8 @@ pub fn charge_reply(
     if reply_bytes < CHARGED_REPLY_BYTES_MIN || !call.caller.wants_reply || call.caller.origin.is_script() {
         return Ok(());
     }
-    if !keeps_reply(core, &call.caller, reply_bytes) {
+    if !core.memory.keeps_reply(&core.view.config, &call.caller, reply_bytes) {
+        core.effects.push(Effect::Evict(call.caller.client));
         return Err(EVICTED);
     }
     let client_id = call.caller.client.id;
@@ -154,7 +153,9 @@ pub fn charge_reply(
 fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
     let work = &core.memory.work;
     let bytes = work.recent_bytes_of(caller.client.id);
-    bytes > work.base_bytes() && work.spare_bytes() == 0 && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
+    bytes > work.base_bytes()
+        && work.spare_bytes() == 0
+        && (caller.must_not_wait || bytes > core.memory.pipeline_limit_bytes(&core.view))
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.
@@ -170,4 +171,32 @@ fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
 fn client_bytes_max(core: &Core, caller: &Caller) -> usize {
     let is_limited = || caller.wants_reply && !caller.no_evict && !caller.origin.is_script();
     clients_limit_bytes(&core.view.config).filter(|_| is_limited()).map_or(usize::MAX, |bytes| bytes as usize)
+}
+
+/// The size from which on a single reply exceeds the client's output limit (`client-output-buffer-limit`). A client
+/// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
+/// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
+#[inline]
+pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
+    let limits = &core.view.config.client_output_buffer_limit;
+    let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
+        (0, _) => return None,
+        (normal, _) if caller.origin.is_script() => normal.max(core.view.config.proto_max_bulk_len),
+        (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
+        (_, 0) => return None,
+        (normal, subscriber) => normal.max(subscriber),
+    };
+    usize::try_from(bytes).ok()
+}
+
+/// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
+#[cold]
+pub(in crate::engine) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
+    if caller.origin.is_script() {
+        return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
+    }
+    if caller.wants_reply {
+        core.effects.push(Effect::Overran(caller.client));
+    }
+    Ok(())
 }

@@ -9,8 +9,6 @@
 //! Files, replicas and statistics get these commands, and never the bundle.
 
 use crate::base::slot::Slot;
-use crate::engine::execute::Call;
-use crate::engine::spec::Keys;
 use crate::resp::{write_head, write_word};
 
 /// What follows CLUSTER SYNCSLOTS in the offer, and in its answer.
@@ -40,9 +38,4 @@ pub(super) fn wrap(slot: Slot, out: &mut Vec<u8>, start: usize) {
     }
     out[start..].rotate_left(length);
     out.extend_from_slice(b"\r\n");
-}
-
-/// Whether a call is a bundle. All else that a source writes names its keys.
-pub fn is_bundle(call: &Call<'_>) -> bool {
-    call.caller.origin.is_migration() && matches!(call.command.spec().keys, Keys::SlotNumber(_))
 }

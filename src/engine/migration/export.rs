@@ -52,7 +52,7 @@ pub struct Exports {
 impl Exports {
     /// Begins to walk through those of the slots that this core owns.
     pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
-        let slots = slots.iter().filter(|slot| core.view.owners.owner(*slot) == core.id).collect();
+        let slots = slots.iter().filter(|slot| core.view.owners.owner(*slot) == core.view.id).collect();
         core.set_tap(job, true);
         self.exports.push(Export {
             job,
@@ -65,7 +65,7 @@ impl Exports {
             walked_in_chunks: VecDeque::new(),
             walked_in_output: 0,
             has_told: false,
-            due_us: core.clock.monotonic_us(),
+            due_us: core.time.clock.monotonic_us(),
             is_delayed: false,
         });
     }
@@ -171,7 +171,7 @@ impl Export {
         let delay_us = u64::try_from(core.view.config.rdb_key_save_delay).unwrap_or(0);
         self.keys += keys;
         self.due_us = self.due_us.saturating_add(keys.saturating_mul(delay_us));
-        self.is_delayed = delay_us > 0 && self.due_us > core.clock.monotonic_us();
+        self.is_delayed = delay_us > 0 && self.due_us > core.time.clock.monotonic_us();
     }
 
     fn step(&mut self, core: &mut Core) {

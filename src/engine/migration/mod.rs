@@ -6,35 +6,15 @@ pub mod bundle;
 pub mod export;
 mod walk;
 
-use std::collections::BTreeMap;
-
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::keys;
 use super::spec::{CommandSpec, Flags, Group, Trait};
+use super::view::MigrationView;
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
-use crate::cluster::migration::Act;
 use crate::resp::{Args, ArgsBuf};
-
-/// What is to be done for migrations beyond the data of a core.
-pub enum MigrationEffect {
-    /// What the state machine has decided of a job (core 0).
-    Do { job: HexId, acts: Vec<Act> },
-    /// A client has said a word of the dialogue.
-    Word { client: ClientRef, words: ArgsBuf },
-    /// What a client at the other end of a migration has sent cannot be done.
-    Broken { client: ClientRef, why: String },
-    /// Ask the source for the move that the request of this name describes (core 0).
-    AskSource(HexId),
-    /// MIGRATE has taken keys out of a slot that is not MIGRATING.
-    KeysLeft(Slot),
-    /// CLUSTER SETSLOT has been accepted for this slot (core 0).
-    SlotSet { slot: Slot, is_importing: bool },
-    /// The primary, or a file, has told of a job (core 0).
-    Known,
-}
 
 /// What cores say to one another about migrations. `B` is a buffer, and `C` a client with its connection.
 pub enum MigrationMessage<B, C> {
@@ -159,48 +139,6 @@ pub struct Discard {
     pub keys: Vec<Box<[u8]>>,
     /// From this monotonic time on, the source may have let clients write the keys again.
     pub deadline_ms: u64,
-}
-
-/// What every core must know of migrations: a snapshot that core 0 publishes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MigrationView {
-    /// Slots to which writes wait.
-    pub held: Option<Box<SlotSet>>,
-    /// Slots whose keys are here and are shown to nobody.
-    pub hidden: Option<Box<SlotSet>>,
-    /// Slots that may have old copies of keys which have moved. All requests for them wait while they are open.
-    pub unverified: Option<Box<SlotSet>>,
-    pub confirmed_moves: Option<Box<ConfirmedMoves>>,
-}
-
-/// The key-by-key moves whose target may be a slotcore node (`key_moves::confirmation`).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfirmedMoves {
-    /// This primary's term.
-    pub term: HexId,
-    /// The slots, each with the client ports of its target.
-    pub target_ports: BTreeMap<Slot, [u16; 2]>,
-}
-
-impl ConfirmedMoves {
-    /// Whether a key of `slot` that is sent to this port is part of such a move. The host may have any name.
-    pub fn includes(&self, slot: Slot, port: u16) -> bool {
-        self.target_ports.get(&slot).is_some_and(|ports| ports.contains(&port))
-    }
-}
-
-impl MigrationView {
-    /// Whether [`is_held`] can be true for any request.
-    #[inline]
-    pub fn may_hold_requests(&self) -> bool {
-        self.may_hold(true)
-    }
-
-    /// Whether [`is_held`] can be true for a read, or with `writes` for any request.
-    #[inline]
-    pub fn may_hold(&self, writes: bool) -> bool {
-        writes && self.held.is_some() || self.unverified.is_some()
-    }
 }
 
 /// Takes over a new view.

@@ -6,8 +6,6 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::sorting::CompactSort;
 
-/// After so many samples in a row with keys of one core, a client counts as using only that core.
-const STREAK_MIN: u8 = 32;
 /// A core below this share of its time has room for clients that use its keys, and need not give any away.
 const RELAXED: f64 = 0.6;
 /// A busier core takes such clients up to this multiple of the mean load.
@@ -16,26 +14,6 @@ const TAKES_UP_TO: f64 = 1.05;
 const GIVES_ABOVE: f64 = 1.15;
 /// The least that a client is taken to cost, so that idle clients are dealt out evenly too.
 const COST_MIN: f64 = 1e-6;
-
-/// Finds out whether all keys of a client are on one core.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Affinity {
-    core: CoreId,
-    streak: u8,
-}
-
-impl Affinity {
-    /// Takes a sample: a request of the client has gone to this core.
-    #[inline]
-    pub fn note(&mut self, core: CoreId) {
-        *self = Affinity { core, streak: if core == self.core { self.streak.saturating_add(1) } else { 0 } };
-    }
-
-    /// The core of all recent keys, if there is one.
-    pub fn core(self) -> Option<CoreId> {
-        (self.streak >= STREAK_MIN).then_some(self.core)
-    }
-}
 
 /// A client that could move.
 #[derive(Clone, Copy, Debug)]
@@ -214,14 +192,5 @@ mod tests {
                 plan(&cores(&vec![(0.9, 0.3, &[None; 7][..]); count]), layout(count, count), Aim::Improve, true);
             assert!(moves.len() == moved_count && moves.iter().all(|(client, _)| client.core == CoreId::FIRST));
         }
-    }
-
-    #[test]
-    fn keys_of_several_cores_give_no_affinity() {
-        let mut affinity = Affinity::default();
-        (0..1000).for_each(|sample| affinity.note(CoreId::new(sample / 20 % 2)));
-        assert_eq!(affinity.core(), None);
-        (0..1000).for_each(|_| affinity.note(CoreId::new(3)));
-        assert_eq!(affinity.core(), Some(CoreId::new(3)));
     }
 }

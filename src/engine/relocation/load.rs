@@ -57,10 +57,10 @@ struct Period {
 impl SlotCosts {
     /// What this core's slots have cost. Its thread has been busy for `busy_ns` up to the time `at_ns`.
     pub fn of(core: &Core, at_ns: u64, busy_ns: u64) -> SlotCosts {
-        let own = (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.view.owners.owner(*slot) == core.id);
+        let own = (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.view.owners.owner(*slot) == core.view.id);
         let costs =
             own.map(|slot| (slot, core.observed.slot_usage.of(slot).cpu_ns)).filter(|(_, cost)| *cost > 0).collect();
-        SlotCosts { core: core.id, at_ns, busy_ns, costs }
+        SlotCosts { core: core.view.id, at_ns, busy_ns, costs }
     }
 }
 

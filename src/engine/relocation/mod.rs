@@ -30,17 +30,17 @@ pub mod scaling;
 
 use std::ops::Range;
 
-use super::blocking::MovedWaiters;
 use super::core::Core;
 use super::own_expiries::OwnExpiries;
 use super::slot_usage::SlotCost;
+use super::view::NodeView;
+use super::waiters::MovedWaiters;
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::view::{self, SlotOwners};
 use crate::config::{ActiveCores, Config};
-use crate::engine::client_figures::ClientFigures;
 use crate::keyspace::MovedTables;
 
 /// Which cores work. In both cases they are the first ones.
@@ -89,6 +89,11 @@ impl Layout {
             ActiveCores::All | ActiveCores::Auto => cores_count,
         };
         Some(Layout::of(active_cores))
+    }
+
+    /// Which cores work now.
+    pub fn present(view: &NodeView) -> Layout {
+        Layout { active_cores: view.active_cores, slot_cores: view.owners.cores_count() }
     }
 }
 
@@ -180,10 +185,10 @@ impl Transfers {
 
     /// The slots that `core` gives away.
     pub fn leaving(&self, core: &Core) -> SlotSet {
-        match self.is_giver(core.id) {
-            true => {
-                Slot::all().filter(|slot| core.view.owners.owner(*slot) == core.id && self.moves(core, *slot)).collect()
-            }
+        match self.is_giver(core.view.id) {
+            true => Slot::all()
+                .filter(|slot| core.view.owners.owner(*slot) == core.view.id && self.moves(core, *slot))
+                .collect(),
             false => SlotSet::default(),
         }
     }
@@ -195,7 +200,7 @@ impl Transfers {
     pub fn apply(self, core: &mut Core) -> Vec<(CoreId, Box<Moved>)> {
         let leaving = self.leaving(core);
         let slots_for = |taker| leaving.iter().filter(|slot| self.owners.owner(*slot) == taker).collect();
-        let takers = self.takers[core.id.index()].iter();
+        let takers = self.takers[core.view.id.index()].iter();
         let given = takers.map(|taker| (taker, Box::new(Moved::take(core, &slots_for(taker))))).collect();
         for (_, client) in core.clients.iter_mut().filter(|(_, client)| !client.watch_cores.is_empty()) {
             // A watched key may be on any taker now, or still on the giver.
@@ -209,7 +214,7 @@ impl Transfers {
 impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
         // The waiters take their marks back before the others leave with the tables.
-        let waiters = core.blocked.take_slots(&mut core.keyspace, slots, &core.view.owners);
+        let waiters = core.key_users.blocked.take_slots(&mut core.keyspace, slots, &core.view.owners);
         let tables = core.keyspace.take_slots(slots);
         let memory_bytes = leaving_bytes(core, &tables);
         core.memory.transfers.add_slots(-memory_bytes);
@@ -219,9 +224,9 @@ impl Moved {
             costs: costs.filter(|(_, cost)| *cost != SlotCost::default()).collect(),
             tables,
             memory_bytes,
-            own_expiries: core.own_expiries.take_slots(slots),
+            own_expiries: core.key_users.own_expiries.take_slots(slots),
             waiters,
-            watches: core.watches.take_slots(slots),
+            watches: core.key_users.watches.take_slots(slots),
         }
     }
 
@@ -230,23 +235,23 @@ impl Moved {
         core.stats.slots_relocated += self.slots_count as u64;
         core.keyspace.put_slots(self.tables);
         core.memory.transfers.add_slots(self.memory_bytes);
-        core.own_expiries.put_slots(self.own_expiries);
-        core.watches.put_slots(self.watches);
+        core.key_users.own_expiries.put_slots(self.own_expiries);
+        core.key_users.watches.put_slots(self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
-        core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.view.owners);
+        core.key_users.blocked.put_slots(&mut core.keyspace, self.waiters, &core.view.owners);
     }
 }
 
 /// The memory that goes with these tables. A core that gives away its last keys gives all that it has counted for keys, so
 /// that errors of the estimates do not add up.
 fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
-    let clients = ClientFigures::of(core);
+    let clients = core.clients.figures(&core.time.clock);
     let buffers_bytes =
         clients.memory_bytes + clients.replicas_memory_bytes + core.recording_bytes() + core.keyspace.garbage_bytes();
-    let held_bytes = core.allocated_bytes() + core.memory.transfers.bytes()
+    let held_bytes = core.memory.allocated_bytes() + core.memory.transfers.bytes()
         - core.memory.startup_bytes()
         - buffers_bytes.cast_signed();
-    let are_last = core.id != CoreId::FIRST && (0..core.keyspace.databases()).all(|db| core.keyspace.len(db) == 0);
+    let are_last = core.view.id != CoreId::FIRST && (0..core.keyspace.databases()).all(|db| core.keyspace.len(db) == 0);
     if are_last { held_bytes } else { tables.estimate_bytes().cast_signed().min(held_bytes).max(0) }
 }
 
@@ -254,7 +259,7 @@ fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
 pub fn obstacle_of_giver(core: &Core, slots: &SlotSet) -> Option<&'static str> {
     match () {
         () if !core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
-        () if core.key_moves.locks_in(slots) => Some("keys of it are on their way"),
+        () if core.key_users.key_moves.locks_in(slots) => Some("keys of it are on their way"),
         () if core.keyspace.leaving_slots().any(|slot| slots.contains(slot)) => Some("its old keys are being removed"),
 
         () => None,

@@ -1,27 +1,31 @@
 //! A command that a script calls: judged as one of the script's client would be, and run on the core that the script runs on.
 
 use super::attempt;
-use super::detour::{self, Detour};
 use super::run::Invocation;
 use crate::engine::flush;
 use crate::engine::origin::{Check, Origin};
 
 use crate::base::slot::Slot;
+use crate::engine::access;
+use crate::engine::accounts::AccountRef;
 use crate::engine::accounts::log::RefusalContext;
 use crate::engine::accounts::rights::Request;
-use crate::engine::accounts::{self, AccountRef};
-use crate::engine::client::{Caller, Client, Endpoint};
+use crate::engine::arguments::is_word;
+use crate::engine::call::{Call, Caller};
+use crate::engine::client::{Client, Endpoint};
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call};
-use crate::engine::gate::span::{self, Span};
-use crate::engine::gate::{self, Placed, RunsOn, rules};
+use crate::engine::execute;
 use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::monitor;
+use crate::engine::placement::{self, Placed, RunsOn};
 use crate::engine::routing::{self, Standing};
-use crate::engine::spec::{CommandSpec, Flags, Group, RunKind};
+use crate::engine::rules::{self, STALE};
+use crate::engine::scripts::Detour;
+use crate::engine::span::{self, Span};
+use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Command, FunctionFlags, Supply};
@@ -134,10 +138,10 @@ impl Run {
         let has = |flag| flags.is_some_and(|flags: FunctionFlags| flags.has(flag));
         let caller = Caller { origin, must_not_wait: true, wants_reply: false, is_slot_open: false, ..cx.caller };
         let client = script_client(&caller, core);
-        let has_rules = origin.applies(Check::Rights) && !core.accounts.trusts(caller.user);
+        let has_rules = origin.applies(Check::Rights) && !core.view.accounts.trusts(caller.user);
         Ok(Run {
             caller,
-            account: has_rules.then(|| core.accounts.get(caller.user).clone()),
+            account: has_rules.then(|| core.view.accounts.get(caller.user).clone()),
             other_guest: Some(client),
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
@@ -252,14 +256,7 @@ impl Run {
         let Some(account) = &self.account else { return Ok(()) };
         let request = Request::new(command, *args, self.db(core), &core.view.config);
         account.rights.check(&request).map_err(|denial| {
-            accounts::report_denial(
-                core,
-                self.caller.user,
-                self.caller.client,
-                &request,
-                denial,
-                RefusalContext::Script,
-            );
+            access::report_denial(core, self.caller.user, self.caller.client, &request, denial, RefusalContext::Script);
             format!("ACL failure in script: {}", String::from_utf8_lossy(&denial.text(&account.name, &request)))
         })
     }
@@ -275,7 +272,7 @@ impl Run {
         let Some(command) = table().find_request(&args) else {
             return Ok(refuse(core, "Unknown Redis command called from script".to_owned()));
         };
-        attempt::note_command(core, command);
+        core.scripting.attempt.note_command(&mut core.stats, command);
         let slot = match self.admit(core, command, &args) {
             Ok(slot) => slot,
             Err(halt) => return self.halt(core, command, called, halt),
@@ -289,11 +286,11 @@ impl Run {
             _ => execute::run(core, &call, reply),
         }
         core.memory.work.end_part();
-        attempt::end_command(core);
+        core.scripting.attempt.end_command(&core.memory, &core.keyspace);
         if core.scripting.attempt.has_failed() {
             return Err(Interruption::Undo);
         }
-        if !core.monitors.is_empty() {
+        if !core.clients.monitors().is_empty() {
             monitor::feed(core, &call, None);
         }
         *was_slow = core.stats.last_instant_ns.saturating_sub(begun_ns) >= SLOW_COMMAND_NS;
@@ -310,7 +307,7 @@ impl Run {
     ) -> Result<Supply, Interruption> {
         match halt {
             Halt::Refused(text) => {
-                attempt::end_command(core);
+                core.scripting.attempt.end_command(&core.memory, &core.keyspace);
                 core.stats.of(command).rejected += 1;
                 Ok(refuse(core, text))
             }
@@ -320,7 +317,7 @@ impl Run {
             }
             Halt::Question => {
                 let caller = Caller { db: self.db(core), resp: called.version, ..self.caller };
-                Err(Interruption::Detour(Box::new(Detour::new(core, command, caller, called))))
+                Err(Interruption::Detour(Box::new(core.scripting.begin_detour(command, caller, called))))
             }
         }
     }
@@ -336,7 +333,7 @@ impl Run {
         if !spec.arity.accepts(args.len()) || matches!(spec.run, RunKind::Container) {
             return refused("Wrong number of args calling Redis command from script".to_owned());
         }
-        if (spec.flags.has(Flags::NOSCRIPT) && !core.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
+        if (spec.flags.has(Flags::NOSCRIPT) && !core.view.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
         if rules::is_stale(core) && origin.applies(Check::Health) && !spec.flags.has(Flags::STALE) {
@@ -349,7 +346,7 @@ impl Run {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
         // Scripts that name their keys have waited.
-        if core.active_key_moves().any(|moves| moves.is_written(spec, args)) {
+        if core.key_users.active_key_moves().any(|moves| moves.is_written(spec, args)) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
         }
         if (self.attempt_slot.is_some() || core.scripting.attempt.is_on()) && !self.fits_attempt(core, spec, args) {
@@ -358,7 +355,7 @@ impl Run {
                 return Err(Halt::Undo);
             }
         }
-        if self.may_wait && detour::is_question(core, spec, args) {
+        if self.may_wait && is_question(core, spec, args) {
             return Err(Halt::Question);
         }
         let slot = self.place(core, spec, args)?;
@@ -388,7 +385,7 @@ impl Run {
         let keeps_to = |slot| match span::of_arguments(spec, args) {
             _ if !attempt::is_data_command(spec) => true,
             Span::AllKeys if span::reaches_linked_keys(spec, args) => {
-                span::of_named_keys(spec, args) == Span::Slot(slot) && loans::are_links_within(core, spec, args, slot)
+                span::of_named_keys(spec, args) == Span::Slot(slot) && span::are_links_within(core, spec, args, slot)
             }
             span => span == Span::Slot(slot),
         };
@@ -430,12 +427,12 @@ impl Run {
             |slots: Vec<Slot>| slots.iter().all(|slot| loans::here(core).contains(core.view.owners.owner(*slot)));
         if !core.view.cluster.enabled
             && self.caller.needs_all_keys
-            && loans::slots_of(core, spec, args).is_some_and(are_here)
+            && placement::slots_of(core, spec, args).is_some_and(are_here)
         {
             return Ok(None);
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
-        let placed = gate::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
+        let placed = placement::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
             if placed.is_slot_open
                 && self.caller.origin.applies(Check::SlotOwnership)
                 && !self.lacks_keys(core, spec, &placed)
@@ -473,7 +470,7 @@ impl Run {
     }
 
     fn lacks_keys(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> bool {
-        self.is_elsewhere(spec, placed) && !core.has_all_keys() && placed.place != RunsOn::Core(core.id)
+        self.is_elsewhere(spec, placed) && !core.has_all_keys() && placed.place != RunsOn::Core(core.view.id)
     }
 
     /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
@@ -491,9 +488,10 @@ impl Run {
 #[cold]
 pub(super) fn end_detour(core: &mut Core, mut detour: Detour) -> Supply {
     // The wait is no part of the command's duration.
-    core.stats.last_instant_ns = core.nanos.now_ns();
-    detour.write_reply(core);
-    if !core.monitors.is_empty() {
+    core.stats.last_instant_ns = core.time.nanos.now_ns();
+    let shares = detour.shares.drain(..).map(|share| share.expect("each core has answered")).collect();
+    execute::merge(core, &detour.question.as_call(), shares, &mut detour.called.reply);
+    if !core.clients.monitors().is_empty() {
         monitor::feed(core, &detour.question.as_call(), None);
     }
     detour.called.was_slow = true;
@@ -504,7 +502,7 @@ pub(super) fn end_detour(core: &mut Core, mut detour: Detour) -> Supply {
 #[cold]
 fn refuse(core: &mut Core, text: String) -> Supply {
     let line = text.strip_prefix('-').map_or_else(|| format!("ERR {text}"), str::to_owned);
-    attempt::note_error(core);
+    core.scripting.attempt.note_error(&core.stats);
     core.stats.error(line.as_bytes());
     Supply::Refused(text.into_bytes())
 }
@@ -517,12 +515,12 @@ const ELSEWHERE: &str = "This Redis command is not allowed from script: it conce
 fn judge(core: &Core, origin: Origin, order: &Invocation<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
     let is_stale = rules::is_stale(core) && origin.applies(Check::Health);
-    let Some(flags) = order.flags else { return if is_stale { Err(rules::STALE) } else { Ok(()) } };
+    let Some(flags) = order.flags else { return if is_stale { Err(STALE) } else { Ok(()) } };
     if flags.has(FunctionFlags::NO_CLUSTER) && core.view.cluster.enabled {
         return text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
     if is_stale && !flags.has(FunctionFlags::ALLOW_STALE) {
-        return Err(rules::STALE);
+        return Err(STALE);
     }
     if !flags.has(FunctionFlags::NO_WRITES) {
         let refusal = rules::script_write_refusal(core, origin, core.scripting.follows_writes);
@@ -543,7 +541,7 @@ fn judge(core: &Core, origin: Origin, order: &Invocation<'_>, lacks_memory: bool
 /// The client of a script's commands: found in place of the one that has sent the script. Nothing of the last one is left
 /// in it but its addresses.
 fn script_client(caller: &Caller, core: &mut Core) -> Box<Client> {
-    let now = core.clock.monotonic();
+    let now = core.time.clock.monotonic();
     let new = |peer, local| Client::new(caller.client.id, caller.client.index, -1, peer, local, now);
     let nowhere = || Endpoint::Unix(monitor::SCRIPT_SOURCE.to_owned());
     let mut client = match core.scripting.spare_client.take() {
@@ -556,4 +554,17 @@ fn script_client(caller: &Caller, core: &mut Core) -> Box<Client> {
     (client.db, client.authenticated, client.no_touch) = (caller.db, true, caller.no_touch);
     (client.user, client.routing, client.asking) = (caller.user, caller.routing, caller.asking);
     client
+}
+
+/// Whether a script must ask the other cores for the reply to this command. A loan brings only their keys.
+fn is_question(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    matches!(spec.run, RunKind::OnEveryCore)
+        && !(spec.is_about_keyspace() || spec.flags.has_any(Flags::NOSCRIPT.and(Flags::NO_MULTI)))
+        && (core.view.are_slots_spread() || !is_info_of_node(spec, args))
+}
+
+/// Whether this is an INFO to which cores without slots add nothing.
+fn is_info_of_node(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let is_of_node = |section| ["SERVER", "KEYSPACE", "CLUSTER", "MODULES"].iter().any(|name| is_word(section, name));
+    spec.has(Trait::ReportsSections) && args.len() > 1 && args.iter().skip(1).all(is_of_node)
 }

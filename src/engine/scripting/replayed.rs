@@ -5,11 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use super::parked::SLICE_US;
+use super::parked;
 use super::run::{Came, Script, now_us, reply_of};
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
-use crate::engine::execute::{self, Call};
+use crate::engine::execute;
+use crate::engine::scripts::SLICE_US;
 use crate::engine::spec::CommandResult;
 use crate::resp::ReplyBuffer;
 use crate::script::Supply;
@@ -29,7 +30,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Re
     core.scripting.may_park = true;
     let result = execute::replay(core, call, scratch);
     core.scripting.may_park = false;
-    match core.take_parked_script() {
+    match parked::take_parked_script(core) {
         Some(script) => ControlFlow::Continue(Box::new(ReplayedScript { script, caller: call.caller })),
         None => ControlFlow::Break(result),
     }

@@ -1,21 +1,17 @@
 //! Driving the engine: a job is begun, what it demands is done, until it is done itself.
 
-use super::Running;
-use super::attempt::{self, Held};
-use super::cache::NO_SCRIPT;
+use super::attempt;
 use super::call::{self, Interruption, Run};
-use super::detour::{Detour, ScriptMessage};
-use super::habits::{self, Ending};
-use super::machine::Interpreter;
-use super::reach;
 use crate::base::slot::Slot;
 use crate::base::user_data;
-use crate::engine::client::Caller;
+use crate::engine::call::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
+use crate::engine::memory_limit;
 use crate::engine::origin::Check;
-use crate::engine::{execute, memory_limit};
+use crate::engine::scripts::reach;
+use crate::engine::scripts::{Detour, Ending, Held, Interpreter, NO_SCRIPT, Running, ScriptMessage};
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 use crate::script::{Demand, Digest, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
@@ -143,7 +139,7 @@ impl Script {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
                 Demand::Log { level, line } => {
                     match core.scripting.attempt.is_on() {
-                        true => attempt::hold(core, Held::Log { level, line }),
+                        true => core.scripting.attempt.hold(core.effects.len(), Held::Log { level, line }),
                         false => log(level, &line),
                     }
                     Supply::GoOn
@@ -153,7 +149,7 @@ impl Script {
                     Supply::Kill(UNDONE.to_vec())
                 }
                 Demand::Tick { grown_bytes }
-                    if grown_bytes > memory_limit::lua_limit_bytes(core) && self.run.may_be_refused() =>
+                    if grown_bytes > core.memory.lua_limit_bytes(&core.view) && self.run.may_be_refused() =>
                 {
                     break self.kill_for_memory();
                 }
@@ -165,7 +161,7 @@ impl Script {
                         break Came::ThisFar;
                     }
                     _ => {
-                        core.show_life(core.clock);
+                        core.show_life(core.time.clock);
                         Supply::GoOn
                     }
                 },
@@ -247,7 +243,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Invocation<'_>) -> Resu
         may_park.then(|| begun_us.saturating_add(core.view.config.busy_reply_threshold.saturating_mul(1000)));
     let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
     if let Some((digest, _)) = unproven {
-        habits::note_call(core, digest, ending_of(core, &script.run, begun_us));
+        note_ending(core, digest, ending_of(core, &script.run, begun_us));
     }
     let Came::ToAnEnd(outcome) = came else {
         let running = Running { name: name.to_vec(), is_function, words: ArgsBuf::from(args), begun_us };
@@ -335,8 +331,8 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
         }
         Outcome::ReplyTooLong => {
             let error = CommandError::text_static("ERR the reply of the script is too long");
-            let has_limit = execute::reply_bytes_max(core, caller).is_some();
-            let noted = if has_limit { execute::note_cut_reply(core, caller) } else { Ok(()) };
+            let has_limit = memory_limit::reply_bytes_max(core, caller).is_some();
+            let noted = if has_limit { memory_limit::note_cut_reply(core, caller) } else { Ok(()) };
             Err(Failure { error: noted.err().unwrap_or(error), is_counted: false })
         }
         Outcome::OverBudget => Err(Failure { error: core.memory.work.refusal(), is_counted: false }),
@@ -362,5 +358,16 @@ pub fn keys_count(args: &Args<'_>, not_a_number: CommandError) -> Result<usize, 
 
 /// The version of the protocol and the output limit of the script's client.
 pub fn reply_format(cx: &Context<'_>) -> ReplyFormat {
-    ReplyFormat { version: cx.reply.version(), bytes_max: execute::reply_bytes_max(cx.core, &cx.caller) }
+    ReplyFormat { version: cx.reply.version(), bytes_max: memory_limit::reply_bytes_max(cx.core, &cx.caller) }
+}
+
+/// Counts a call of the script with this digest, and tells the other cores if its habit changes.
+fn note_ending(core: &mut Core, digest: Digest, ending: Ending) {
+    if let Some(needs_all_keys) = core.scripting.count_ending(digest, ending) {
+        if needs_all_keys {
+            let name = String::from_utf8_lossy(digest.as_bytes());
+            tracing::debug!("The script {name} often needs more than the slot of its keys. It gets all keys for now");
+        }
+        core.effects.push(Effect::Script(Box::new(ScriptMessage::Habit { digest, needs_all_keys })));
+    }
 }

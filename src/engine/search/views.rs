@@ -5,10 +5,9 @@
 use super::slot_view;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, FirstCore};
 use crate::engine::loans;
 use crate::engine::memory_limit;
-use crate::engine::node::FirstCore;
 use crate::keyspace::Keyspace;
 use crate::keyspace::search::{delta, delta_mut, with_delta};
 use crate::search::catalog::Definitions;
@@ -17,14 +16,6 @@ use crate::search::index::{Claim, Cut, Delivery, Indexes, Lack, View, Wish};
 /// The lower bounds of [`pinned_bytes_max`], with a limit of work and without one.
 const PINNED_BYTES_MIN: usize = 4 << 20;
 const UNLIMITED_PINNED_BYTES_MIN: usize = 256 << 20;
-
-/// The jobs that have asked for a view, with their numbers.
-#[derive(Default)]
-pub struct Claims {
-    pub waiting: Vec<(u64, Claim)>,
-    /// `None` if the index has gone.
-    pub granted: Vec<(u64, Option<View>)>,
-}
 
 /// The most bytes that views may keep of old values, and again of old segments. Together they take at most half of the room.
 pub fn pinned_bytes_max(core: &Core) -> usize {
@@ -75,7 +66,7 @@ pub fn has_work(core: &Core) -> bool {
 /// Whether [`deliver`] has anything to do for this core's own keys.
 #[inline]
 pub fn can_deliver(core: &Core) -> bool {
-    delta(&core.keyspace).is_some_and(|delta| delta.can_deliver()) && core.view.slot_cores().contains(core.id)
+    delta(&core.keyspace).is_some_and(|delta| delta.can_deliver()) && core.view.slot_cores().contains(core.view.id)
 }
 
 /// As `Delta::deliver`, for this core or a lender.
@@ -144,7 +135,7 @@ pub fn pass(core: &mut Core, cut: Box<Cut>, is_stalled: bool) {
 /// Passes the cuts that have waited for the keys at hand. No script may have these, and nothing may have run since one had.
 #[inline]
 pub fn pass_deferred(core: &mut Core, is_stalled: bool) {
-    if delta(&core.keyspace).is_some_and(|delta| delta.has_deferred() || core.is_borrowing()) {
+    if delta(&core.keyspace).is_some_and(|delta| delta.has_deferred() || core.key_users.is_borrowing()) {
         for owner in loans::here(core) {
             with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.pass_deferred(is_stalled, documents));
         }
@@ -154,7 +145,7 @@ pub fn pass_deferred(core: &mut Core, is_stalled: bool) {
 /// Gets a view within a handler that has all keys. One that `is_in_unit` sees the earlier writes of its transaction or script.
 ///
 /// # Errors
-/// The index has gone, or what is still missing when `Core::nanos` reads `end_ns`.
+/// The index has gone, or what is still missing when `Clocks::nanos` reads `end_ns`.
 pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, end_ns: u64) -> Result<View, Lack> {
     if is_in_unit {
         // A transaction may use an index before its definition has been sent to the cores.
@@ -179,7 +170,7 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
                     with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.pass(cut, true, documents));
                 }
             }
-            Err(Lack::Cut | Lack::Build) if core.nanos.now_ns() < end_ns => {
+            Err(Lack::Cut | Lack::Build) if core.time.nanos.now_ns() < end_ns => {
                 if !(core.node_mut().search.indexes.inbox.end_cut() || apply_some(core)) {
                     break Err(Lack::Cut);
                 }
@@ -208,7 +199,7 @@ fn apply_some(core: &mut FirstCore<'_>) -> bool {
         core.node_mut().search.indexes.inbox.receive(owner, delivery);
         return true;
     }
-    let now = core.clock.unix();
+    let now = core.time.clock.unix();
     let has_applied = with_indexes(core, |indexes| indexes.apply_next(now));
     while let Some((owner, receipt)) = core.node_mut().search.indexes.receipts.pop_if(|(to, _)| here.contains(*to)) {
         with_delta(core.keyspace.keyspace_of(owner), |delta, _| delta.confirm(receipt));

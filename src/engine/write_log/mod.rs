@@ -48,7 +48,7 @@ use self::changed_slots::ChangedSlots;
 use self::file::FileState;
 use self::journal::{Journal, JournalReader, Route};
 use self::spanning::LastSpanning;
-use super::client::Caller;
+use super::call::Caller;
 use super::view::NodeView;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::lsn::Lsn;

@@ -1,5 +1,5 @@
 //! Core 0's heartbeat. It speaks with the cluster and with replicas: while a long command keeps it from that, a replica may take over without
-//! what the other cores write meanwhile. It also stops beating while another core is stuck (`engine::liveness`).
+//! what the other cores write meanwhile. It also stops beating while another core is stuck (`engine::core::liveness`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
+use crate::engine::memory::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 

@@ -22,7 +22,7 @@ use super::mailbox::Mailbox;
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::loans::Loan;
-use crate::engine::scripting::parked::Busy;
+use crate::engine::scripts::Busy;
 use crate::runtime::io::wake::Wakers;
 
 /// By this factor each cancellation raises the patience.
@@ -41,7 +41,7 @@ pub struct Parcel {
     pub state_version: u64,
     /// The number before its pinned requests that wait. `u64::MAX` if there are none.
     pub limit_ns: u64,
-    /// The end of its last slow turn (`engine::time`).
+    /// The end of its last slow turn (`engine::core::time`).
     pub slow_until: UnixMillis,
     /// The latest time that its requests have seen.
     pub seen_time: UnixMillis,

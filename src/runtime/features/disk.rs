@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::simulated;
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::runtime::process::{allocator, threads};
 
 /// Kinds of jobs that must not wait for each other.

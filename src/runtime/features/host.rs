@@ -12,9 +12,9 @@ use super::{Driver, FeatureMessage, Features};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
+use crate::engine::call::{Call, PartialResult};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, PartialResult};
 use crate::engine::write_log::ReplyScope;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -71,7 +71,7 @@ pub trait Host: Cores + Clients + Requests {
     /// The time of this turn, in monotonic milliseconds.
     #[inline]
     fn now_ms(&self) -> u64 {
-        self.core().clock.monotonic_us() / 1000
+        self.core().time.clock.monotonic_us() / 1000
     }
 
     /// This host with the node's state, or `None` if it is not core 0. For hooks that run on every core.

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use super::{Feature, Host};
-use crate::engine::long_reads;
+use crate::engine::execute;
 
 #[derive(Default)]
 pub struct LongReadsDriver;
@@ -15,7 +15,7 @@ impl Feature for LongReadsDriver {
     fn poll(host: &mut impl Host) -> bool {
         let has_work = Self::has_work(host);
         if has_work {
-            long_reads::run_slice(host.core_mut());
+            execute::continue_long_read(host.core_mut());
             host.carry_out_effects();
         }
         has_work
@@ -23,12 +23,12 @@ impl Feature for LongReadsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().long_reads.has_work(host.core())
+        host.core().running.long_reads.has_work(&host.core().memory, &host.core().time.nanos)
     }
 
     /// No other core tells this one that its read has the turn.
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        host.core().long_reads.has_reads()
+        host.core().running.long_reads.has_reads()
     }
 }

@@ -171,7 +171,7 @@ pub trait Driver: Feature {
 
     /// Sends a message to a core. A message to the own core is handled at once.
     fn send(host: &mut impl Host, to: CoreId, message: Self::Message) {
-        match to == host.core().id {
+        match to == host.core().view.id {
             true => Self::receive(host, to, message),
             false => host.send(to, Self::wrap(message)),
         }
@@ -179,7 +179,7 @@ pub trait Driver: Feature {
 
     /// Like [`Driver::send`], for a message that must follow what this core has recorded.
     fn send_in_order(host: &mut impl Host, to: CoreId, message: Self::Message) {
-        match to == host.core().id && !host.core().view.are_slots_spread() {
+        match to == host.core().view.id && !host.core().view.are_slots_spread() {
             true => Self::receive(host, to, message),
             false => host.send_in_order(to, Self::wrap(message)),
         }
@@ -195,7 +195,7 @@ pub trait Driver: Feature {
     }
 
     fn send_to_others(host: &mut impl Host, message: impl Fn() -> Self::Message) {
-        let (own, cores_count) = (host.core().id, host.core().view.facts.cores_count);
+        let (own, cores_count) = (host.core().view.id, host.core().view.facts.cores_count);
         for to in (0..cores_count).map(CoreId::new).filter(|core| *core != own) {
             host.send(to, Self::wrap(message()));
         }
@@ -204,13 +204,13 @@ pub trait Driver: Feature {
     /// Like [`Driver::send_to_all`], without the resting cores.
     fn send_to_working(host: &mut impl Host, message: impl Fn() -> Self::Message) {
         host.announce(|| Self::wrap(message()));
-        Self::receive(host, host.core().id, message());
+        Self::receive(host, host.core().view.id, message());
     }
 
     /// Sends to the other cores first, and then to this one.
     fn send_to_all(host: &mut impl Host, message: impl Fn() -> Self::Message) {
         Self::send_to_others(host, &message);
-        Self::receive(host, host.core().id, message());
+        Self::receive(host, host.core().view.id, message());
     }
 }
 

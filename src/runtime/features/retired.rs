@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use super::{Feature, Host};
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::runtime::io::wake::Waker;
 use crate::runtime::process::{allocator, threads};
 

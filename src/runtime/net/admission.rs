@@ -20,7 +20,7 @@ pub fn refusal(core: &Core, accepted: &Accepted, clients_count: u32) -> Option<&
 
 /// Whether protected mode lets only local clients in.
 pub fn is_protected(core: &Core) -> bool {
-    core.view.config.protected_mode && core.accounts.default_user().passwords.is_none()
+    core.view.config.protected_mode && core.view.accounts.default_user().passwords.is_none()
 }
 
 /// Whether a client has a loopback address.

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 use super::dial;
 use crate::base::hash::HashMap;
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::runtime::process::{allocator, threads};
 
 /// An answer is used without asking again for so long.

@@ -24,7 +24,7 @@ use libmimalloc_sys::{
 use super::{foreign_blocks, pages};
 use crate::base::account::{self, Account};
 use crate::base::block_size::block_bytes;
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };

@@ -6,6 +6,7 @@ use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
+use crate::engine::relocation::Layout;
 use crate::runtime::cores::barrier::Barrier;
 use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
@@ -51,7 +52,7 @@ impl StandbyAcceptor {
         barrier: &Barrier,
         backend: &mut impl Backend,
     ) -> Vec<Accepted> {
-        let silent_ms = (core.clock.monotonic_us() / 1000).saturating_sub(census.first_tick_ms());
+        let silent_ms = (core.time.clock.monotonic_us() / 1000).saturating_sub(census.first_tick_ms());
         let Some(listeners) =
             self.listeners.as_mut().filter(|_| self.standby.accepts(silent_ms) && barrier.join_working())
         else {
@@ -107,7 +108,7 @@ impl CoreServer {
     /// Refuses new clients, or assigns them to cores. If two cores do so at the same moment, the node can exceed
     /// `maxclients` by one.
     pub(super) fn admit_clients(&mut self, clients: Vec<Accepted>) {
-        let is_first = self.core.id == CoreId::FIRST;
+        let is_first = self.core.view.id == CoreId::FIRST;
         if is_first {
             self.census.set_links_count(features::sockets_count(self));
         }
@@ -120,7 +121,7 @@ impl CoreServer {
                 let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
                 accepted = with_tls;
             }
-            let cores = self.core.layout().client_cores(self.core.view.has_central_writes());
+            let cores = Layout::present(&self.core.view).client_cores(self.core.view.has_central_writes());
             let cores =
                 if is_first { cores } else { CoreId::STANDBY.index()..cores.end.max(1 + CoreId::STANDBY.index()) };
             let core = accepted.port_of.unwrap_or_else(|| self.census.emptiest(cores));

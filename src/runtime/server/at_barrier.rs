@@ -26,8 +26,10 @@ use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, UnixMillis};
 use crate::base::core_id::CoreSet;
+use crate::engine::scripting::parked;
 use crate::engine::spec::CommandSpec;
-use crate::engine::transactions::{self, Objection};
+use crate::engine::transaction_queue::Objection;
+use crate::engine::transactions;
 use crate::engine::{gate, loans};
 use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::{self, relocation, replication, snapshots};
@@ -94,13 +96,13 @@ impl CoreServer {
     pub fn step_barrier(&mut self) -> BarrierStep {
         self.begin_pass();
         let Some(stopped_at) = self.at_barrier.stopped_at else {
-            self.at_barrier.stopped_at = Some(self.core.clock);
+            self.at_barrier.stopped_at = Some(self.core.time.clock);
             return self.arrive(true);
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
-        let may_leave = !(self.core.is_at_barrier || self.at_barrier.is_ending);
-        let meeting = self.mesh.barrier.poll(self.core.clock.monotonic_us(), may_leave);
+        let may_leave = !(self.core.running.is_at_barrier() || self.at_barrier.is_ending);
+        let meeting = self.mesh.barrier.poll(self.core.time.clock.monotonic_us(), may_leave);
         self.at_barrier.is_ending &= matches!(meeting, Meeting::Waiting);
         match meeting {
             Meeting::Waiting => BarrierStep::Waiting,
@@ -125,11 +127,13 @@ impl CoreServer {
             self.at_barrier.is_ending = true;
             return self.end_moment();
         }
-        self.core.is_at_barrier = true;
-        if let Some(time) = self.at_barrier.suspended_time.take_if(|_| !self.core.is_transaction_suspended()) {
+        self.core.running.enter_barrier();
+        if let Some(time) =
+            self.at_barrier.suspended_time.take_if(|_| !self.core.scripting.parked.is_transaction_suspended())
+        {
             self.core.set_time_of_keys(time);
         }
-        if all.wanted_by == Some(self.core.id) && (self.at_barrier.has_called_all || !needs_all_cores(self)) {
+        if all.wanted_by == Some(self.core.view.id) && (self.at_barrier.has_called_all || !needs_all_cores(self)) {
             self.run_alone();
         }
     }
@@ -142,8 +146,8 @@ impl CoreServer {
         let sent_before = sent(self);
         self.catch_up();
         // Detours end before anything begins here. Otherwise a snapshot might never find a gap between them.
-        let may_resume = !(self.core.is_at_barrier || self.mesh.loans.is_waiting());
-        let has_resumed = may_resume && self.core.scripting.holds_requests() && self.resume_script();
+        let may_resume = !(self.core.running.is_at_barrier() || self.mesh.loans.is_waiting());
+        let has_resumed = may_resume && self.core.scripting.parked.holds_requests() && self.resume_script();
         self.collect_for_others();
         if has_step_of_node(self) {
             self.share_settings();
@@ -152,33 +156,34 @@ impl CoreServer {
         let is_merging = self.merging.has_waiting(&self.core, &self.mesh) && !self.mesh.order.is_stalled();
         let is_in_loan = self.mesh.loans.is_waiting() || self.mesh.loans.is_asking() || self.wants_loan();
         // What follows the end of the request and concerns other cores must be done before any core goes on.
-        let has_waiters = self.core.blocked.has_ready() && loans::has_ties(&self.core);
-        let must_serve = self.core.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
-        let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
+        let has_waiters = self.core.key_users.blocked.has_ready() && loans::has_ties(&self.core);
+        let must_serve =
+            self.core.running.is_at_barrier() && (has_waiters || self.core.clients.caching.prefixes.has_news());
+        let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.view.id);
         self.end_pass();
         let has_messages = has_served || has_resumed || is_merging || is_in_loan || sent(self) != sent_before;
-        let has_begun = self.core.is_at_barrier;
+        let has_begun = self.core.running.is_at_barrier();
         let report = Report { has_messages, has_begun, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
         // The messages may have contained a slow command.
         self.core.read_clock();
         self.at_barrier.has_called_all = needs_all_cores(self);
         let cores_count = match self.at_barrier.has_called_all {
             true => self.core.view.facts.cores_count,
-            false => self.mesh.working_count().max(self.core.id.index() + 1),
+            false => self.mesh.working_count().max(self.core.view.id.index() + 1),
         };
-        self.mesh.barrier.arrive(report, cores_count, self.core.clock.monotonic_us());
+        self.mesh.barrier.arrive(report, cores_count, self.core.time.clock.monotonic_us());
         BarrierStep::Arrived
     }
 
     /// A request has ended on all cores. Keys expire again, and blocked clients are served.
     fn end_moment(&mut self) {
-        if self.core.is_transaction_suspended() {
+        if self.core.scripting.parked.is_transaction_suspended() {
             self.at_barrier.suspended_time.get_or_insert(self.core.keyspace.now());
         } else if std::mem::take(&mut self.at_barrier.has_lent) {
             // The borrower's unit was still open when the keys came back, so their changes are recorded only now.
             self.core.log.on_keys_arrived();
         }
-        self.core.is_at_barrier = false;
+        self.core.running.leave_barrier();
         self.core.reset_time_of_keys();
         if !(self.core.is_under_script() || self.mesh.loans.is_waiting()) {
             replication::apply::run_deferred(self);
@@ -189,14 +194,18 @@ impl CoreServer {
     /// Runs the next request that has waited for the barrier, or its next step.
     fn run_alone(&mut self) {
         match self.at_barrier.amid.take() {
-            Some(Amid::Pieces(pieces)) if self.core.is_busy() => {
-                self.core.suspend_transaction(pieces.client().id, pieces.may_write());
+            Some(Amid::Pieces(pieces)) if self.core.scripting.parked.is_busy() => {
+                self.core.scripting.parked.suspend_transaction(
+                    pieces.client().id,
+                    pieces.may_write(),
+                    self.core.view.slot_cores(),
+                );
                 self.at_barrier.suspended = Some(pieces);
                 return self.announce_busy();
             }
             Some(Amid::Pieces(pieces)) => return self.send_pieces(pieces),
-            None if self.at_barrier.suspended.is_some() && !self.core.is_any_script_parked() => {
-                self.core.resume_transaction();
+            None if self.at_barrier.suspended.is_some() && !self.core.scripting.parked.is_any_script_parked() => {
+                parked::resume_transaction(&mut self.core);
                 self.at_barrier.amid = self.at_barrier.suspended.take().map(Amid::Pieces);
                 return self.announce_busy();
             }
@@ -214,7 +223,7 @@ impl CoreServer {
             Some(Amid::Relocation) | None => {
                 self.at_barrier.amid = relocation::step_at_barrier(self).then_some(Amid::Relocation);
                 if let (None, Some(stopped_at)) = (&self.at_barrier.amid, self.at_barrier.stopped_at) {
-                    let stopped_us = self.core.clock.monotonic_us().saturating_sub(stopped_at.monotonic_us());
+                    let stopped_us = self.core.time.clock.monotonic_us().saturating_sub(stopped_at.monotonic_us());
                     tracing::debug!("For a relocation, the cores have stood still for {stopped_us} us");
                 }
                 return;
@@ -230,12 +239,12 @@ impl CoreServer {
             return;
         };
         let own = &mut self.core.clients[client.index as usize];
-        let caller = own.caller(self.core.id);
+        let caller = own.caller(self.core.view.id);
         let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
         transaction.objection = None;
         let check = Box::new((caller, transaction.queue.clone()));
         self.at_barrier.amid = Some(Amid::Checking(client));
-        let others = CoreSet::first(self.mesh.working_count()).without(CoreSet::of(self.core.id));
+        let others = CoreSet::first(self.mesh.working_count()).without(CoreSet::of(self.core.view.id));
         self.mesh.multicast(others.iter().map(|core| (core, Message::CheckTransaction(check.clone()))));
         if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {
             self.on_objection(objection);
@@ -255,7 +264,7 @@ impl CoreServer {
 /// Whether this core has something to begin at the barrier that is no new request of a client.
 #[inline]
 fn has_step_of_node(server: &CoreServer) -> bool {
-    server.at_barrier.suspended.is_some() && !server.core.is_any_script_parked()
+    server.at_barrier.suspended.is_some() && !server.core.scripting.parked.is_any_script_parked()
         || replication::stream::wants_barrier(server) && server.core.view.cluster.enabled
         || relocation::wants_barrier(server)
         || snapshots::wants_barrier(server)

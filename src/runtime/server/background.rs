@@ -80,11 +80,11 @@ impl Background {
 pub fn run(server: &mut CoreServer, place: Place) -> bool {
     let mut has_run = false;
     for (index, job) in JOBS.iter().enumerate().filter(|(_, job)| job.place == place) {
-        let slice = server.background.scheduler.take_slice(index, || server.core.nanos.now_ns());
+        let slice = server.background.scheduler.take_slice(index, || server.core.time.nanos.now_ns());
         // A request or another job may have ended its work.
         let Some(slice) = slice.filter(|_| (job.urgency)(server).is_some()) else { continue };
         (job.work)(server, slice);
-        let spent_ns = slice.spent_ns(&server.core.nanos);
+        let spent_ns = slice.spent_ns(&server.core.time.nanos);
         if server.background.scheduler.charge(index, spent_ns) {
             server.core.stats.idle_upkeep_ns += spent_ns;
         }
@@ -107,7 +107,7 @@ pub fn end_turn(server: &mut CoreServer) -> bool {
 fn report_urgencies(server: &mut CoreServer) -> bool {
     let urgencies = std::array::from_fn(|index| (JOBS[index].urgency)(server));
     let CoreServer { core, background, .. } = server;
-    let now_ns = core.nanos.now_ns();
+    let now_ns = core.time.nanos.now_ns();
     let turn = TurnEnd {
         now_ns,
         turn_ns: now_ns.saturating_sub(core.stats.turn_begun_ns + std::mem::take(&mut background.in_turn_ns)),

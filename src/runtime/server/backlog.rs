@@ -75,7 +75,7 @@ impl Backlog {
     /// Keeps the place of a pinned request if its script has just been suspended.
     #[inline]
     pub fn note_pinned_script(&mut self, core: &Core, ns: u64) {
-        if core.has_parked_script() {
+        if core.scripting.parked.has_parked_script() {
             self.script_ns = Some(ns);
             self.update_limit();
         }
@@ -95,9 +95,13 @@ impl CoreServer {
     pub(super) fn admit_pinned(&mut self, pinned: Pinned) {
         let client_id = pinned.work.client().id;
         let must_wait = match self.core.is_under_script() {
-            true if self.core.scripting.holds_requests() => true,
+            true if self.core.scripting.parked.holds_requests() => true,
             // The others get BUSY.
-            true => pinned.is_bound() || self.backlog.clients.contains(&client_id) || self.core.is_busy_with(client_id),
+            true => {
+                pinned.is_bound()
+                    || self.backlog.clients.contains(&client_id)
+                    || self.core.scripting.parked.is_busy_with(self.core.view.id, client_id)
+            }
             false => self.backlog.is_stalled() || pinned.work.is_locked(&self.core),
         };
         if !must_wait {
@@ -129,7 +133,7 @@ impl CoreServer {
             self.backlog.limit_ns = u64::MAX;
             self.core.begin_requests();
             // It has waited for slow work.
-            self.core.order_time.iter_mut().for_each(|time| time.pass(self.core.clock.unix()));
+            self.core.time.pass(self.core.time.clock.unix());
             self.enter_time(ns, true);
             self.enter(first.timestamp, first.part_of);
             self.run_pinned(first);
@@ -150,7 +154,7 @@ impl CoreServer {
             Work::Exec { exec, .. } if pinned.is_bound() => late::judge_bound_transaction(&self.core, exec),
             work => work.judge(&self.core),
         };
-        let had_script = self.core.has_parked_script();
+        let had_script = self.core.scripting.parked.has_parked_script();
         self.run_judged(pinned.work, verdict);
         if !had_script {
             self.backlog.note_pinned_script(&self.core, pinned.timestamp.ns);

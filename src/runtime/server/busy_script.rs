@@ -15,7 +15,7 @@ use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::loans;
-use crate::engine::scripting::parked::Stretch;
+use crate::engine::scripting::parked::{self, Stretch};
 use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -50,20 +50,23 @@ impl BusyScript {
     /// Whether listeners must not learn of the script's changes yet.
     #[inline]
     pub fn hides_changes(&self, core: &Core) -> bool {
-        self.unshown.is_some() && core.has_half_done_script()
+        self.unshown.is_some() && core.scripting.parked.has_half_done_script()
     }
 
     /// Keeps the pushes that the script has made so far. If it is slow, they are shown once all cores can know that.
     fn hide_pushes(&mut self, core: &mut Core, mesh: &mut Mesh<Message>) {
         self.unshown.get_or_insert_default().extend(core.effects.extract_if(.., |effect| is_push(effect)));
-        if core.view.facts.cores_count > 1 && core.scripting.slow_script().is_some() {
-            mesh.send(core.id, Message::Busy(self.news(core)));
+        if core.view.facts.cores_count > 1 && core.scripting.parked.slow_script().is_some() {
+            mesh.send(core.view.id, Message::Busy(self.news(core)));
         }
     }
 
     /// The last news of this core's script.
     pub fn news(&self, core: &Core) -> ScriptNews {
-        ScriptNews { number: self.news_numbers.get(&core.id).copied().unwrap_or(0), busy: core.scripting.own_busy() }
+        ScriptNews {
+            number: self.news_numbers.get(&core.view.id).copied().unwrap_or(0),
+            busy: core.scripting.parked.own_busy(),
+        }
     }
 
     /// Keeps the transaction from using a client that has gone.
@@ -75,7 +78,7 @@ impl BusyScript {
     /// Forbids the script and its transaction to write, because the node becomes a replica. What they have read must not
     /// lead to a write later, when the node may be a primary again.
     pub fn forbid_writes(&mut self, core: &mut Core) {
-        core.forbid_parked_writes();
+        parked::forbid_parked_writes(core);
         self.is_stale = self.transaction.is_some();
         self.for_replicas.clear();
     }
@@ -87,7 +90,7 @@ impl CoreServer {
     pub(super) fn on_script_suspended(&mut self, target: ReplyTarget) {
         // A loan that was asked for an earlier script comes before the news of this one.
         (self.lending.is_slice_due, self.lending.is_for_slice) = (false, false);
-        self.core.answer_parked_as(target.sequence);
+        self.core.scripting.parked.answer_parked_as(target.sequence);
         self.announce_busy();
         self.replies().report(target, Progress::Delayed);
         self.busy_script.unbegun = Some(target);
@@ -100,15 +103,17 @@ impl CoreServer {
     /// Lets listeners see what the suspended script has done so far. The caller carries out the effects.
     pub(super) fn show_script_begun(&mut self) {
         self.core.effects.splice(..0, self.busy_script.unshown.take().unwrap_or_default());
-        let has_pushes = self.core.effects.iter().any(is_push) || self.core.caching.prefixes.has_news();
-        if let Some(target) = self.busy_script.unbegun.take_if(|_| has_pushes && self.core.has_parked_script()) {
+        let has_pushes = self.core.effects.iter().any(is_push) || self.core.clients.caching.prefixes.has_news();
+        if let Some(target) =
+            self.busy_script.unbegun.take_if(|_| has_pushes && self.core.scripting.parked.has_parked_script())
+        {
             self.replies().report_in_order(target, Progress::Begun);
         }
     }
 
     /// Tells the other cores the state of this core's script.
     pub(super) fn announce_busy(&mut self) {
-        *self.busy_script.news_numbers.entry(self.core.id).or_default() += 1;
+        *self.busy_script.news_numbers.entry(self.core.view.id).or_default() += 1;
         let news = self.busy_script.news(&self.core);
         let is_for_all = self.busy_script.is_known_to_all || news.busy.is_some_and(|busy| busy.may_last());
         self.busy_script.is_known_to_all = is_for_all && news.busy.is_some();
@@ -123,8 +128,8 @@ impl CoreServer {
         if news.number > self.busy_script.news_numbers.get(&from).copied().unwrap_or(0) {
             self.busy_script.news_numbers.insert(from, news.number);
             let was_under_script = self.core.is_under_script();
-            self.core.note_busy(from, news.busy);
-            if was_under_script && !self.core.is_at_barrier {
+            parked::note_busy(&mut self.core, from, news.busy);
+            if was_under_script && !self.core.running.is_at_barrier() {
                 self.after_script();
             }
         }
@@ -144,10 +149,10 @@ impl CoreServer {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
-        if self.busy_script.unshown.is_some() && self.core.scripting.slow_script().is_some() {
+        if self.busy_script.unshown.is_some() && self.core.scripting.parked.slow_script().is_some() {
             return true;
         }
-        if !self.core.lenders_of_parked_script().is_empty() {
+        if !parked::lenders_of_parked_script(&self.core).is_empty() {
             self.lending.is_slice_due = true;
             return true;
         }
@@ -157,13 +162,16 @@ impl CoreServer {
 
     /// Runs a half-done script and its transaction to their end, because something has begun that must see all of them.
     /// A script that needs other cores stays. So such things are decided at the barrier, where core 0 knows of all scripts, or
-    /// wait for `Core::is_any_script_half_done`.
+    /// wait for `ParkedScripts::is_any_script_half_done`.
     pub(super) fn complete_script(&mut self) {
-        let has_keys = |core: &Core| core.lenders_of_parked_script().is_empty();
-        while self.core.has_half_done_script() && has_keys(&self.core) && !self.core.scripting.is_on_detour() {
+        let has_keys = |core: &Core| parked::lenders_of_parked_script(core).is_empty();
+        while self.core.scripting.parked.has_half_done_script()
+            && has_keys(&self.core)
+            && !self.core.scripting.parked.is_on_detour()
+        {
             self.run_script(Stretch::ToItsEnd);
         }
-        if self.core.scripting.is_on_detour() && has_keys(&self.core) {
+        if self.core.scripting.parked.is_on_detour() && has_keys(&self.core) {
             // It cannot end here. At least the data and the journal must agree.
             self.core.log.journal.record_unit_aside();
             loans::send_late_parts(&mut self.core);
@@ -171,26 +179,26 @@ impl CoreServer {
     }
 
     fn run_script(&mut self, stretch: Stretch) {
-        let was_slow = self.core.scripting.slow_script().is_some();
+        let was_slow = self.core.scripting.parked.slow_script().is_some();
         if was_slow {
             self.show_script_begun();
         }
         self.carry_out_effects();
         self.core.effects.extend(self.busy_script.unshown.take().unwrap_or_default());
-        let before = self.core.scripting.own_busy();
+        let before = self.core.scripting.parked.own_busy();
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running, stretch),
             None => {
-                self.core.go_on_with_script(stretch);
-                if !self.core.has_parked_script() {
+                parked::go_on_with_script(&mut self.core, stretch);
+                if !self.core.scripting.parked.has_parked_script() {
                     // The reply is the last effect. It must precede the invalidations of keys that the script has read.
                     self.core.effects.rotate_right(1);
                 }
             }
         }
         self.core.reset_time_of_keys();
-        let has_ended = !self.core.has_parked_script();
-        if self.core.scripting.own_busy() != before {
+        let has_ended = !self.core.scripting.parked.has_parked_script();
+        if self.core.scripting.parked.own_busy() != before {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
             self.announce_busy();
         }
@@ -215,9 +223,9 @@ impl CoreServer {
     /// Ends the suspended script, because this core is about to get other data.
     pub(super) fn abort_script(&mut self) {
         self.complete_script();
-        if self.core.has_parked_script() {
+        if self.core.scripting.parked.has_parked_script() {
             self.show_script_begun();
-            self.core.give_parked_script_up();
+            parked::give_parked_script_up(&mut self.core);
             self.busy_script.is_stale = true;
             self.resume_script();
         }
@@ -226,7 +234,7 @@ impl CoreServer {
     /// Runs what other cores and the primary have sent and what waits for the script, even if that has not ended.
     pub(super) fn run_deferred(&mut self) {
         replication::apply::run_deferred(self);
-        if !self.core.is_any_script_half_done() {
+        if !self.core.scripting.parked.is_any_script_half_done() {
             self.run_deferred_shares();
         }
     }
@@ -236,9 +244,9 @@ impl CoreServer {
         let (core, own) = (&mut self.core, &mut self.busy_script);
         core.log.journal.begin_transaction();
         let dirty = core.keyspace.stats.dirty;
-        core.go_on_with_script(stretch);
+        parked::go_on_with_script(core, stretch);
         running.exec.has_written |= core.keyspace.stats.dirty != dirty;
-        if core.has_parked_script() {
+        if core.scripting.parked.has_parked_script() {
             core.log.journal.end_transaction();
             own.transaction = Some(running);
             return;

@@ -11,7 +11,7 @@ use super::tick::report;
 use super::unread_pipelines;
 use crate::base::guards::Guard;
 use crate::engine::client::Client;
-use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, RoundSums};
+use crate::engine::client_figures::{ClientFigures, RoundSums};
 use crate::engine::core::Core;
 use crate::runtime::features::tls::encryption::is_handshake_late;
 use crate::runtime::net::connection::Connection;
@@ -85,7 +85,7 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
     for &index in &visited.indexes {
         let Some(client) = core.clients.get_mut(index as usize) else { continue };
         let connection = connections.at(index);
-        let quiet_ms = core.clock.monotonic().since(client.last_interaction);
+        let quiet_ms = core.time.clock.monotonic().since(client.last_interaction);
         report(client, connection);
         if core.memory.work.is_on() {
             unread_pipelines::note_progress(client, connection);
@@ -102,9 +102,13 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
         // It has a tick more, in which a reply leaves that has just been made.
         if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
             visited.idle.push(index);
-        } else if is_handshake_late(client, connection, core.clock.monotonic()) {
+        } else if is_handshake_late(client, connection, core.time.clock.monotonic()) {
             // A client that `maxclients` has refused is closed in any case.
-            core.stats.guards.note(Guard::TlsHandshake, client.closing.is_none().into(), core.clock.monotonic_us());
+            core.stats.guards.note(
+                Guard::TlsHandshake,
+                client.closing.is_none().into(),
+                core.time.clock.monotonic_us(),
+            );
             visited.idle.push(index);
         }
         connection.is_overdue = connection.has_output();
@@ -120,7 +124,7 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
         }
     }
     if range.end == connections.indexes_end() {
-        core.client_sums = Some(walk.end_round()).filter(|round| round.clients_count >= MANY_CLIENTS).map(Box::new);
+        core.clients.keep_sums(walk.end_round());
         limits.end_round(core);
     }
     visited

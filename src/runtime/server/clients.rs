@@ -9,7 +9,8 @@ use super::message::{Departure, Message};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::accounts::UserId;
-use crate::engine::client::{Client, ClientPort, CloseReason, Endpoint};
+use crate::engine::call::ClientPort;
+use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::Core;
 use crate::runtime::features;
 use crate::runtime::features::replication;
@@ -21,10 +22,10 @@ use crate::tls::Peer;
 impl CoreServer {
     /// Gives an accepted connection to the core that will serve it, which may be this one.
     pub fn assign(&mut self, core: CoreId, accepted: Accepted) {
-        if core != self.core.id {
+        if core != self.core.view.id {
             return self.mesh.send(core, Message::Connection(Box::new(accepted)));
         }
-        let (now, is_open) = (self.core.clock.monotonic(), self.core.accounts.is_open());
+        let (now, is_open) = (self.core.time.clock.monotonic(), self.core.view.accounts.is_open());
         let port = match &accepted.local {
             _ if accepted.port_of.is_some() => ClientPort::Core,
             Endpoint::Tcp(local) if local.port() == self.core.view.config.group_port => ClientPort::Group,
@@ -65,7 +66,7 @@ impl CoreServer {
         let peer = link.socket().peer_addr().map(Endpoint::Tcp).unwrap_or_default();
         let (connection, opened) = link.into_connection();
         rest.extend(opened);
-        let (id, now) = (self.census.enter(self.core.id), self.core.clock.monotonic());
+        let (id, now) = (self.census.enter(self.core.view.id), self.core.time.clock.monotonic());
         Ok(add_client(&mut self.core, &mut self.connections, connection, |index, descriptor| {
             let mut client = Client::new(id, index, descriptor, peer, local, now);
             (client.user, client.authenticated) = (UserId::NODE, true);
@@ -88,7 +89,7 @@ impl CoreServer {
         }
         if let Some((client, _)) = self.remove_client(index, is_finished) {
             features::client_left(self, &client);
-            self.census.leave(self.core.id);
+            self.census.leave(self.core.view.id);
         }
     }
 
@@ -100,7 +101,7 @@ impl CoreServer {
     ) -> Option<(Client, Box<Connection>)> {
         let connection = self.connections.remove_if(index, is_done)?;
         let own = self.core.clients.remove(index as usize);
-        let client = ClientRef { core: self.core.id, index, id: own.id };
+        let client = ClientRef { core: self.core.view.id, index, id: own.id };
         self.limits.account_gone(&self.core, &own);
         if own.monitor {
             self.departures().monitor_left(client);
@@ -125,7 +126,7 @@ pub fn add_client(
     let (index, is_tls) = (entry.key() as u32, connection.encryption.is_some());
     let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
     connections.insert(index, connection);
-    core.clients[index as usize].traffic.list_as_active(index, &mut core.active_clients);
+    core.clients.list_as_active(index);
     core.log.adopt_client(index, &core.clients[index as usize].writes);
-    ClientRef { core: core.id, index, id }
+    ClientRef { core: core.view.id, index, id }
 }

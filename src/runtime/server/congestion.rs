@@ -1,4 +1,4 @@
-//! Keeps clients within the budget for work (`engine::memory_limit::work`): who waits, and who is closed.
+//! Keeps clients within the budget for work (`engine::memory::work`): who waits, and who is closed.
 
 use super::CoreServer;
 use super::connections::Connections;
@@ -13,7 +13,8 @@ use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory_limit::{self, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Transit, TransitAge, WorkBudget};
+use crate::engine::memory::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Transit, TransitAge, WorkBudget};
+use crate::engine::memory_limit;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
 use crate::runtime::net::connection::Connection;
@@ -33,7 +34,7 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
     // Free memory is for those that have waited.
     let free_bytes = if waits.first(Until::WorkHasRoom).is_some() { 0 } else { core.memory.work.free_bytes() / 2 };
     let is_large = match work {
-        _ if core.is_at_barrier || core.is_under_script() => false,
+        _ if core.running.is_at_barrier() || core.is_under_script() => false,
         Work::Call { call, .. } if call.command.spec().run.is_for_owner() && !call.caller.must_not_wait => {
             memory_limit::is_large_call(core, &call.as_call(), free_bytes)
         }
@@ -42,7 +43,7 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
         }
         Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,
     };
-    let must_wait = is_large && !memory_limit::admit_large_request(core);
+    let must_wait = is_large && !core.memory.admit_large_request(&core.view);
     if must_wait {
         core.memory.work.note_waiter(work.client().id);
     }
@@ -55,7 +56,7 @@ pub fn has_room(core: &Core, waits: &Waits) -> bool {
     if work.is_congested() {
         waits.line(Until::WorkHasRoom).take(2).for_each(|wait| work.note_waiter(wait.client.id));
     }
-    memory_limit::admit_waiting_request(core)
+    core.memory.admit_waiting_request(&core.view, &core.time.clock)
 }
 
 /// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.
@@ -72,7 +73,7 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
     let is_alone = || {
         !server.gathers.iter().any(|(_, gather)| lists_keys(gather.call.command.spec(), &gather.call.args.as_args()))
     };
-    if !work.is_on() || server.core.is_at_barrier {
+    if !work.is_on() || server.core.running.is_at_barrier() {
         return true;
     }
     if work.is_congested() {
@@ -160,23 +161,23 @@ pub fn end_waits_for_reading(core: &Core, connections: &Connections, waits: &mut
 pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
     let work = &core.memory.work;
     let half_bytes = work.limit_bytes() / 2;
-    let is_overrun = work.free_bytes() == 0 && core.ledger.clients_bytes() > half_bytes as i64;
-    let now_ms = core.clock.monotonic_us() / 1000;
+    let is_overrun = work.free_bytes() == 0 && core.memory.ledger().clients_bytes() > half_bytes as i64;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
     let waited_ms = |client: &Client| {
-        core.ledger.earliest_work_wait_ms(client.id).map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
+        core.memory.ledger().earliest_work_wait_ms(client.id).map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
     };
     if !(is_overrun || work.is_congested() || work.is_crowded()) {
         return None;
     }
     let is_in_the_way = |client: &Client, connection: &Connection| {
-        let is_silent = core.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
+        let is_silent = core.time.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
         let wait_ms = if is_silent { PATIENCE_MS } else { WAIT_MS_MAX };
         let is_awaited = || match work.is_congested() {
             true => connection.is_stalled || uploads::has_upload(connection),
             false => uploads::is_largest(core, client, connection),
         };
         // Others may have waited for other clients before.
-        client.charge.transit_age.is_some_and(|age| core.clock.monotonic().since(age.since) >= wait_ms as i64)
+        client.charge.transit_age.is_some_and(|age| core.time.clock.monotonic().since(age.since) >= wait_ms as i64)
             && is_awaited()
             && waited_ms(client) >= wait_ms
     };
@@ -184,11 +185,11 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
         let names_bytes = client.memory_bytes() - client.buffer_bytes();
         let waiting_bytes = connection.input.len_bytes() - connection.input.parser.memory_bytes();
-        let bytes_max = memory_limit::pipeline_limit_bytes(core);
+        let bytes_max = core.memory.pipeline_limit_bytes(&core.view);
         // The pipeline that has the turn, or else the clients that are held back.
         let is_too_much = || {
             waiting_bytes > LARGE_REQUEST_BYTES && waiting_bytes + unread_bytes(connection) > bytes_max
-                || core.ledger.clients_bytes().unsigned_abs() / 3 > bytes_max as u64
+                || core.memory.ledger().clients_bytes().unsigned_abs() / 3 > bytes_max as u64
                     && unread_bytes(connection) > LARGE_REQUEST_BYTES
         };
         gets_pushes && connection.is_stalled && is_large(client, connection)
@@ -200,7 +201,7 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
     let due = closable.filter(|(client, own)| is_in_the_way(client, own) || is_overrun && hoards(client, own));
     let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit.bytes()))?;
     tracing::warn!("Client id={} addr={} takes too much of 'maxmemory-work'", client.id, client.peer);
-    let client = ClientRef { core: core.id, index: client.index, id: client.id };
+    let client = ClientRef { core: core.view.id, index: client.index, id: client.id };
     core.note_guard(Guard::WorkClose, 1);
     Some(client)
 }

@@ -81,7 +81,7 @@ impl Connections {
     /// The connection of a client of any core. `None` if it is on another core, or has gone.
     #[inline]
     pub fn of(&mut self, core: &Core, client: ClientRef) -> Option<&mut Connection> {
-        core.clients.get(client.index as usize).filter(|own| own.id == client.id && client.core == core.id)?;
+        core.clients.get(client.index as usize).filter(|own| own.id == client.id && client.core == core.view.id)?;
         self.get_mut(client.index)
     }
 
@@ -145,16 +145,15 @@ impl Connections {
     /// Handles a send that has moved `count` bytes.
     pub fn on_sent(&mut self, core: &mut Core, index: u32, count: usize) {
         let Some(bytes) = self.get_mut(index).map(|connection| connection.sent(count) as u64) else { return };
-        let client = &mut core.clients[index as usize];
+        let client = core.clients.note_activity(index).expect("a connection has a client");
         core.stats.sent_bytes += bytes;
         core.stats.writes_processed += 1;
         client.traffic.sent_bytes += bytes;
-        client.traffic.note_activity(index, &mut core.active_clients);
         if client.is_replica {
             core.stats.replication_sent_bytes += bytes;
         } else if !client.is_upstream {
             // Other nodes count as alive only while they send something.
-            client.last_interaction = core.clock.monotonic();
+            client.last_interaction = core.time.clock.monotonic();
         }
         self.mark_dirty(index);
     }

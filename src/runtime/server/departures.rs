@@ -17,6 +17,7 @@ use crate::cluster::view::GroupRole;
 use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
+use crate::engine::updates;
 use crate::engine::{blocking, transactions};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -54,7 +55,7 @@ impl Departures<'_> {
         }
         // What another node has sent counts as received, so it must run.
         if reason != CloseReason::Peer && !own.is_node() {
-            let client = ClientRef { core: self.core.id, index, id: own.id };
+            let client = ClientRef { core: self.core.view.id, index, id: own.id };
             match own.has_footprint || self.connections.at(index).pending.has_running() {
                 true => self.announce(client, Departure::Killed),
                 false => self.on_departure(client, Departure::Killed),
@@ -67,7 +68,7 @@ impl Departures<'_> {
         self.mesh.announce(|| Message::Departure(client, departure));
         if self.core.view.are_slots_spread() && departure != Departure::Reset {
             // Behind the requests that this core has sent to itself.
-            self.mesh.send(self.core.id, Message::Departure(client, departure));
+            self.mesh.send(self.core.view.id, Message::Departure(client, departure));
         }
         self.on_departure(client, departure);
     }
@@ -94,19 +95,19 @@ impl Departures<'_> {
             Departure::InputEnded => {}
             // The client is removed some turns later. Requests that follow CLIENT KILL must not count it as a receiver.
             Departure::Killed => {
-                self.core.subscriptions.remove_client(client.id);
-                self.core.caching.redirects.on_receiver_gone(client.id);
+                self.core.clients.subscriptions.remove_client(client.id);
+                self.core.clients.caching.redirects.on_receiver_gone(client.id);
             }
             Departure::Reset | Departure::Gone => {
                 self.busy_script.on_client_gone(client);
-                self.core.client_left(client);
-                if departure == Departure::Gone || !self.core.caching.redirects.has_receiver(client.id) {
-                    self.core.caching.moved_clients.remove(&client.id);
-                    self.core.caching.moved_clients.shrink_if_sparse();
+                updates::client_left(&mut self.core, client);
+                if departure == Departure::Gone || !self.core.clients.caching.redirects.has_receiver(client.id) {
+                    self.core.clients.caching.moved_clients.remove(&client.id);
+                    self.core.clients.caching.moved_clients.shrink_if_sparse();
                 }
                 if departure == Departure::Gone {
                     self.listeners.set(client.id, false);
-                    self.core.caching.redirects.on_receiver_gone(client.id);
+                    self.core.clients.caching.redirects.on_receiver_gone(client.id);
                 }
             }
         }
@@ -114,7 +115,7 @@ impl Departures<'_> {
 
     /// Closes a client of any core when it has the replies to the requests that have begun.
     pub fn dismiss(&mut self, client: ClientRef) {
-        if client.core != self.core.id {
+        if client.core != self.core.view.id {
             self.mesh.send(client.core, Message::Dismiss(client));
         } else if self.core.own_client(client).is_some() {
             self.close(client.index, CloseReason::AfterReply);
@@ -124,7 +125,7 @@ impl Departures<'_> {
     /// Closes a client of any core whose blocking command was cancelled at the end of its input. It may still read the
     /// replies to its earlier requests.
     pub fn abandon(&mut self, client: ClientRef) {
-        if client.core != self.core.id {
+        if client.core != self.core.view.id {
             return self.mesh.send(client.core, Message::Abandoned(client));
         }
         let Some(connection) = self.connections.of(self.core, client) else { return };
@@ -160,14 +161,14 @@ impl Departures<'_> {
 
     /// Tells every core that a client of this one is no monitor any more.
     pub fn monitor_left(&mut self, client: ClientRef) {
-        self.core.monitors.retain(|monitor| *monitor != client);
+        self.core.clients.remove_monitor(client);
         self.mesh.announce(|| Message::MonitorLeft(client));
     }
 
     /// Ends a client's watches on these cores, whatever became of the keys.
     pub fn unwatch(&mut self, client_id: u64, cores: CoreSet) {
         for core in cores {
-            match core == self.core.id {
+            match core == self.core.view.id {
                 true => _ = transactions::end_watches(self.core, core, client_id),
                 false => self.mesh.send(core, Message::Unwatch { client_id }),
             }

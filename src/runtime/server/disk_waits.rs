@@ -8,9 +8,10 @@ use super::CoreServer;
 use super::message::Progress;
 use super::state_updates::take_state_updates;
 use crate::cluster::membership::Requester;
+use crate::engine::call::{Call, OwnedCall};
 use crate::engine::core::Core;
 use crate::engine::disk_waits::{Attempt, FileJob, FileKind, FileResult};
-use crate::engine::execute::{self, Call, OwnedCall};
+use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::row::{Run, handler_of};
 use crate::engine::write_log::KeyScope;
@@ -67,7 +68,7 @@ impl CoreServer {
     /// Runs the requests again whose wait is over. Returns true if there were any.
     #[inline]
     pub(super) fn end_disk_waits(&mut self) -> bool {
-        !self.disk_waits.is_empty() && !self.core.is_busy() && self.run_ready()
+        !self.disk_waits.is_empty() && !self.core.scripting.parked.is_busy() && self.run_ready()
     }
 
     #[cold]

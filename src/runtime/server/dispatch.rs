@@ -17,14 +17,17 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::lsn::Lsn;
 use crate::engine::blocking;
-use crate::engine::client::{Caller, Client, CloseReason, Endpoint, ReplyMode, WaitState};
+use crate::engine::call::{Call, Caller, OwnedCall};
+use crate::engine::client::{Client, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::core::Core;
-use crate::engine::execute::{self, Call, OwnedCall};
+use crate::engine::execute;
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::PipelineOrder;
-use crate::engine::gate::{self, Awaited, RunsOn, Verdict, span};
+use crate::engine::gate::{self, Awaited, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::origin::Origin;
+use crate::engine::placement::RunsOn;
+use crate::engine::span;
 use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::engine::split::{self, Join};
 use crate::engine::{fieldsets, monitor, scripting};
@@ -118,7 +121,7 @@ impl CoreServer {
         note_begun(&mut self.begun_requests, client);
         let own = &mut self.core.clients[client.index as usize];
         let wants_reply = own.reply_mode.advance();
-        let caller = Caller { origin, wants_reply, ..own.caller(self.core.id) };
+        let caller = Caller { origin, wants_reply, ..own.caller(self.core.view.id) };
         let may_write = match verdict {
             Verdict::Run { command, place, slot, is_slot_open } => {
                 self.run_request(
@@ -311,7 +314,7 @@ impl CoreServer {
     fn reserve_reply(&mut self, caller: &Caller) -> u32 {
         let pending = &mut self.connections.at(caller.client.index).pending;
         let sequence = pending.reserve(caller.wants_reply);
-        if self.core.is_at_barrier {
+        if self.core.running.is_at_barrier() {
             // All pushes from now on come from this request or from later ones.
             pending.note_effect(pending.len() - 1);
         }
@@ -351,7 +354,7 @@ impl CoreServer {
                 self.replies().reply_here(client, |_, out| out.take_all_of(&mut scratch));
             }
         }
-        if !self.core.monitors.is_empty() {
+        if !self.core.clients.monitors().is_empty() {
             monitor::feed(&mut self.core, call, None);
         }
     }
@@ -362,7 +365,8 @@ impl CoreServer {
         let spec = call.command.spec();
         let target = ReplyTarget { client: call.caller.client, sequence };
         // Without an address, the request began before MONITOR had reached its client's core.
-        let is_monitored = !self.core.monitors.is_empty() && (peer.is_some() || target.client.core == self.core.id);
+        let is_monitored =
+            !self.core.clients.monitors().is_empty() && (peer.is_some() || target.client.core == self.core.view.id);
         if spec.run.is_for_first_core() {
             self.run_on_first(call, target, None);
         } else {
@@ -402,9 +406,9 @@ impl CoreServer {
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         // A wait for the indexes is the shortest.
         if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
-            && !self.core.is_at_barrier
+            && !self.core.running.is_at_barrier()
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
-            && (caller.client.core == self.core.id || !caller.origin.is_migration())
+            && (caller.client.core == self.core.view.id || !caller.origin.is_migration())
         {
             self.waiting().begin(caller.client, until);
         }
@@ -448,7 +452,7 @@ fn run_or_forward(
             core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
         }
         Runner::Batch(owner) => {
-            core.stats.requests_forwarded += u64::from(owner != core.id);
+            core.stats.requests_forwarded += u64::from(owner != core.view.id);
             mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath)
         }
     }
@@ -473,7 +477,7 @@ fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut Repl
         scripting::run_request(core, call, reply);
         return match () {
             () if core.scripting.attempt.take_undone() => Outcome::Undone,
-            () if core.has_parked_script() => Outcome::Suspended,
+            () if core.scripting.parked.has_parked_script() => Outcome::Suspended,
             () => Outcome::Ended,
         };
     }
@@ -518,8 +522,8 @@ fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
 
 /// Adds a request of a client of this core to the batch for the core `to`.
 fn forward(core: &mut Core, mesh: &mut Mesh<Message>, to: CoreId, call: &Call<'_>, sequence: u32) {
-    core.stats.requests_forwarded += u64::from(to != core.id);
-    if core.monitors.is_empty() && mesh.can_forward(to) {
+    core.stats.requests_forwarded += u64::from(to != core.view.id);
+    if core.clients.monitors().is_empty() && mesh.can_forward(to) {
         mesh.forward(to, call, sequence, Admission::Gate);
     } else {
         let peer = Some(Box::new(core.clients[call.caller.client.index as usize].peer.clone()));

@@ -10,9 +10,10 @@ use crate::commands::acl::log::client_line;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
-use crate::engine::command_log::{self, LogEntry};
+use crate::engine::command_log::LogEntry;
 use crate::engine::core::{Core, Effect};
 use crate::engine::relocation::Relocation;
+use crate::engine::tracking;
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::engine::write_log::journal::Route;
@@ -58,10 +59,10 @@ impl CoreServer {
             Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
             Effect::InvalidateAll => self.pushes().invalidate_all(),
             Effect::Redirect { client_id, redirect } => {
-                self.core.caching.redirects.set(client_id, redirect.as_deref().copied());
+                self.core.clients.caching.redirects.set(client_id, redirect.as_deref().copied());
                 self.mesh.announce(|| Message::Redirect { client_id, redirect: redirect.clone() });
             }
-            Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
+            Effect::Overran(client) if client.core == self.core.view.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
             Effect::Evict(client) => evict_client(self, client),
             Effect::Dismiss(client) => self.departures().dismiss(client),
@@ -78,7 +79,7 @@ impl CoreServer {
                 self.mesh.send(owner, Message::EndWait { client_id, sequence });
             }
             Effect::Untrack { client, prefixes } => {
-                self.core.untrack(client, &prefixes);
+                tracking::untrack(&mut self.core, client, &prefixes);
                 self.mesh.announce(|| Message::Untrack { client, prefixes: prefixes.clone() });
             }
             Effect::Left(client) => self.departures().announce(client, Departure::Reset),
@@ -115,7 +116,9 @@ impl CoreServer {
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
             Effect::ForReplicas(bytes) => match &mut self.at_barrier.after_unit {
                 Some(later) => later.extend(bytes),
-                None if self.core.has_half_done_script() => self.busy_script.for_replicas.extend(bytes),
+                None if self.core.scripting.parked.has_half_done_script() => {
+                    self.busy_script.for_replicas.extend(bytes)
+                }
                 None => replication::feed::append(self, bytes),
             },
             Effect::AwaitDurable(client) => {
@@ -151,8 +154,8 @@ pub fn log_refusal(
     refusal: Box<Refusal>,
     line: Option<Vec<u8>>,
 ) {
-    let line = line.or_else(|| (client.core == core.id).then(|| client_line(core, client)));
-    let (now, length_max) = (core.clock.unix(), core.view.config.acllog_max_len as usize);
+    let line = line.or_else(|| (client.core == core.view.id).then(|| client_line(core, client)));
+    let (now, length_max) = (core.time.clock.unix(), core.view.config.acllog_max_len as usize);
     match (line, &mut core.node) {
         (Some(line), Some(node)) => node.refusals.add(*refusal, line, now, length_max),
         (client_line, _) => {
@@ -164,8 +167,8 @@ pub fn log_refusal(
 
 /// Takes an entry of a command log to the core of its client, which completes and keeps it.
 pub fn log_command(core: &mut Core, mesh: &mut Mesh<Message>, client: ClientRef, entry: Box<LogEntry>) {
-    if client.core != core.id {
+    if client.core != core.view.id {
         return mesh.send(client.core, Message::Log { client, entry });
     }
-    command_log::add(core, client, *entry);
+    core.log_command(client, *entry);
 }

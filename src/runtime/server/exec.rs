@@ -12,13 +12,14 @@ use super::{CoreServer, reruns, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::replication::upstream;
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call};
-use crate::engine::gate::{self, RunsOn};
+use crate::engine::execute;
+use crate::engine::placement::{self, RunsOn};
 use crate::engine::spec::RunKind;
-use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
+use crate::engine::transaction_queue::{Objection, Queued, Transaction};
+use crate::engine::transactions::{self, Exec, Plan, Ran};
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::engine::{flush, loans, memory_limit, split};
@@ -130,10 +131,10 @@ impl CoreServer {
         let index = exec.caller.client.index as usize;
         if let Runner::Batch(runs_on) = runner {
             // Monitors are shown where a command came from.
-            if exec.uses_client || !self.core.monitors.is_empty() {
+            if exec.uses_client || !self.core.clients.monitors().is_empty() {
                 exec.copy_client(&mut self.core);
             }
-            self.core.stats.requests_forwarded += u64::from(runs_on != self.core.id);
+            self.core.stats.requests_forwarded += u64::from(runs_on != self.core.view.id);
             self.mesh.send(runs_on, Message::Work(Work::Exec { exec, sequence }));
         } else {
             self.admit(Work::Exec { exec, sequence }, false);
@@ -181,7 +182,7 @@ impl CoreServer {
             self.busy_script.transaction = Some(running);
             return self.on_script_suspended(target);
         }
-        if let Some(guest) = running.exec.guest.take().filter(|_| target.client.core != self.core.id) {
+        if let Some(guest) = running.exec.guest.take().filter(|_| target.client.core != self.core.view.id) {
             self.mesh.send(target.client.core, Message::ClientChanged(guest));
         }
         self.finish_for_node(running.scope, target, running.reply);
@@ -190,7 +191,7 @@ impl CoreServer {
     /// Makes one unit of what `core` records until [`CoreServer::end_unit`].
     pub(super) fn begin_unit(&mut self, core: CoreId) {
         self.at_barrier.after_unit = Some(Vec::new());
-        if core != self.core.id {
+        if core != self.core.view.id {
             return self.mesh.send(core, Message::BeginUnit);
         }
         // The unit reaches the log later than what stands before it, so it must select its database itself.
@@ -201,7 +202,7 @@ impl CoreServer {
     /// Ends that unit. The reply leaves when the append-only file has it.
     pub(super) fn end_unit(&mut self, core: CoreId, target: ReplyTarget, reply: Box<ReplyBuffer>) {
         let for_replicas = self.at_barrier.after_unit.take().unwrap_or_default();
-        if core != self.core.id {
+        if core != self.core.view.id {
             return self.mesh.send(core, Message::EndUnit { target, reply, for_replicas });
         }
         self.core.log.journal.end_transaction();
@@ -218,7 +219,7 @@ impl CoreServer {
     /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
     pub(super) fn send_pieces(&mut self, mut pieces: Pieces) {
         let Caller { client, asking, lacks_memory, wants_reply, .. } = pieces.exec.caller;
-        let max_bytes = execute::reply_bytes_max(&self.core, &pieces.exec.caller);
+        let max_bytes = memory_limit::reply_bytes_max(&self.core, &pieces.exec.caller);
         while let Some(queued) = pieces.queue.next() {
             let connection = self.connections.at(client.index);
             let follows_merge = routing::follows_merge(&self.core, connection);
@@ -228,7 +229,7 @@ impl CoreServer {
                 self.close_for_output(client);
             }
             let own = &self.core.clients[client.index as usize];
-            let now = Caller { lsn: own.writes.lsn(), ..own.caller(self.core.id) };
+            let now = Caller { lsn: own.writes.lsn(), ..own.caller(self.core.view.id) };
             let (place, sequence) = (place_of(&self.core, &pieces.exec, &queued), pieces.sequence);
             let needs_all_keys = place == RunsOn::AllKeys;
             let caller = Caller { must_not_wait: true, needs_all_keys, asking, lacks_memory, wants_reply, ..now };
@@ -237,7 +238,7 @@ impl CoreServer {
             pieces.sequence = sequence.wrapping_add(1);
             match transactions::admit_queued(&mut self.core, &call) {
                 Ok(()) => self.send_on(
-                    way::without_lane(self.core.id, routing::need_at(place), follows_merge),
+                    way::without_lane(self.core.view.id, routing::need_at(place), follows_merge),
                     &call,
                     sequence,
                 ),
@@ -258,7 +259,7 @@ impl CoreServer {
                     && place_of(&self.core, &pieces.exec, next) == place
             };
             // Monitors see EXEC after the last piece, and the unit ends there.
-            let may_end = self.core.monitors.is_empty() && pieces.unit.is_none();
+            let may_end = self.core.clients.monitors().is_empty() && pieces.unit.is_none();
             let is_done = pieces.queue.as_slice().first().map_or(may_end, follows_at_once);
             if place != RunsOn::Connection && !is_done {
                 self.at_barrier.amid = Some(Amid::Pieces(pieces));
@@ -328,6 +329,6 @@ fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> RunsOn {
         _ if is_flush && spans_files(core, exec) => RunsOn::AllKeys,
         _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => RunsOn::AllKeys,
         Some(slot) => RunsOn::Core(core.view.owners.owner(slot)),
-        None => gate::place_without_keys(run),
+        None => placement::place_without_keys(run),
     }
 }

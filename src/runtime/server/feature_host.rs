@@ -13,10 +13,10 @@ use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
+use crate::engine::call::{Call, PartialResult};
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, PartialResult};
-use crate::engine::memory_limit::Charge;
+use crate::engine::memory::Charge;
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::engine::{blocking, flush};
@@ -213,7 +213,7 @@ impl Clients for CoreServer {
         let is_idle = |c: &Connection| !c.receiving && !c.is_sending && !c.has_output() && c.pending.len() <= 1;
         let (client, connection) = self.remove_client(leaving.index, is_idle)?;
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(leaving.index));
-        self.census.move_client(self.core.id, CoreId::FIRST);
+        self.census.move_client(self.core.view.id, CoreId::FIRST);
         Some(MovingClient { client, connection: connection.take_apart() })
     }
 
@@ -235,7 +235,7 @@ impl Clients for CoreServer {
         let client = self.core.clients.remove(index as usize);
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
         self.limits.account_gone(&self.core, &client);
-        self.census.move_client(self.core.id, to);
+        self.census.move_client(self.core.view.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })
     }
 

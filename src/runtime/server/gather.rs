@@ -9,11 +9,12 @@ use super::{CoreServer, subscriptions, tick};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::{self, debug};
+use crate::engine::call::{Call, OwnedCall, PartialResult};
 use crate::engine::client::{Endpoint, WaitState};
 use crate::engine::core::{Core, Effect};
 use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call, OwnedCall, PartialResult};
+use crate::engine::execute;
 use crate::engine::relocation::Relocation;
 use crate::engine::row::{Run, handler_of};
 use crate::engine::spec::{CommandSpec, Flags, Group, Part, Trait};
@@ -49,7 +50,7 @@ impl CoreServer {
         let is_order = spec.has(Trait::Debugs) && debug::is_order(&call.args);
         let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
         if let Some(preview) = subscriptions::send_preview(&self.core, &mut self.mesh, call) {
-            self.core.subscriptions.expect(preview);
+            self.core.clients.subscriptions.expect(preview);
         }
         let cores_count = match () {
             () if reads_keys => self.core.view.owners.cores_count(),
@@ -58,19 +59,19 @@ impl CoreServer {
         };
         let skipped = CoreSet::first(self.core.view.facts.cores_count).without(CoreSet::first(cores_count));
         if skipped.contains(CoreId::STANDBY) && (spec.flags.has(Flags::ANNOUNCED) || spec.is_subscription()) {
-            self.mesh.send(CoreId::STANDBY, Message::Missed(Box::new(OwnedCall::new(call)), self.core.clock));
+            self.mesh.send(CoreId::STANDBY, Message::Missed(Box::new(OwnedCall::new(call)), self.core.time.clock));
         }
-        let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
+        let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.view.id == CoreId::FIRST;
         // A share that concerns keys, scripts or pushes must have the same place in the order on all cores.
         let is_about_scripts = spec.group == Group::Scripting && !spec.flags.has(Flags::ALLOW_BUSY);
         let is_about_pushes = spec.group == Group::PubSub || self.listeners.contains(target.client);
         let is_ordered = (reads_keys || is_about_scripts || is_about_pushes)
-            && merges_pushes(&self.core, self.core.id)
-            && !self.core.is_at_barrier;
-        let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
+            && merges_pushes(&self.core, self.core.view.id)
+            && !self.core.running.is_at_barrier();
+        let has_own_now = is_alone || !is_ordered && self.core.view.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share_for(call, skipped)));
-        let has_own_later = !has_own_now && self.core.id.index() < cores_count;
-        if !(has_own_later || self.core.monitors.is_empty()) {
+        let has_own_later = !has_own_now && self.core.view.id.index() < cores_count;
+        if !(has_own_later || self.core.clients.monitors().is_empty()) {
             monitor::feed(&mut self.core, call, None);
         }
         if is_alone && let Some((scope, own)) = own {
@@ -139,7 +140,7 @@ impl CoreServer {
         count: usize,
         own: Option<(ReplyScope, PartialResult)>,
     ) {
-        let (to, has_own) = (self.core.id, own.is_some());
+        let (to, has_own) = (self.core.view.id, own.is_some());
         let cores = CoreSet::first(count);
         // The reply to a subscription has only the own share, which is found by its position.
         let awaited = match call.command.spec().is_subscription() {
@@ -150,7 +151,7 @@ impl CoreServer {
         let shares = cores.iter().map(|core| (!awaited.contains(core)).then(empty)).collect();
         let missing_count = awaited.iter().count();
         let call = Box::new(OwnedCall::new(call));
-        let is_monitored = !self.core.monitors.is_empty();
+        let is_monitored = !self.core.clients.monitors().is_empty();
         let peer = self.core.own_client(target.client).filter(|_| is_monitored).map(|own| own.peer.clone());
         let gather = Gather { call: call.clone(), target, peer, shares, missing_count };
         let gather = self.gathers.insert(gather) as u32;
@@ -173,7 +174,7 @@ impl CoreServer {
         let (scope, is_refused) = (scope_of_call(&self.core, call), refusal.is_some());
         let refused = |error| PartialResult { part: Err(error), duration_ns: 0, counted_bytes: 0 };
         let share = refusal.map_or_else(|| self.run_share(call), refused);
-        if to == self.core.id && !(is_refused || self.core.monitors.is_empty()) {
+        if to == self.core.view.id && !(is_refused || self.core.clients.monitors().is_empty()) {
             let peer = gather.and_then(|gather| self.gathers[gather as usize].peer.as_ref());
             monitor::feed(&mut self.core, call, peer);
         }
@@ -198,7 +199,7 @@ impl CoreServer {
         let spec = call.command.spec();
         self.core.memory.transfers.set_messages(self.mesh.gained_bytes());
         if commands::shows_client_buffers(&self.core, spec, &call.args) {
-            for (index, client) in &mut self.core.clients {
+            for (index, client) in self.core.clients.iter_mut() {
                 tick::report(client, self.connections.at(index as u32));
             }
         }
@@ -236,7 +237,7 @@ impl CoreServer {
 
     /// Sends this core's share to the core that gathers them, which may be this one.
     fn send_share(&mut self, to: CoreId, gather: u32, share: PartialResult) {
-        match to == self.core.id {
+        match to == self.core.view.id {
             true => self.on_share(to, gather, share),
             false => self.mesh.send(to, Message::Share { gather, share }),
         }

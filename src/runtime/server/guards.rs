@@ -3,7 +3,6 @@
 use super::waits::Until;
 use crate::base::guards::{Effect, Guard, Row};
 use crate::engine::core::Core;
-use crate::engine::stalls;
 use crate::runtime::cores::census::Census;
 
 /// The log names each guard at most so often.
@@ -14,7 +13,7 @@ const LOG_EVERY_MS: u64 = 600_000;
 #[inline]
 pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
     match until {
-        Until::PauseEnds => Some(stalls::pausing_guard(core)),
+        Until::PauseEnds => Some(core.stalls.pausing_guard(&core.view, &core.time.clock)),
         Until::KeysAreUnlocked => Some(Guard::Migration),
         Until::ValuesAreSaved => Some(Guard::Snapshot),
         Until::QueueHasRoom(_) => Some(Guard::CoreQueue),
@@ -46,7 +45,7 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
 
 /// Periodic work: logs the guards that have acted on this core.
 pub fn log_recent(core: &mut Core, census: &Census) {
-    let now_ms = core.clock.monotonic_us() / 1000;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
     for guard in core.stats.guards.take_recent().iter() {
         // CLIENT PAUSE is no news to the one who has sent it.
         if guard != Guard::ClientPause && census.may_log_guard(guard, now_ms, now_ms + LOG_EVERY_MS) {

@@ -20,7 +20,6 @@ use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
-use crate::engine::stalls;
 use crate::engine::write_log::{NewOutput, WriteLog};
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
@@ -138,7 +137,7 @@ impl HeldOutput<'_> {
     }
 
     fn hold_new_output(&mut self, index: u32, point: CommitPoint) {
-        let (log, now_us) = (&self.core.log, self.core.clock.monotonic_us());
+        let (log, now_us) = (&self.core.log, self.core.time.clock.monotonic_us());
         let (Some(client), Some(connection)) =
             (self.core.clients.get_mut(index as usize), self.connections.get_mut(index))
         else {
@@ -169,13 +168,13 @@ impl HeldOutput<'_> {
         }
         // The stream of a primary has its own limit for a slow disk.
         if held.is_full() && !client.is_upstream {
-            let client = ClientRef { core: self.core.id, index, id: client.id };
+            let client = ClientRef { core: self.core.view.id, index, id: client.id };
             self.waiting().begin(client, Until::OutputIsReleased);
         }
     }
 
     fn release_output(&mut self, point: CommitPoint) {
-        let now_us = self.core.clock.monotonic_us();
+        let now_us = self.core.time.clock.monotonic_us();
         let has_file_advanced = self.awaiting.files.iter().any(|lsn| self.core.log.positions().is_safe(*lsn));
         if !has_file_advanced && self.awaiting.judged.0 == point && now_us < self.awaiting.judged.1 + REVIEW_US {
             return;
@@ -190,7 +189,7 @@ impl HeldOutput<'_> {
 
     /// Returns whether output of the connection still waits.
     fn release_output_of(&mut self, index: u32, point: CommitPoint) -> bool {
-        let now_us = self.core.clock.monotonic_us();
+        let now_us = self.core.time.clock.monotonic_us();
         let committed = WriteLog::committed(point, now_us);
         let connection = self.connections.get_mut(index).filter(|connection| !connection.is_shut);
         let Some(held) = connection.and_then(|connection| connection.held.as_mut()) else { return false };
@@ -241,7 +240,7 @@ impl HeldOutput<'_> {
         let positions = self.core.log.positions();
         let point = positions.commit_point();
         if self.core.view.cluster.sync == SyncRole::Off
-            && WriteLog::committed(point, self.core.clock.monotonic_us()) > 0
+            && WriteLog::committed(point, self.core.time.clock.monotonic_us()) > 0
         {
             return;
         }
@@ -264,12 +263,13 @@ impl HeldOutput<'_> {
     /// While the disk stalls, closes the clients that wait for it in vain: those that have gone, and on a hung disk those whose
     /// output is held.
     pub(super) fn close_stalled_clients(&mut self) {
-        if stalls::disk_behind_us(self.core) < STALL_US && !self.core.view.disk.is_hung {
+        if self.core.stalls.disk_behind_us(&self.core.time.clock) < STALL_US && !self.core.view.disk.is_hung {
             return;
         }
-        let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());
-        let has_gone = |index: u32| (core.view.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
-        let at_gate = self.waits.line(Until::WritesHaveRoom).filter(|wait| wait.client.core == core.id);
+        let (core, now_us) = (&*self.core, self.core.time.clock.monotonic_us());
+        let has_gone =
+            |index: u32| (core.view.facts.has_gone)(core.clients[index as usize].caller(core.view.id).descriptor);
+        let at_gate = self.waits.line(Until::WritesHaveRoom).filter(|wait| wait.client.core == core.view.id);
         let mut stalled: Vec<u32> = at_gate.map(|wait| wait.client.index).filter(|index| has_gone(*index)).collect();
         for &index in &self.awaiting.indexes {
             // The commit point of an in-sync set waits for the disk too.
@@ -288,7 +288,7 @@ impl HeldOutput<'_> {
 
     /// Closes a client without any more output.
     fn close_uncommitted(&mut self, index: u32, guard: Guard) {
-        let now_us = self.core.clock.monotonic_us();
+        let now_us = self.core.time.clock.monotonic_us();
         let Some(connection) = self.connections.get_mut(index).filter(|connection| !connection.is_shut) else { return };
         // Nothing leaves behind this, even if more replies come before the socket is shut down.
         connection.hold_output(Mark { condition: ReplyCondition::never(), since_us: now_us, received_bytes: 0 });

@@ -8,9 +8,8 @@ use super::message::Departure;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason, WaitState};
-use crate::engine::command_log;
 use crate::engine::core::Core;
-use crate::engine::stalls;
+use crate::engine::gate;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -93,7 +92,7 @@ impl CoreServer {
 
     /// Runs the requests that a client has sent while it had to wait.
     pub(super) fn resume_input(&mut self, client: ClientRef) {
-        let (now_ms, connection) = (self.core.clock.monotonic_us() / 1000, self.connections.at(client.index));
+        let (now_ms, connection) = (self.core.time.clock.monotonic_us() / 1000, self.connections.at(client.index));
         if let Some(ended_ms) = connection.input_ended_ms.take() {
             connection.may_have_gone |= now_ms - ended_ms > GONE_AFTER_MS;
         }
@@ -118,7 +117,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
         self.core.begin_requests();
-        stalls::update(&mut self.core);
+        self.core.update_stalls();
         self.mesh.take_filled();
         InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
     }
@@ -203,9 +202,9 @@ impl CoreServer {
             let batch_start = at;
             let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
-            if at - batch_start >= self.core.observed.large_request_bytes {
+            if at - batch_start >= self.core.observed.thresholds().large_request_bytes {
                 for place in 0..ahead.len() {
-                    command_log::note_request(&mut self.core, run.client, &ahead.request(place, data));
+                    gate::note_large_request(&mut self.core, run.client, &ahead.request(place, data));
                 }
             }
             if begun_count < ahead.len() {
@@ -219,7 +218,7 @@ impl CoreServer {
                     if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
                         self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
                     }
-                    command_log::note_request(&mut self.core, run.client, &args);
+                    gate::note_large_request(&mut self.core, run.client, &args);
                     parser.next();
                     at += bytes;
                 }
@@ -264,7 +263,7 @@ impl CoreServer {
             return self.departures().close(index, CloseReason::Peer);
         }
         let Some(own) = self.core.clients.get(index as usize) else { return };
-        let client = ClientRef { core: self.core.id, index, id: own.id };
+        let client = ClientRef { core: self.core.view.id, index, id: own.id };
         let wait = self.waits.get(client.id);
         if wait.is_none() && own.closing.is_none() && !own.is_node() && self.await_last_pushes(client) {
             return;
@@ -277,13 +276,16 @@ impl CoreServer {
         }
         let is_paused =
             own.wait == WaitState::Paused && wait.is_some_and(|wait| !wait.is_over() && wait.work.is_empty());
-        if is_paused && stalls::has_only_client_pause(&self.core) && !self.has_pause_changed {
+        if is_paused
+            && self.core.stalls.has_only_client_pause(&self.core.view, &self.core.time.clock)
+            && !self.has_pause_changed
+        {
             // As in Redis, requests that CLIENT PAUSE holds do not run if the client has gone.
             self.departures().close(index, CloseReason::AfterReply);
         } else if own.may_be_blocked() {
             self.departures().announce(client, Departure::InputEnded);
         } else {
-            self.connections.at(index).input_ended_ms.get_or_insert(self.core.clock.monotonic_us() / 1000);
+            self.connections.at(index).input_ended_ms.get_or_insert(self.core.time.clock.monotonic_us() / 1000);
         }
     }
 
@@ -310,14 +312,13 @@ impl CoreServer {
 /// Adds received bytes to the statistics. Returns the client, if it exists.
 #[inline(always)]
 fn count_input(core: &mut Core, index: u32, length: usize) -> Option<ClientRef> {
-    let own = core.clients.get_mut(index as usize)?;
+    let own = core.clients.note_activity(index)?;
     core.stats.received_bytes += length as u64;
     core.stats.reads_processed += 1;
-    own.last_interaction = core.clock.monotonic();
+    own.last_interaction = core.time.clock.monotonic();
     own.traffic.received_bytes += length as u64;
     own.traffic.reads_count += 1;
-    own.traffic.note_activity(index, &mut core.active_clients);
-    Some(ClientRef { core: core.id, index, id: own.id })
+    Some(ClientRef { core: core.view.id, index, id: own.id })
 }
 
 /// A limit for the requests of a client. A slot that moves here may have a value that was built from many requests.

@@ -18,13 +18,14 @@ use super::reruns::{self, Reruns};
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::{Clock, UnixMillis};
+use crate::base::clock::Clock;
 use crate::base::core_id::CoreSet;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
 use crate::engine::blocking;
 use crate::engine::core::Core;
 use crate::engine::loans::{self, Loan};
+use crate::engine::scripting::parked;
 use crate::runtime::cores::loans::{Parcel, Turn};
 use crate::runtime::features::replication;
 
@@ -93,7 +94,11 @@ impl Lending {
             }
             (!delayed.contains(&id)).then_some(cores)
         });
-        let of_waiters = core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots()));
+        let of_waiters = core
+            .key_users
+            .blocked
+            .has_unserved()
+            .then(|| blocking::partners(core, &core.key_users.blocked.unserved_slots()));
         of_work.chain(of_waiters.filter(|cores| cores.common(late).is_empty()))
     }
 }
@@ -104,7 +109,7 @@ impl CoreServer {
     pub(super) fn wants_loan(&self) -> bool {
         self.lending.has_work()
             || self.lending.is_slice_due
-            || self.core.blocked.has_unserved()
+            || self.core.key_users.blocked.has_unserved()
             || replication::stream::wants_loan(self)
     }
 
@@ -124,7 +129,7 @@ impl CoreServer {
     fn ask_for_loan(&mut self) {
         let (core, lending, late) = (&self.core, &self.lending, self.mesh.loans.late_cores());
         let is_for_stream = replication::stream::wants_loan(self);
-        let others = (lending.is_slice_due.then(|| core.lenders_of_parked_script()).into_iter())
+        let others = (lending.is_slice_due.then(|| parked::lenders_of_parked_script(core)).into_iter())
             .chain(is_for_stream.then(|| core.view.slot_cores()));
         let mut timely =
             lending.timely_needs(core, late).chain(others.filter(|cores| cores.common(late).is_empty())).peekable();
@@ -134,16 +139,16 @@ impl CoreServer {
         let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
         self.lending.is_for_stream = is_for_stream;
         self.lending.is_for_slice = self.lending.is_slice_due;
-        self.mesh.ask_for_loan(cores.common(self.core.view.slot_cores()).without(CoreSet::of(self.core.id)));
+        self.mesh.ask_for_loan(cores.common(self.core.view.slot_cores()).without(CoreSet::of(self.core.view.id)));
     }
 
     /// Takes this core's next step in the loan that is next in the order. Returns true if that has ended for this core.
     #[cold]
     pub(super) fn step_loan(&mut self) -> bool {
         let (stamp, handover) = self.mesh.next_loan().map(|(stamp, own)| (stamp, own.clone())).expect("a loan is next");
-        let (now_us, is_new) = (self.core.clock.monotonic_us(), !self.mesh.loans.is_waiting());
+        let (now_us, is_new) = (self.core.time.clock.monotonic_us(), !self.mesh.loans.is_waiting());
         if is_new {
-            self.lending.arrived_at = Some(self.core.clock);
+            self.lending.arrived_at = Some(self.core.time.clock);
             self.enter_place(stamp, false);
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();
@@ -160,15 +165,13 @@ impl CoreServer {
             Turn::Run(lenders, parcels) => self.run_with_loans(stamp + 1, lenders, parcels),
             Turn::TakeBack(borrower, parcel) => {
                 parcel.loan.put_back(&mut self.core);
-                if let Some(time) = &mut self.core.order_time {
-                    time.pass(parcel.slow_until);
-                    time.note_seen(parcel.seen_time);
-                }
+                self.core.time.pass(parcel.slow_until);
+                self.core.time.note_seen(parcel.seen_time);
                 self.enter_place(stamp + 1, false);
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
                     self.core.log.on_keys_arrived();
-                    self.at_barrier.has_lent |= self.core.is_at_barrier;
+                    self.at_barrier.has_lent |= self.core.running.is_at_barrier();
                     self.on_script_news(borrower, parcel.script);
                 }
                 self.carry_out_effects();
@@ -179,7 +182,7 @@ impl CoreServer {
 
     fn parcel(&self, loan: Loan) -> Parcel {
         let (script, state_version) = (self.busy_script.news(&self.core), self.mesh.state_version());
-        let slow_until = self.core.order_time.map_or(UnixMillis(0), |time| time.slow_until);
+        let slow_until = self.core.time.slow_until();
         Parcel {
             loan,
             script,
@@ -198,16 +201,14 @@ impl CoreServer {
         let is_outdated = parcels.iter().any(|parcel| parcel.state_version > self.mesh.state_version());
         // The stream has gone on since the loan was asked for, so its last units come later in the order.
         let is_early = replication::stream::wants_loan(self) && !self.lending.is_for_stream;
-        if let Some(time) = &mut self.core.order_time {
-            parcels.iter().for_each(|parcel| time.note_seen(parcel.seen_time));
-        }
+        parcels.iter().for_each(|parcel| self.core.time.note_seen(parcel.seen_time));
         let mut loans: Vec<Loan> = parcels.into_iter().map(|parcel| parcel.loan).collect();
         if !(is_outdated || is_early) {
             self.core.begin_requests();
             self.enter_place(ns, false);
             // Requests that wait for a suspended script come behind its slices.
             self.enter(Timestamp::at(ns).min(Timestamp::after(limit_ns)), None);
-            self.core.blocked.retry_unserved();
+            self.core.key_users.blocked.retry_unserved();
             if !lenders.is_empty() {
                 loans::borrow(&mut self.core, lenders, std::mem::take(&mut loans));
                 self.core.log.on_keys_arrived();
@@ -231,11 +232,11 @@ impl CoreServer {
     fn run_queue(&mut self, is_behind: bool) {
         let needs_all = |work: &Work| work.owners(&self.core).is_none();
         let is_for_all = self.core.has_all_keys() && self.lending.queue.iter().any(needs_all);
-        self.core.stats.loans += u64::from(self.core.is_borrowing());
-        self.core.stats.all_keys_stops += u64::from(self.core.is_borrowing() && is_for_all);
+        self.core.stats.loans += u64::from(self.core.key_users.is_borrowing());
+        self.core.stats.all_keys_stops += u64::from(self.core.key_users.is_borrowing() && is_for_all);
         self.carry_out_effects();
-        if self.lending.is_for_slice && self.core.lenders_of_parked_script().is_empty() {
-            let holds_requests = self.core.scripting.holds_requests();
+        if self.lending.is_for_slice && parked::lenders_of_parked_script(&self.core).is_empty() {
+            let holds_requests = self.core.scripting.parked.holds_requests();
             self.lending.is_slice_due = false;
             self.resume_script();
             if holds_requests {
@@ -248,7 +249,7 @@ impl CoreServer {
             self.carry_out_effects();
         }
         // The pieces of a transaction must not wait for a pause that has begun since the gate.
-        let is_piece = self.core.is_at_barrier;
+        let is_piece = self.core.running.is_at_barrier();
         let mut run: Option<InputRun> = None;
         self.lending.clients.clear();
         for mut work in std::mem::take(&mut self.lending.queue) {
@@ -265,7 +266,9 @@ impl CoreServer {
                 () if self.lending.has_work_of(client) => self.lending.push(work),
                 () if is_abandoned => self.departures().abandon(client),
                 () if unsent_bytes > run.map(|run| run.output_max_bytes) => self.replies().hold(work, Until::NextTurn),
-                () if is_behind && !is_piece && !self.core.is_busy() => self.replies().hold(work, Until::NextTick),
+                () if is_behind && !is_piece && !self.core.scripting.parked.is_busy() => {
+                    self.replies().hold(work, Until::NextTick)
+                }
                 () => self.admit(work, !is_piece),
             }
         }

@@ -10,10 +10,11 @@ use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
 use crate::base::simulated;
 use crate::base::system_memory::{self, AvailableMemory};
+use crate::engine::attention;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory_limit::{self, Charge, LARGE_WORK_BYTES, Transit};
-use crate::engine::stalls;
+use crate::engine::memory::{self, Charge, LARGE_WORK_BYTES, Transit};
+use crate::engine::memory_limit;
 use crate::resp::SHARED_BYTES_MIN;
 use crate::runtime::process::pages::EagerRelease;
 
@@ -94,13 +95,13 @@ impl Limits {
         let bytes = std::mem::take(&mut self.round_largest_bytes);
         if self.clients_limit_bytes.is_some() {
             self.offer_largest(core, bytes);
-            core.ledger.settle_clients(self.charged.limited_bytes);
+            core.memory.ledger().settle_clients(self.charged.limited_bytes);
         }
     }
 
     fn offer_largest(&mut self, core: &Core, bytes: u64) {
         self.largest_bytes = bytes;
-        core.ledger.offer_client(bytes);
+        core.memory.ledger().offer_client(bytes);
     }
 
     /// A client has left this core, and its memory with it.
@@ -111,7 +112,7 @@ impl Limits {
     /// Whether this turn has allocated so much that `maxmemory-clients` cannot wait for its end.
     fn is_check_due(&self, core: &Core) -> bool {
         self.clients_limit_bytes
-            .is_some_and(|bytes| core.allocated_bytes() - self.checked_bytes > (bytes / 2).cast_signed())
+            .is_some_and(|bytes| core.memory.allocated_bytes() - self.checked_bytes > (bytes / 2).cast_signed())
     }
 
     /// As `account`, however small the client is. Clients must be charged.
@@ -125,7 +126,7 @@ impl Limits {
         let mut charge = Charge::default();
         // The buffers of a primary and of replicas are those of the log, which has its own limits.
         if !(client.is_upstream || client.is_replica || client.is_gone()) {
-            let (transit, transit_age) = congestion::transit_of(client, connection, core.clock.monotonic());
+            let (transit, transit_age) = congestion::transit_of(client, connection, core.time.clock.monotonic());
             charge = Charge {
                 limited_bytes: client.memory_bytes() as i64,
                 transit,
@@ -148,19 +149,19 @@ impl Limits {
         self.charged.transit = self.charged.transit + new.transit - old.transit;
         if new.queued_bytes != old.queued_bytes {
             self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
-            core.ledger.enter_queued(self.charged.queued_bytes);
+            core.memory.ledger().enter_queued(self.charged.queued_bytes);
         }
     }
 
     #[inline]
     fn follow_settings(&mut self, core: &mut Core, connections: &Connections) {
-        let settings = (memory_limit::clients_limit_bytes(&core.view.config), core.memory.work.is_on());
+        let settings = (memory::clients_limit_bytes(&core.view.config), core.memory.work.is_on());
         if settings != (self.clients_limit_bytes, self.has_budget) {
             (self.clients_limit_bytes, self.has_budget) = settings;
             self.is_charging = settings != (None, false);
             if self.is_charging {
                 (0..connections.indexes_end()).for_each(|index| self.account_one(core, connections, index));
-                core.ledger.settle_clients(self.charged.limited_bytes);
+                core.memory.ledger().settle_clients(self.charged.limited_bytes);
             }
         }
     }
@@ -182,21 +183,25 @@ impl CoreServer {
             }
         }
         let releases_pages = self.core.memory.work.releases_pages(self.core.view.active_cores);
-        self.limits.release.follow(releases_pages, self.core.memory.work.is_short(), self.core.clock.monotonic_us());
+        self.limits.release.follow(
+            releases_pages,
+            self.core.memory.work.is_short(),
+            self.core.time.clock.monotonic_us(),
+        );
         self.core.note_guard(Guard::LargeAllocation, self.core.memory.take_refused_count());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Guard::Compression, false);
         // What is being loaded is all loaded.
         if self.core.view.config.maxmemory.bytes != 0 && !self.core.view.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
-            self.core.settle();
-            if self.core.has_effects() || self.core.caching.prefixes.has_news() {
+            attention::settle_background(&mut self.core);
+            if self.core.has_effects() || self.core.clients.caching.prefixes.has_news() {
                 self.carry_out_effects();
                 self.send_collected_invalidations();
             }
         }
         if has_awaited_packing {
-            stalls::update(&mut self.core);
+            self.core.update_stalls();
         }
     }
 
@@ -211,11 +216,11 @@ impl CoreServer {
             self.check_output(index);
             self.limits.account(&mut self.core, &self.connections, index);
         }
-        if self.core.ledger.settle_clients(self.limits.charged.limited_bytes) >= limit_bytes {
-            self.core.ledger.note_peak(self.core.allocated_bytes());
+        if self.core.memory.ledger().settle_clients(self.limits.charged.limited_bytes) >= limit_bytes {
+            self.core.memory.ledger().note_peak(self.core.memory.allocated_bytes());
             evict_largest(self, limit_bytes);
         }
-        self.limits.checked_bytes = self.core.allocated_bytes();
+        self.limits.checked_bytes = self.core.memory.allocated_bytes();
     }
 }
 
@@ -253,9 +258,9 @@ fn note_upload(server: &mut CoreServer, client: ClientRef) {
         // A large value that replaces small ones cannot use their pages, so the waste can grow much faster than ticks come.
         if charged_bytes > 0 && arrived_bytes / WASTE_STEP_BYTES > charged_bytes / WASTE_STEP_BYTES {
             if !simulated::must_repeat() {
-                memory_limit::measure_waste(&server.core, system_memory::anonymous_bytes);
+                server.core.memory.measure_waste(&server.core.view, system_memory::anonymous_bytes);
             }
-            if memory_limit::is_full_of_waste(&server.core) {
+            if server.core.memory.is_full_of_waste(&server.core.view) {
                 server.waiting().begin(client, Until::WasteHasShrunk);
             }
         }
@@ -267,7 +272,7 @@ fn note_upload(server: &mut CoreServer, client: ClientRef) {
 
 /// Closes a client of any core for a limit of memory, and frees the output whose send has not begun.
 pub fn evict_client(server: &mut CoreServer, client: ClientRef) {
-    if client.core != server.core.id {
+    if client.core != server.core.view.id {
         return server.mesh.send(client.core, Message::Evict(client));
     }
     let Some(own) = server.core.own_client(client).filter(|own| !own.is_gone()) else { return };
@@ -284,7 +289,7 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     clients.sort_unstable_by_key(|(bytes, client)| (*bytes, client.index));
     loop {
         server.limits.offer_largest(&server.core, clients.last().map_or(0, |(bytes, _)| *bytes));
-        let ledger = &mut server.core.ledger;
+        let ledger = server.core.memory.ledger();
         let total_bytes = ledger.settle_clients(server.limits.charged.limited_bytes);
         let (elsewhere_bytes, elsewhere) = ledger.largest_client_elsewhere();
         let Some((bytes, client)) = clients.pop().filter(|_| total_bytes >= limit_bytes) else { return };
@@ -310,7 +315,7 @@ pub fn measure_work(server: &mut CoreServer) {
     }
     if limits.has_budget {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
-        core.ledger.settle_clients(limits.charged.limited_bytes);
+        core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
         core.memory.work.set_transit(transit, has_waiting_uploads);
         memory_limit::update_budget(core);
@@ -323,15 +328,15 @@ pub fn measure_system(core: &Core, limits: &mut Limits) {
     if simulated::must_repeat() {
         return;
     }
-    memory_limit::measure_waste(core, system_memory::anonymous_bytes);
+    core.memory.measure_waste(&core.view, system_memory::anonymous_bytes);
     let work = &core.memory.work;
-    let now_ms = core.clock.monotonic_us() / 1000;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
     if now_ms >= limits.measure_at_ms || work.free_bytes() < work.limit_bytes() - work.limit_bytes() / 4 {
         limits.measure_at_ms = now_ms + MEASURE_EVERY_MS;
         if let Some((available_bytes, resident_bytes)) =
             limits.available.measure().zip(system_memory::anonymous_bytes())
         {
-            memory_limit::note_available(core, available_bytes, resident_bytes);
+            core.memory.note_available(available_bytes, resident_bytes);
         }
     }
 }
@@ -340,6 +345,9 @@ pub fn measure_system(core: &Core, limits: &mut Limits) {
 fn closable_clients(core: &Core) -> impl Iterator<Item = (u64, ClientRef)> {
     let clients = core.clients.iter().map(|(_, client)| client);
     clients.filter(|client| !client.no_evict && client.charge.limited_bytes > 0 && !client.is_gone()).map(|client| {
-        (client.charge.limited_bytes.unsigned_abs(), ClientRef { core: core.id, index: client.index, id: client.id })
+        (
+            client.charge.limited_bytes.unsigned_abs(),
+            ClientRef { core: core.view.id, index: client.index, id: client.id },
+        )
     })
 }

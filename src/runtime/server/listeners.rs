@@ -126,7 +126,7 @@ impl CoreServer {
         }
         let is_throttled = throttle::is_on(self);
         let (core, connection) = (&mut self.core, self.connections.at(client.index));
-        if !is_wanted || connection.has_caught_up || core.is_at_barrier {
+        if !is_wanted || connection.has_caught_up || core.running.is_at_barrier() {
             return None;
         }
         let own = &core.clients[client.index as usize];

@@ -14,12 +14,15 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::call::Call;
 use crate::engine::core::Core;
 use crate::engine::core::{Effect, StateUpdate};
-use crate::engine::execute::{self, Call};
+use crate::engine::execute;
 use crate::engine::gate::late;
+use crate::engine::memory_limit;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
+use crate::engine::tracking;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Admission, ReplyTarget, RequestBatch};
@@ -58,7 +61,7 @@ impl CoreServer {
 
     /// Draws a reading, and collects the envelopes below it. Returns true if there was anything to do before that.
     pub(super) fn collect_envelopes(&mut self, may_lend: bool) -> bool {
-        let is_free = !(self.mesh.loans.is_waiting() || self.core.is_at_barrier);
+        let is_free = !(self.mesh.loans.is_waiting() || self.core.running.is_at_barrier());
         let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
         if self.mesh.records.has_published() {
@@ -66,7 +69,7 @@ impl CoreServer {
         }
         // The requests may have been sent since this turn began.
         self.core.begin_requests();
-        self.mesh.order.follow_clock(&self.core.clock);
+        self.mesh.order.follow_clock(&self.core.time.clock);
         if !(may_lend && self.mesh.has_loan()) {
             prefetch_for_small_batches(&self.core, &self.mesh);
         }
@@ -117,7 +120,7 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
-        if self.core.view.active_cores > 1 && !self.core.is_at_barrier {
+        if self.core.view.active_cores > 1 && !self.core.running.is_at_barrier() {
             // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
             self.send_collected_invalidations();
         }
@@ -133,7 +136,7 @@ impl CoreServer {
         self.enter(timestamp, None);
         match message {
             Message::Work(work) if work.keeps_place() && source.ticket.is_pinned(work.client().id) => {
-                self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
+                self.core.stats.requests_for_others += u64::from(source.from != self.core.view.id);
                 self.admit_pinned(Pinned { work, timestamp, part_of: None });
             }
             Message::ToMerge(message) => {
@@ -142,7 +145,8 @@ impl CoreServer {
             Message::CatchUp(client) => self.on_catch_up(client, timestamp.ns),
             // A new subscriber must not get the messages of the requests before it, nor half of those of a script.
             Message::Work(work)
-                if (self.backlog.is_stalled() || self.core.scripting.holds_requests()) && work.is_subscription() =>
+                if (self.backlog.is_stalled() || self.core.scripting.parked.holds_requests())
+                    && work.is_subscription() =>
             {
                 self.backlog.push(&mut self.core, Pinned { work, timestamp, part_of: None });
             }
@@ -152,18 +156,18 @@ impl CoreServer {
     }
 
     pub(super) fn handle_message(&mut self, from: CoreId, message: Message) {
-        let here = self.core.id;
+        let here = self.core.view.id;
         match message {
             Message::Work(work) => {
-                self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
+                self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.view.id);
                 self.admit(work, false);
             }
             Message::Rerun(work) => reruns::on_received(self, from, work),
             Message::RerunEnded(client) => reruns::on_ended(self, client),
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
-            Message::SubscriptionsPreview(preview) => self.core.subscriptions.expect(preview),
-            Message::Subscriptions(offer) => self.offers.receive(&mut self.core.subscriptions, offer),
+            Message::SubscriptionsPreview(preview) => self.core.clients.subscriptions.expect(preview),
+            Message::Subscriptions(offer) => self.offers.receive(&mut self.core.clients.subscriptions, offer),
             Message::Briefing(briefing) => {
                 briefing.apply(self);
                 self.mesh.drop_from(from, briefing);
@@ -182,11 +186,11 @@ impl CoreServer {
             Message::Progress(target, progress) => self.replies().report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
             Message::ClientChanged(copy) => {
-                let client = ClientRef { core: self.core.id, index: copy.index, id: copy.id };
+                let client = ClientRef { core: self.core.view.id, index: copy.index, id: copy.id };
                 self.core.own_client(client).into_iter().zip([*copy]).for_each(|(own, copy)| own.take_over(copy));
             }
             Message::Departure(client, departure) => self.departures().on_departure(client, departure),
-            Message::ReceiverQuits(client_id) => self.core.caching.redirects.on_receiver_gone(client_id),
+            Message::ReceiverQuits(client_id) => self.core.clients.caching.redirects.on_receiver_gone(client_id),
             Message::Abandoned(client) => self.departures().abandon(client),
             Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
@@ -195,8 +199,8 @@ impl CoreServer {
             Message::EndWait { client_id, sequence } => {
                 blocking::remove_copy(&mut self.core, here, client_id, sequence)
             }
-            Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
-            Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
+            Message::Untrack { client, prefixes } => tracking::untrack(&mut self.core, client, &prefixes),
+            Message::MonitorLeft(client) => self.core.clients.remove_monitor(client),
             Message::CheckTransaction(check) => {
                 if let Some(objection) = transactions::objection(&self.core, &check.0, &check.1) {
                     self.mesh.send(from, Message::Objection(objection));
@@ -214,7 +218,7 @@ impl CoreServer {
             }
             Message::InvalidateAll { told } => self.pushes().invalidate_all_here(&told),
             Message::Redirect { client_id, redirect } => {
-                self.core.caching.redirects.set(client_id, redirect.as_deref().copied())
+                self.core.clients.caching.redirects.set(client_id, redirect.as_deref().copied())
             }
             Message::Broadcast { channel, message, is_sharded } => {
                 // The bus keeps them until the turn ends, so it gets copies of this core.
@@ -234,14 +238,14 @@ impl CoreServer {
             }
             Message::Published { ticket } => self.published(ticket),
             Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
-            Message::Busy(_) if from == self.core.id => self.show_script_begun(),
+            Message::Busy(_) if from == self.core.view.id => self.show_script_begun(),
             Message::Busy(news) => self.on_script_news(from, news),
-            Message::BeginUnit => self.begin_unit(self.core.id),
+            Message::BeginUnit => self.begin_unit(self.core.view.id),
             Message::DivideUnit => exec::divide_unit(self),
             Message::UnitPart(bytes) => self.core.log.add_late_part(&bytes),
             Message::EndUnit { target, reply, for_replicas } => {
                 self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);
-                self.end_unit(self.core.id, target, reply);
+                self.end_unit(self.core.view.id, target, reply);
             }
             Message::RunDeferred => self.run_deferred(),
             Message::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
@@ -250,7 +254,7 @@ impl CoreServer {
             }
             Message::FreeMemory => {}
             Message::Feature(message) => features::receive(self, from, *message),
-            Message::Connection(accepted) => self.assign(self.core.id, *accepted),
+            Message::Connection(accepted) => self.assign(self.core.view.id, *accepted),
             Message::Standby(message) => self.standby.on_message(&mut self.mesh, message),
             Message::Stop => self.stopped = Some(None),
         }
@@ -262,7 +266,7 @@ impl CoreServer {
             return;
         }
         let Source { from, stamp, checked_version, .. } = source;
-        self.core.stats.requests_for_others += if from == self.core.id { 0 } else { indexes.len() as u64 };
+        self.core.stats.requests_for_others += if from == self.core.view.id { 0 } else { indexes.len() as u64 };
         self.mesh.take_filled();
         // A request that the gate has found ordinary cannot change this, except by its effects.
         let (mut is_clear, mut output) = (self.is_clear_for_ordinary(checked_version), Output::default());
@@ -335,7 +339,7 @@ impl CoreServer {
     fn after_answer(&mut self, source: Source<'_>, call: &Call<'_>, bytes: usize, output: &mut Output) {
         let client = call.caller.client;
         if bytes >= COUNTED_REPLY_BYTES
-            && let Some(max_bytes) = execute::reply_bytes_max(&self.core, &call.caller)
+            && let Some(max_bytes) = memory_limit::reply_bytes_max(&self.core, &call.caller)
             && call.caller.wants_reply
             && source.ticket.is_pinned(client.id)
         {
@@ -363,7 +367,7 @@ impl CoreServer {
     #[inline]
     fn is_clear_for_ordinary(&self, checked_version: u64) -> bool {
         let core = &self.core;
-        let may_wait = core.key_moves.is_active()
+        let may_wait = core.key_users.key_moves.is_active()
             || core.keyspace.is_in_snapshot()
             || core.memory.work.screens_requests()
             || self.waits.has_any_foreign()

@@ -1,8 +1,8 @@
 //! The `background` jobs that belong to no feature: active expiry, lazy free, compaction, and what removed keys leave behind.
 
 use super::CoreServer;
+use crate::engine::attention;
 use crate::engine::core::Core;
-use crate::engine::own_expiries;
 use crate::engine::scheduler::{TimeSlice, Trend, Urgency};
 use crate::engine::{flush, tracking};
 use crate::keyspace::ExpireRound;
@@ -40,13 +40,13 @@ pub fn begin_expiry(server: &mut CoreServer) {
         Some(_) => server.core.stats.expire_budget_reached += 1,
         None => server.maintenance.expiring = Some(server.core.keyspace.begin_expire_round()),
     }
-    continue_expiry(server, TimeSlice::first(server.core.nanos.now_ns()));
+    continue_expiry(server, TimeSlice::first(server.core.time.nanos.now_ns()));
 }
 
 /// Makes up for the round that a script has prevented.
 #[inline]
 pub fn catch_up_on_expiry(server: &mut CoreServer) {
-    if server.maintenance.is_expiry_owed && !server.core.is_busy() {
+    if server.maintenance.is_expiry_owed && !server.core.scripting.parked.is_busy() {
         begin_expiry(server);
     }
 }
@@ -63,36 +63,42 @@ pub fn expire(server: &mut CoreServer, slice: TimeSlice) {
 
 fn continue_expiry(server: &mut CoreServer, slice: TimeSlice) {
     let CoreServer { core, maintenance, .. } = server;
-    maintenance.is_expiry_owed = core.is_busy();
+    maintenance.is_expiry_owed = core.scripting.parked.is_busy();
     maintenance.expiring.take_if(|round| !remove_expired(core, round, slice));
     // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
     let count_in = |db| core.keyspace.volatile_len(db) + core.keyspace.expiring_hashes(db);
     let keys_count = maintenance.expiring.map_or(0, |_| (0..core.keyspace.databases()).map(count_in).sum());
     maintenance.expiry_trend.note(keys_count);
-    core.settle();
+    attention::settle_background(core);
     server.carry_out_effects();
 }
 
 /// Removes expired keys, unless they are being loaded or CLIENT PAUSE keeps them. A replica removes only its own ones.
 /// Returns true if there is more to do before the next tick.
 fn remove_expired(core: &mut Core, round: &mut ExpireRound, slice: TimeSlice) -> bool {
-    if core.view.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix())
+    if core.view.disk.loading
+        || !core.view.debug.active_expire
+        || core.scripting.parked.is_busy()
+        || core.stalls.is_paused(core.time.clock.unix())
     {
         return false;
     }
     if core.view.replication.role.is_replica() {
-        return own_expiries::expire(core, slice);
+        return flush::expire_own_keys(core, slice);
     }
     if core.view.config.import_mode {
         return false;
     }
-    if !core.own_expiries.is_empty() && slice.repeat(&core.nanos, || core.own_expiries.forget_some()) {
+    if !core.key_users.own_expiries.is_empty()
+        && slice.repeat(&core.time.nanos, || core.key_users.own_expiries.forget_some())
+    {
         return true;
     }
     let before = *round;
     let expired_before = core.keyspace.stats.expired_keys;
-    let has_more = slice.repeat(&core.nanos, || core.keyspace.expire_some(round, LOOKS_PER_STEP, &mut |_, _, _| {}));
-    let spent_ns = slice.spent_ns(&core.nanos);
+    let has_more =
+        slice.repeat(&core.time.nanos, || core.keyspace.expire_some(round, LOOKS_PER_STEP, &mut |_, _, _| {}));
+    let spent_ns = slice.spent_ns(&core.time.nanos);
     core.stats.expire_cycle_ns += spent_ns;
     core.stats.expired_keys_active += core.keyspace.stats.expired_keys - expired_before;
     core.note_latency("expire-cycle", spent_ns);
@@ -106,7 +112,8 @@ pub fn lazy_free_urgency(server: &CoreServer) -> Option<Urgency> {
 }
 
 pub fn free_garbage(server: &mut CoreServer, slice: TimeSlice) {
-    let Core { keyspace, nanos, .. } = &mut server.core;
+    let Core { keyspace, time, .. } = &mut server.core;
+    let nanos = &time.nanos;
     let is_much = keyspace.garbage_bytes() > REUSED_BYTES_MAX;
     let step = || {
         keyspace.free_slice(FREED_PER_STEP);
@@ -125,7 +132,7 @@ pub fn compaction_urgency(server: &CoreServer) -> Option<Urgency> {
 }
 
 pub fn compact(server: &mut CoreServer, slice: TimeSlice) {
-    slice.repeat(&server.core.nanos, || {
+    slice.repeat(&server.core.time.nanos, || {
         pages::compact(&mut server.core.keyspace);
         server.core.keyspace.is_compacting()
     });
@@ -136,11 +143,12 @@ pub fn compact(server: &mut CoreServer, slice: TimeSlice) {
 #[inline]
 pub fn dropped_keys_urgency(server: &CoreServer) -> Option<Urgency> {
     let core = &server.core;
-    (core.keyspace.leaving_slots().next().is_some() && !core.is_any_script_half_done()).then_some(Urgency::Urgent)
+    (core.keyspace.leaving_slots().next().is_some() && !core.scripting.parked.is_any_script_half_done())
+        .then_some(Urgency::Urgent)
 }
 
 pub fn report_dropped_keys(server: &mut CoreServer, slice: TimeSlice) {
-    while flush::tell_dropped(&mut server.core, DROPPED_PER_STEP) && slice.lasts(&server.core.nanos) {}
+    while flush::tell_dropped(&mut server.core, DROPPED_PER_STEP) && slice.lasts(&server.core.time.nanos) {}
     server.carry_out_effects();
 }
 
@@ -165,7 +173,7 @@ pub fn tracking_urgency(server: &CoreServer) -> Option<Urgency> {
 }
 
 pub fn trim_tracking(server: &mut CoreServer, slice: TimeSlice) {
-    while tracking::tidy(&mut server.core) && slice.lasts(&server.core.nanos) {}
+    while tracking::tidy(&mut server.core) && slice.lasts(&server.core.time.nanos) {}
     server.carry_out_effects();
 }
 
@@ -176,5 +184,5 @@ pub fn labels_urgency(server: &CoreServer) -> Option<Urgency> {
 }
 
 pub fn index_labels(server: &mut CoreServer, slice: TimeSlice) {
-    slice.repeat(&server.core.nanos, || server.core.keyspace.update_labels());
+    slice.repeat(&server.core.time.nanos, || server.core.keyspace.update_labels());
 }

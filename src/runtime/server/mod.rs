@@ -102,7 +102,7 @@ use super::features::{self, Features, loading, migration};
 use crate::base::core_id::CoreId;
 use crate::commands::server::info::Share;
 use crate::engine::core::Core;
-use crate::engine::pubsub::Tally;
+use crate::engine::scripts::Tally;
 use crate::engine::{blocking, tracking};
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::{Lookahead, ReplyBuffer};
@@ -155,14 +155,14 @@ pub struct CoreServer {
 impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
         core.memory.end_startup();
-        if core.id == CoreId::FIRST {
+        if core.view.id == CoreId::FIRST {
             mesh.barrier.set_working_count(core.view.active_cores.max(core.view.owners.cores_count()));
         } else {
-            census.show_figures(core.id, |_| Share::at_rest(&core, None));
+            census.show_figures(core.view.id, |_| Share::at_rest(&core, None));
         }
         CoreServer {
             publishing: Publishing::new(&core.view.config),
-            waits: Waits::new(core.id),
+            waits: Waits::new(core.view.id),
             awaiting: Awaiting::default(),
             backlog: Backlog::default(),
             precautions: Precautions::default(),
@@ -200,7 +200,7 @@ impl CoreServer {
     pub fn begin_pass(&mut self) {
         let now_ns = self.core.read_clock();
         self.core.stats.turn_begins(now_ns);
-        self.mesh.order.show_turn(self.core.clock.monotonic_us());
+        self.mesh.order.show_turn(self.core.time.clock.monotonic_us());
     }
 
     /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
@@ -220,7 +220,7 @@ impl CoreServer {
     /// the invalidations leave no later than the replies to the writes.
     #[inline]
     fn send_collected_invalidations(&mut self) {
-        if self.core.caching.prefixes.has_news() && !self.busy_script.hides_changes(&self.core) {
+        if self.core.clients.caching.prefixes.has_news() && !self.busy_script.hides_changes(&self.core) {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();
         }

@@ -48,7 +48,7 @@ impl CoreServer {
         if !(self.core.view.active_cores > 1
             || self.merging.has_waiting(&self.core, &self.mesh)
             || self.mesh.has_mail())
-            && self.core.monitors.is_empty()
+            && self.core.clients.monitors().is_empty()
         {
             return false;
         }
@@ -65,7 +65,7 @@ impl CoreServer {
 
     /// Puts into the envelopes what otherwise goes there at the end of a turn.
     pub(super) fn collect_for_others(&mut self) {
-        if !self.core.is_at_barrier {
+        if !self.core.running.is_at_barrier() {
             self.send_collected_invalidations();
         }
         replication::feed::flush_journal(self);
@@ -82,7 +82,7 @@ impl CoreServer {
     pub(super) fn send_in_order(&mut self, to: CoreId, message: Message) {
         match self.core.view.are_slots_spread() {
             true => self.mesh.send_in_order(to, self.core.log.journal.ordering.timestamp(), message),
-            false if to == self.core.id => self.handle_message(to, message),
+            false if to == self.core.view.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),
         }
     }
@@ -110,7 +110,11 @@ impl CoreServer {
     fn publish_links(&mut self) {
         let (core, table) = (&mut self.core, self.mesh.order.linked_slots());
         core.keyspace.take_new_links().into_iter().for_each(|slot| table.add(slot));
-        if !(self.lending.has_work() || core.is_borrowing() || core.has_parked_script() || core.key_moves.is_active()) {
+        if !(self.lending.has_work()
+            || core.key_users.is_borrowing()
+            || core.scripting.parked.has_parked_script()
+            || core.key_users.key_moves.is_active())
+        {
             table.withdraw();
         }
     }
@@ -119,7 +123,7 @@ impl CoreServer {
     /// before its next reading.
     fn show_progress(&mut self) -> Option<u64> {
         let is_obstructed =
-            self.precautions.has_lockers() || self.core.key_moves.is_active() || self.core.is_under_script();
+            self.precautions.has_lockers() || self.core.key_users.key_moves.is_active() || self.core.is_under_script();
         self.mesh.order.show_obstacles(is_obstructed, self.backlog.is_stalled());
         let next_ns = self.backlog.is_stalled().then(|| self.backlog.limit_ns().saturating_add(1));
         next_ns.into_iter().chain(self.listeners.first_place_ns()).min()
@@ -137,7 +141,7 @@ impl CoreServer {
                 replication::waits::on_batch_logged(self, source, lsn);
             }
         }
-        if self.core.id == CoreId::FIRST {
+        if self.core.view.id == CoreId::FIRST {
             limit_writers(
                 &mut self.core.stalls,
                 &self.core.log.journal,

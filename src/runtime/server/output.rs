@@ -19,8 +19,8 @@ impl CoreServer {
         let waiting = connection.output_bytes() as u64;
         let limits = &self.core.view.config.client_output_buffer_limit;
         let limit = if client.is_listening() { &limits.pubsub } else { &limits.normal };
-        let now = self.core.clock.monotonic();
-        let is_stranger = !client.authenticated && !client.was_authenticated && !self.core.accounts.is_open();
+        let now = self.core.time.clock.monotonic();
+        let is_stranger = !client.authenticated && !client.was_authenticated && !self.core.view.accounts.is_open();
         // Other code limits replicas (where they read the log) and the targets of migrations (in the migration's job).
         let overrun = !client.is_replica
             && !client.is_upstream
@@ -31,7 +31,7 @@ impl CoreServer {
             return true;
         }
         connection.is_dirty = false;
-        let client = ClientRef { core: self.core.id, index, id: client.id };
+        let client = ClientRef { core: self.core.view.id, index, id: client.id };
         self.close_for_output(client);
         false
     }

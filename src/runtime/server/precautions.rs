@@ -19,12 +19,13 @@ use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::commands;
 use crate::commands::replication::upstream::may_promote;
-use crate::engine::blocking::Span;
+use crate::engine::call;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Core;
-use crate::engine::gate::{self, RunsOn};
-use crate::engine::key_moves;
+use crate::engine::gate;
+use crate::engine::placement::RunsOn;
 use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::waiters::Span;
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication;
@@ -96,7 +97,7 @@ impl Precautions {
         client: ClientRef,
         is_stalled: bool,
     ) -> Option<Until> {
-        let is_needed = core.view.are_slots_spread() && !core.is_at_barrier;
+        let is_needed = core.view.are_slots_spread() && !core.running.is_at_barrier();
         if !is_needed || self.lockers.contains(&client) {
             return None;
         }
@@ -109,11 +110,12 @@ impl Precautions {
     /// gate can refuse it as a whole once that is known. It does not wait for turns that begin later.
     #[cold]
     fn awaits_slow_core(&mut self, core: &Core, mesh: &Mesh<Message>, client: ClientRef, spec: &CommandSpec) -> bool {
-        let slow_before_us = core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
+        let slow_before_us = core.time.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
         let waited = self.awaited_turns_us.remove(&client.id);
         let before_us = waited.map_or(slow_before_us, |(_, before_us)| before_us);
-        let must_wait =
-            !spec.flags.has(Flags::ALLOW_BUSY) && !core.is_at_barrier && mesh.order.is_any_in_turn_since(before_us);
+        let must_wait = !spec.flags.has(Flags::ALLOW_BUSY)
+            && !core.running.is_at_barrier()
+            && mesh.order.is_any_in_turn_since(before_us);
         if must_wait {
             self.awaited_turns_us.insert(client.id, (client, before_us));
         }
@@ -158,7 +160,7 @@ impl CoreServer {
         match place {
             RunsOn::Every if precautions.awaits_slow_core(core, mesh, client, spec) => Some(Until::NextTick),
             RunsOn::Every => self.await_log(client, spec, args),
-            _ if key_moves::may_lock(spec, args) => precautions.announce_lock(core, mesh, client, backlog.is_stalled()),
+            _ if call::may_lock(spec, args) => precautions.announce_lock(core, mesh, client, backlog.is_stalled()),
             RunsOn::AllKeys if spec.flags.has(Flags::BLOCKING) => {
                 precautions.announce_ties(core, mesh, client, Span::of(spec, args)?)
             }
@@ -197,7 +199,11 @@ impl CoreServer {
     #[cold]
     fn await_log(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> Option<Until> {
         let view = &self.core.view.replication;
-        if !view.feeds || view.role.is_replica() || self.core.is_at_barrier || !commands::shows_offset(spec, args) {
+        if !view.feeds
+            || view.role.is_replica()
+            || self.core.running.is_at_barrier()
+            || !commands::shows_offset(spec, args)
+        {
             return None;
         }
         if !self.core.view.are_slots_spread() {
@@ -214,7 +220,7 @@ impl CoreServer {
 
     /// Ends the wait of [`CoreServer::await_log`], or tells the client's core to do so.
     pub(super) fn on_log_caught_up(&mut self, client: ClientRef) {
-        if client.core != self.core.id {
+        if client.core != self.core.view.id {
             self.mesh.send(client.core, Message::LogCaughtUp(client));
         } else if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::LogHasCaughtUp) {
             self.waits.end(client.id);

@@ -13,7 +13,8 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::guards::Guard;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::pubsub::{Delivery, Tally};
+use crate::engine::delivery::Delivery;
+use crate::engine::scripts::Tally;
 use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::cores::mesh::Mesh;
@@ -37,7 +38,7 @@ impl CoreServer {
 impl Pushes<'_> {
     /// Sends bytes to a client, unless it is being closed.
     pub fn push(&mut self, to: ClientRef, bytes: Bytes) {
-        match to.core == self.core.id {
+        match to.core == self.core.view.id {
             true => self.push_here(to, &bytes),
             false => self.mesh.send(to.core, Message::Push { to, bytes }),
         }
@@ -46,7 +47,7 @@ impl Pushes<'_> {
     /// Sends a line to a client, if it still is a monitor.
     pub fn monitor_line(&mut self, to: ClientRef, line: Bytes) {
         let is_merged = self.is_merged(to.core);
-        if !is_merged && to.core == self.core.id {
+        if !is_merged && to.core == self.core.view.id {
             return self.monitor_line_here(to, &line);
         }
         let limit_bytes = self.core.view.config.client_output_buffer_limit.normal.hard_bytes;
@@ -71,7 +72,7 @@ impl Pushes<'_> {
         let (told, redirected) = tracking::invalidate_all_redirected(self.core);
         redirected.into_iter().for_each(|(to, delivery)| self.deliver(&[to], &delivery));
         for core in CoreSet::first(self.mesh.working_count()) {
-            match core == self.core.id && !self.is_merged(core) {
+            match core == self.core.view.id && !self.is_merged(core) {
                 true => self.invalidate_all_here(&told),
                 false => self.send(core, Message::InvalidateAll { told: told.clone() }),
             }
@@ -95,12 +96,12 @@ impl Pushes<'_> {
         let limits = &self.core.view.config.client_output_buffer_limit;
         let limit_bytes = if delivery.is_about_copies() { limits.normal.hard_bytes } else { limits.pubsub.hard_bytes };
         let mut to = Cow::Borrowed(to);
-        if delivery.is_about_copies() && !self.core.caching.moved_clients.is_empty() {
-            let moved = &self.core.caching.moved_clients;
+        if delivery.is_about_copies() && !self.core.clients.caching.moved_clients.is_empty() {
+            let moved = &self.core.clients.caching.moved_clients;
             to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
         }
         let to = &to[..];
-        let me = self.core.id;
+        let me = self.core.view.id;
         let others: CoreSet =
             to.iter().map(|client| client.core).filter(|core| self.is_merged(*core) || *core != me).collect();
         for core in others {
@@ -120,7 +121,7 @@ impl Pushes<'_> {
     /// would take the message for the reply to its next request.
     pub fn deliver_late(&mut self, to: &mut Vec<ClientRef>, delivery: &Delivery) {
         if !delivery.is_about_copies() {
-            let is_subscribed = self.core.subscriptions.test_for(delivery);
+            let is_subscribed = self.core.clients.subscriptions.test_for(delivery);
             let is_unsubscribing = |client: &ClientRef| {
                 let own = self.core.clients.get(client.index as usize).filter(|own| own.id == client.id);
                 own.zip(self.connections.get(client.index)).is_some_and(|(own, connection)| {
@@ -165,7 +166,7 @@ impl Pushes<'_> {
 
     /// Delivers to those of the clients that are on this core. A message is encoded once for each version of RESP.
     fn deliver_here(&mut self, to: &[ClientRef], delivery: &Delivery) {
-        let (me, mut resp2, mut resp3) = (self.core.id, None, None);
+        let (me, mut resp2, mut resp3) = (self.core.view.id, None, None);
         for client in to.iter().filter(|client| client.core == me) {
             if delivery.is_about_copies() {
                 self.invalidate(*client, delivery);

@@ -13,9 +13,9 @@ use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
+use crate::engine::call::Call;
 use crate::engine::client::WaitState;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
 use crate::engine::loans;
 use crate::engine::write_log::ReplyScope;
 use crate::engine::write_log::keys_of;
@@ -67,7 +67,7 @@ impl Replies<'_> {
     /// Like [`Replies::answer`], past the merge of a listener.
     pub fn answer_at_once(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
         let (ClientRef { core, index, id }, length) = (target.client, reply.len_bytes());
-        if core == self.core.id {
+        if core == self.core.view.id {
             let head = ReplyHead { client_index: index, sequence: target.sequence, client_id: id, length };
             self.on_replies(&[head], &mut reply);
         } else if length < SHARED_BYTES_MIN && !self.mesh.has_messages_for(core) {
@@ -81,7 +81,7 @@ impl Replies<'_> {
     /// Gives one client of this core the replies with these heads, which are the first bytes of `buffer`.
     #[inline]
     pub fn on_replies(&mut self, heads: &[ReplyHead], buffer: &mut ReplyBuffer) {
-        let client = ClientRef { core: self.core.id, index: heads[0].client_index, id: heads[0].client_id };
+        let client = ClientRef { core: self.core.view.id, index: heads[0].client_index, id: heads[0].client_id };
         let Some(connection) = self.connections.of(self.core, client) else {
             return buffer.advance(heads.iter().map(|head| head.length).sum());
         };
@@ -141,7 +141,7 @@ impl Replies<'_> {
     /// Tells the core of a client what has become of a request whose reply is not ready.
     pub fn report(&mut self, target: ReplyTarget, progress: Progress) {
         let client = target.client;
-        if client.core != self.core.id {
+        if client.core != self.core.view.id {
             return self.mesh.send(client.core, Message::Progress(target, progress));
         }
         // The reply may have overtaken the report.
@@ -202,7 +202,7 @@ impl Replies<'_> {
         let to = target.client.core;
         match self.is_merged(target.client, to) {
             true => self.send_merged(to, Message::Reply { target, reply }),
-            false if to == self.core.id => self.answer_at_once(target, reply),
+            false if to == self.core.view.id => self.answer_at_once(target, reply),
             false => self.mesh.send(to, Message::Reply { target, reply }),
         }
     }

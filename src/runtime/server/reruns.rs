@@ -43,7 +43,7 @@ impl Reruns {
 pub(super) fn begin(server: &mut CoreServer, mut work: Work) {
     work.ask_for_all_keys();
     server.core.stats.requests_for_all_keys += 1;
-    if server.core.id == CoreId::FIRST {
+    if server.core.view.id == CoreId::FIRST {
         work.prepare_to_wait(&mut server.core);
         return server.lending.push(work);
     }

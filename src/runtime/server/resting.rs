@@ -20,16 +20,16 @@ use crate::base::immutable::Immutable;
 use crate::base::slot::Slot;
 use crate::commands::server::info::Share;
 use crate::engine::accounts::AccountsCopy;
+use crate::engine::caching::Caching;
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::Core;
-use crate::engine::core_parts::Caching;
-use crate::engine::hot_keys::{self, Session};
+use crate::engine::hot_key_session::Session;
+use crate::engine::hot_keys;
 use crate::engine::latency::LatencyEvents;
-use crate::engine::pubsub::Subscriptions;
-use crate::engine::scripting::cache::ScriptCache;
-use crate::engine::scripting::libraries::Libraries;
+use crate::engine::scripts::{Libraries, ScriptCache};
 use crate::engine::slot_usage::SlotCost;
 use crate::engine::stalls::Stalls;
+use crate::engine::subscriptions::Subscriptions;
 use crate::engine::tracking;
 use crate::replication::machine::Receipt;
 use crate::runtime::features;
@@ -67,12 +67,12 @@ impl Briefing {
     fn of(CoreServer { core, mesh, listeners, .. }: &CoreServer) -> Briefing {
         Briefing {
             state_version: mesh.state_version(),
-            accounts: Some(core.accounts.copy()),
-            scripts: Some((core.scripting.cache.clone(), core.scripting.libraries().clone())),
+            accounts: Some(core.view.accounts.copy()),
+            scripts: Some((core.scripting.cache().clone(), core.scripting.libraries().clone())),
             listeners: listeners.ids().clone(),
-            subscriptions: core.subscriptions.clone(),
-            caching: core.caching.clone(),
-            monitors: core.monitors.clone(),
+            subscriptions: core.clients.subscriptions.clone(),
+            caching: core.clients.caching.clone(),
+            monitors: core.clients.monitors().to_vec(),
             hot_keys: blank_session(core),
             stalls: core.stalls,
             receipts: core.log.replicas().to_vec(),
@@ -82,16 +82,16 @@ impl Briefing {
     /// Replaces what a core knows.
     pub(super) fn apply(&self, CoreServer { core, mesh, listeners, offers, .. }: &mut CoreServer) {
         mesh.set_state_version(self.state_version);
-        self.accounts.iter().for_each(|copy| core.accounts.adopt(copy));
+        self.accounts.iter().for_each(|copy| core.view.adopt_accounts(copy));
         self.scripts.clone().into_iter().for_each(|(cache, libraries)| core.scripting.adopt(cache, libraries));
         listeners.reset(self.listeners.clone());
-        core.subscriptions.clone_from(&self.subscriptions);
+        core.clients.subscriptions.clone_from(&self.subscriptions);
         *offers = Default::default();
-        core.caching.clone_from(&self.caching);
+        core.clients.caching.clone_from(&self.caching);
         // Core 0 tells of its own keys.
-        core.caching.prefixes.take_news();
+        core.clients.caching.prefixes.take_news();
         tracking::prefixes_changed(core);
-        core.monitors.clone_from(&self.monitors);
+        core.clients.adopt_monitors(&self.monitors);
         hot_keys::replace(core, self.hot_keys.clone());
         core.stalls.adopt_client_pause(&self.stalls);
         core.log.on_replicated(self.receipts.clone());
@@ -110,7 +110,7 @@ pub struct Records {
 
 impl Records {
     fn take(core: &mut Core) -> Records {
-        core.ledger.offer_changes(0);
+        core.memory.ledger().offer_changes(0);
         Records {
             logged: core.observed.command_logs.take_all(),
             latency: core.observed.latency.take_all(),
@@ -133,14 +133,14 @@ impl Records {
 }
 
 fn blank_session(core: &Core) -> Option<Session> {
-    core.observed.hot_keys.as_deref().map(Session::without_counts)
+    core.observed.hot_keys().map(Session::without_counts)
 }
 
 /// How many of the first cores must go on working.
 pub(super) fn needed_count(CoreServer { core, mesh, census, .. }: &CoreServer) -> usize {
     let least_count = core.view.active_cores.max(core.view.owners.cores_count());
     // A slow script may have outlived its client.
-    let is_needed = |index: &usize| core.is_busy() || census.has_clients(CoreId::new(*index));
+    let is_needed = |index: &usize| core.scripting.parked.is_busy() || census.has_clients(CoreId::new(*index));
     (least_count..mesh.working_count()).rfind(is_needed).map_or(least_count, |last| last + 1)
 }
 
@@ -161,22 +161,22 @@ pub(super) fn set_working(server: &mut CoreServer, count: usize) {
 /// This core rests from now on.
 pub(super) fn begin(server: &mut CoreServer) {
     server.mesh.send(CoreId::FIRST, Message::Records(Box::new(Records::take(&mut server.core))));
-    if server.core.id != CoreId::STANDBY {
+    if server.core.view.id != CoreId::STANDBY {
         Briefing::default().apply(server);
     }
-    server.census.show_figures(server.core.id, |_| Share::at_rest(&server.core, None));
+    server.census.show_figures(server.core.view.id, |_| Share::at_rest(&server.core, None));
 }
 
 /// Whether this core rests.
 #[inline]
 fn rests(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
-    core.id.index() >= core.view.active_cores && core.id.index() >= mesh.working_count()
+    core.view.id.index() >= core.view.active_cores && core.view.id.index() >= mesh.working_count()
 }
 
 /// Whether this core rests, has got no message since its last tick, and has no work that needs another one.
 pub(super) fn is_left_alone(server: &CoreServer) -> bool {
     rests(server)
-        && server.core.id != CoreId::STANDBY
+        && server.core.view.id != CoreId::STANDBY
         && server.solitude.envelopes_count == server.mesh.traffic.envelopes_count
         && !(server.has_waits() || server.background.has_work() || features::needs_ticks(server))
 }
@@ -202,7 +202,7 @@ pub(super) fn is_release_due(server: &CoreServer, rested_count: &mut u32, is_las
 
 /// Frees the scripts that a resting core has had.
 pub(super) fn tick(server: &mut CoreServer) {
-    if rests(server) && server.core.id != CoreId::STANDBY {
+    if rests(server) && server.core.view.id != CoreId::STANDBY {
         server.core.scripting.adopt(ScriptCache::default(), Libraries::default());
     }
 }
@@ -213,6 +213,6 @@ pub(super) fn show_figures(server: &mut CoreServer) {
     if rests(server) {
         let CoreServer { core, mesh, census, .. } = server;
         core.memory.transfers.set_messages(mesh.gained_bytes());
-        census.show_figures(core.id, |last| Share::at_rest(core, last));
+        census.show_figures(core.view.id, |last| Share::at_rest(core, last));
     }
 }

@@ -9,7 +9,6 @@ use super::{CoreServer, congestion, limits, uploads};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
 use crate::engine::client::WaitState;
-use crate::engine::stalls;
 use crate::keyspace::search;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
@@ -24,13 +23,13 @@ impl CoreServer {
             self.waits.end_all(|until| match until {
                 Until::PauseEnds => {
                     has_pause_changed
-                        || !(stalls::has_pause_or_migration(core)
-                            || core.view.disk.is_load_awaited(core.clock.monotonic_us()))
+                        || !(core.stalls.has_pause_or_migration(&core.view, &core.time.clock)
+                            || core.view.disk.is_load_awaited(core.time.clock.monotonic_us()))
                 }
                 Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
                 Until::SlotsHaveMoved => !has_orders,
-                Until::ScriptEnds => !core.is_busy(),
-                Until::DetourEnds => !core.scripting.holds_requests(),
+                Until::ScriptEnds => !core.scripting.parked.is_busy(),
+                Until::DetourEnds => !core.scripting.parked.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
                 Until::IndexesHaveRoom => !search::is_far_behind(&core.keyspace),
                 Until::MergeHasRoom => !core.stalls.has(Guard::Merge),
@@ -43,7 +42,7 @@ impl CoreServer {
         if self.waits.has_lines() {
             self.resume_throttled_writers();
             resume_in_turn(self, Until::WritesHaveRoom, |server| {
-                stalls::update(&mut server.core);
+                server.core.update_stalls();
                 !server.core.stalls.lacks_room()
             });
             resume_in_turn(self, Until::WorkHasRoom, |server| {
@@ -75,7 +74,7 @@ impl CoreServer {
         while self.waits.has_over()
             && let Some(wait) = self.waits.take_over()
         {
-            self.core.stats.guards.follow(&mut self.waits.delays, self.core.clock.monotonic_us());
+            self.core.stats.guards.follow(&mut self.waits.delays, self.core.time.clock.monotonic_us());
             self.resume(wait);
             self.waits.end_resumption();
         }

@@ -8,17 +8,18 @@ use super::way::{self, Earlier, Facts, Need, Pinning, Runner, Way};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
+use crate::engine::call::{self, Call};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
-use crate::engine::gate::RunsOn;
 use crate::engine::gate::order::{self, PipelineOrder};
-use crate::engine::scripting::reach;
+use crate::engine::memory_limit;
+use crate::engine::placement::{self, RunsOn};
+use crate::engine::span;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
 use crate::engine::table::table;
-use crate::engine::transactions::Queued;
-use crate::engine::{loans, memory_limit, time, transactions};
+use crate::engine::transaction_queue::Queued;
+use crate::engine::transactions;
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::cores::order::Sequencer;
@@ -56,7 +57,10 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
         return Some(Until::RequestsHaveRun);
     }
     // The rest of a pipeline follows its slow script, and gets no BUSY because of it.
-    if core.is_busy() && pending.has_running() && !core.is_busy_for(core.clients[index as usize].id) {
+    if core.scripting.parked.is_busy()
+        && pending.has_running()
+        && !core.scripting.parked.is_busy_for(core.clients[index as usize].id)
+    {
         return Some(Until::RequestsHaveRun);
     }
     match order::conflict(core, &core.clients[index as usize], args)? {
@@ -70,11 +74,11 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
 pub fn awaits_script(core: &Core, index: u32, args: &Args<'_>) -> bool {
     // Scripts do not wait for a core without slots, so its clients might never find a gap. They queue up at the owner.
     let goes_ahead = |spec: &CommandSpec| {
-        !core.view.slot_cores().contains(core.id)
+        !core.view.slot_cores().contains(core.view.id)
             && (spec.run.is_for_owner() || spec.flags.has(Flags::UNORDERED))
             && !spec.is_publish()
     };
-    core.scripting.holds_requests()
+    core.scripting.parked.holds_requests()
         && !core.clients[index as usize].is_node()
         && !table().find_request(args).is_some_and(|command| goes_ahead(command.spec()))
 }
@@ -125,7 +129,7 @@ impl FastRouter {
     ) -> Option<Runner> {
         if !self.is_spread {
             // As `way::without_lane`: one core has all slots, so no request can overtake another.
-            return if owner == core.id {
+            return if owner == core.view.id {
                 Some(Runner::Here)
             } else {
                 mesh.can_forward(owner).then_some(Runner::Batch(owner))
@@ -135,11 +139,11 @@ impl FastRouter {
         if self.has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot)) {
             return None;
         }
-        if owner == core.id && !connection.pending.has_running() {
+        if owner == core.view.id && !connection.pending.has_running() {
             return Some(Runner::Here);
         }
         let may_go = mesh.can_forward(owner)
-            && !time::takes_brief_lock(call.command.spec(), &call.args)
+            && !call::takes_brief_lock(call.command.spec(), &call.args)
             && enter_lane(core, &mut mesh.order, (self.client, connection), Some(owner), self.is_throttled);
         may_go.then_some(Runner::Batch(owner))
     }
@@ -207,7 +211,15 @@ impl Request<'_> {
             false => Pinning::Needless,
         };
         let follows_merge = follows_merge(core, connection);
-        Facts { here: core.id, need, earlier, pinning, lane: connection.lane, batch: mesh.order.batch(), follows_merge }
+        Facts {
+            here: core.view.id,
+            need,
+            earlier,
+            pinning,
+            lane: connection.lane,
+            batch: mesh.order.batch(),
+            follows_merge,
+        }
     }
 
     #[inline]
@@ -247,7 +259,7 @@ impl Request<'_> {
         if is_tied
             || earlier != Earlier::None && self.takes_brief_lock(core)
             || self.is_slot_open
-            || loans::restores_series(core, self.spec, self.args)
+            || span::restores_series(core, self.spec, self.args)
             || matches!(need, Need::Core(_)) && self.may_be_undone(core)
         {
             Pinning::Excluded
@@ -272,22 +284,22 @@ impl Request<'_> {
     fn may_be_undone(&self, core: &Core) -> bool {
         match self.place {
             RunsOn::Transaction => transactions::may_be_undone(core, queue_of(self.own(core))),
-            _ => reach::may_be_undone(core, self.spec, self.args),
+            _ => core.scripting.may_be_undone(&core.view, self.spec, self.args),
         }
     }
 
     fn takes_brief_lock(&self, core: &Core) -> bool {
-        time::takes_brief_lock(self.spec, self.args)
+        call::takes_brief_lock(self.spec, self.args)
             || queue_of(self.own(core))
                 .iter()
-                .any(|one| time::takes_brief_lock(one.command.spec(), &one.args.as_args()))
+                .any(|one| call::takes_brief_lock(one.command.spec(), &one.args.as_args()))
     }
 
     /// The slots of its keys. `None` if it may use any key.
     fn slots(&self, core: &Core) -> Option<Vec<Slot>> {
         match self.place {
             RunsOn::Transaction => transactions::slots_of(core, queue_of(self.own(core))),
-            _ => loans::slots_of(core, self.spec, self.args),
+            _ => placement::slots_of(core, self.spec, self.args),
         }
     }
 

@@ -2,9 +2,8 @@
 
 use super::message::Message;
 use crate::base::timestamp::PartOf;
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
 use crate::engine::split::{self, Join};
 use crate::runtime::cores::batch::{Admission, Position};
 use crate::runtime::cores::mesh::Mesh;
@@ -40,7 +39,7 @@ pub fn send_parts(core: &mut Core, mesh: &mut Mesh<Message>, connection: &mut Co
     for (queued, step) in transaction.queue.iter().zip(0..) {
         client.writes.note_command(queued.command.spec().flags);
         let part = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-        let owner = queued.slot.map_or(core.id, |slot| core.view.owners.owner(slot));
+        let owner = queued.slot.map_or(core.view.id, |slot| core.view.owners.owner(slot));
         mesh.forward_part(owner, &part, 1..part.args.len(), position(step, PartOf::Transaction));
     }
     client.end_caching();

@@ -13,6 +13,7 @@ use crate::cluster::view::GroupRole;
 use crate::config::{AppendFsync, Config};
 use crate::engine::blocking;
 use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::updates;
 use crate::engine::write_log::ReplyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -85,7 +86,10 @@ impl CoreServer {
 
     /// Sends updates to the cores that need them. The reply leaves when these have them.
     pub fn publish(&mut self, updates: Vec<StateUpdate>, answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>) {
-        assert!(self.core.id == CoreId::FIRST || updates.is_empty(), "only core 0 gives state updates their order");
+        assert!(
+            self.core.view.id == CoreId::FIRST || updates.is_empty(),
+            "only core 0 gives state updates their order"
+        );
         let ticket = self.publishing.open.insert(Unconfirmed { answer, missing: 1 });
         for update in updates {
             let is_for_all = self.publishing.is_for_all(&update);
@@ -133,12 +137,12 @@ impl CoreServer {
             replication::apply::run_own(self);
         }
         if let StateUpdate::Replication(view) = &update {
-            if self.core.id == CoreId::FIRST {
+            if self.core.view.id == CoreId::FIRST {
                 log::set_role(view.role.is_replica());
             }
             if view.role.is_replica() != self.core.view.replication.role.is_replica() {
                 if view.role.is_replica() {
-                    if !self.core.view.cluster.enabled && self.core.id != CoreId::FIRST {
+                    if !self.core.view.cluster.enabled && self.core.view.id != CoreId::FIRST {
                         // After FAILOVER FORCE, the new primary still reads the log. It must not get half of a script.
                         self.complete_script();
                     }
@@ -153,7 +157,7 @@ impl CoreServer {
         let led_set = self.core.log.is_sync_primary();
         let group_role = self.core.view.cluster.group;
         let old_view = self.core.view.cluster.shared_part();
-        self.core.apply(update);
+        updates::apply(&mut self.core, update);
         self.mesh.drop_from(CoreId::FIRST, old_view);
         if led_set && !self.core.log.is_sync_primary() {
             self.with_held_output(|held| held.on_set_left());

@@ -10,9 +10,9 @@ use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::base::trie::Adopt;
 use crate::commands::pubsub::subscribed_kind;
+use crate::engine::call::Call;
 use crate::engine::core::Core;
-use crate::engine::execute::Call;
-use crate::engine::pubsub::{Kind, Subscriptions};
+use crate::engine::subscriptions::{Kind, Subscriptions};
 use crate::runtime::cores::mesh::Mesh;
 
 /// An offer is due at once when `Subscriptions::changed_bytes` has grown by this much. Otherwise it waits for the tick.
@@ -28,7 +28,8 @@ pub fn send_preview(core: &Core, mesh: &mut Mesh<Message>, call: &Call<'_>) -> O
     if call.args.len() <= PREVIEW_NAMES_MIN || core.view.active_cores == 1 {
         return None;
     }
-    let preview = core.subscriptions.preview(subscribed_kind(call.command.spec())?, &call.args, call.caller.client);
+    let preview =
+        core.clients.subscriptions.preview(subscribed_kind(call.command.spec())?, &call.args, call.caller.client);
     mesh.announce(|| Message::SubscriptionsPreview(preview.clone()));
     Some(preview)
 }
@@ -50,7 +51,7 @@ impl Offers {
         // The changes after an offer must copy their nodes again. The copy of the standby core alone is not worth that.
         if core.view.active_cores > 1 {
             let names_count: usize = [Kind::Channel, Kind::Pattern, Kind::Shard]
-                .map(|kind| core.subscriptions.names_count(kind))
+                .map(|kind| core.clients.subscriptions.names_count(kind))
                 .iter()
                 .sum();
             let share_bytes = names_count * URGENT_BYTES_PER_NAME / mesh.working_count();
@@ -81,11 +82,11 @@ impl Offers {
         // The cores give offers up in their order.
         let unused_count = self.made.iter().take_while(|offer| !offer.is_shared()).count();
         self.made.drain(..unused_count);
-        let changed_bytes = core.subscriptions.changed_bytes();
+        let changed_bytes = core.clients.subscriptions.changed_bytes();
         let is_due = changed_bytes >= self.shared_at_bytes + changed_bytes_min;
-        if is_due && core.id == CoreId::FIRST && core.view.facts.cores_count > 1 {
+        if is_due && core.view.id == CoreId::FIRST && core.view.facts.cores_count > 1 {
             self.shared_at_bytes = changed_bytes;
-            let offer = Immutable::new(core.subscriptions.clone());
+            let offer = Immutable::new(core.clients.subscriptions.clone());
             mesh.announce(|| Message::Subscriptions(offer.clone()));
             self.made.push(offer);
         }

@@ -5,7 +5,6 @@ use super::waits::Until;
 use super::{CoreServer, congestion, guards, limits, maintenance, resting, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::client_figures::ClientFigures;
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
 use crate::engine::readiness;
@@ -17,31 +16,31 @@ use crate::runtime::process::work_time::thread_work_ns;
 impl CoreServer {
     /// Does the periodic work, `hz` times a second.
     pub fn tick(&mut self) {
-        let now_ms = self.core.clock.monotonic_us() / 1000;
+        let now_ms = self.core.time.clock.monotonic_us() / 1000;
         let unheard_ms = self.client_walk.note_tick(now_ms);
-        if self.core.id == CoreId::FIRST {
+        if self.core.view.id == CoreId::FIRST {
             self.census.note_first_tick(now_ms);
         }
-        let own_bytes = self.core.allocated_bytes();
-        self.core.ledger.note_peak(own_bytes);
-        self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
-        self.core.ledger.offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
-        self.core.ledger.offer_module_kinds(self.core.keyspace.module_kinds());
+        let own_bytes = self.core.memory.allocated_bytes();
+        self.core.memory.ledger().note_peak(own_bytes);
+        self.core.memory.ledger().offer_changes(self.core.keyspace.stats.dirty);
+        self.core.memory.ledger().offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
+        self.core.memory.ledger().offer_module_kinds(self.core.keyspace.module_kinds());
         if self.core.view.config.has_cluster_databases() {
-            self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
+            self.core.memory.ledger().offer_other_databases(self.core.keyspace.uses_other_databases());
         }
         features::begin_tick(self);
         self.precautions.forget_ended(&self.core, &mut self.mesh, &mut self.connections);
         self.share_settings();
         self.offers.tick(&self.core, &mut self.mesh);
-        self.offers.catch_up(&mut self.core.subscriptions);
+        self.offers.catch_up(&mut self.core.clients.subscriptions);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
-        self.core.blocked.resume_put_off();
+        self.core.key_users.blocked.resume_put_off();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved | Until::WasteHasShrunk));
-        if self.core.debug.paused_tick {
+        if self.core.view.debug.paused_tick {
             return;
         }
-        let begun_ns = self.core.nanos.now_ns();
+        let begun_ns = self.core.time.nanos.now_ns();
         maintenance::begin_expiry(self);
         self.core.keyspace.begin_compaction();
         hot_keys::stop_if_due(&mut self.core);
@@ -60,20 +59,23 @@ impl CoreServer {
         self.with_held_output(|held| held.close_stalled_clients());
         guards::log_recent(&mut self.core, &self.census);
         self.core.stats.busy_ns = thread_work_ns();
-        self.core.stats.sample(self.core.clock.monotonic_us());
+        self.core.stats.sample(self.core.time.clock.monotonic_us());
         features::tick(self);
-        if self.core.id == CoreId::FIRST {
+        if self.core.view.id == CoreId::FIRST {
             self.census.set_links_count(features::sockets_count(self));
-            readiness::observe(&mut self.core);
+            if let Some(mut core) = self.core.require_first() {
+                let clock = core.time.clock;
+                readiness::observe(core.node_mut(), &clock);
+            }
             limits::measure_system(&self.core, &mut self.limits);
             follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
         if metrics::is_due(self) {
-            let sums = ClientFigures::of(&self.core);
+            let sums = self.core.clients.figures(&self.core.time.clock);
             metrics::publish(self, sums);
         }
-        self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
+        self.core.stats.ticks_ns += self.core.time.nanos.now_ns().saturating_sub(begun_ns);
     }
 }
 

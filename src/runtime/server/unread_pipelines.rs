@@ -44,19 +44,19 @@ pub fn tick(core: &Core, connections: &mut Connections) {
             let own = &core.clients[client.index as usize];
             let has_backlog = connection.input.len_bytes() > core.memory.work.limit_bytes() / 8;
             (has_backlog || has_stopped_reading(own, connection))
-                && core.clock.monotonic().since(own.last_interaction) < SILENCE_MS
+                && core.time.clock.monotonic().since(own.last_interaction) < SILENCE_MS
         });
         if !is_in_use {
             connections.pipeline_turn = None;
-            core.ledger.set_pipeline_turn(false);
+            core.memory.ledger().set_pipeline_turn(false);
         }
     }
     for place in 0..connections.dirty.len() {
         let index = connections.dirty[place];
         let Some((client, connection)) = core.clients.get(index as usize).zip(connections.get(index)) else { continue };
         if is_held_back(client, connection) {
-            if connections.pipeline_turn.is_none() && core.ledger.set_pipeline_turn(true) {
-                connections.pipeline_turn = Some(ClientRef { core: core.id, index, id: client.id });
+            if connections.pipeline_turn.is_none() && core.memory.ledger().set_pipeline_turn(true) {
+                connections.pipeline_turn = Some(ClientRef { core: core.view.id, index, id: client.id });
             }
             connections.resume_receiving(index);
         }

@@ -8,7 +8,7 @@ use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory_limit::{LARGE_REQUEST_BYTES, Uploads};
+use crate::engine::memory::{LARGE_REQUEST_BYTES, Uploads};
 use crate::runtime::net::connection::Connection;
 
 /// The clients of one core that have an upload.
@@ -44,7 +44,7 @@ impl Uploaders {
             }
             true
         });
-        core.ledger.enter_uploads(own);
+        core.memory.ledger().enter_uploads(own);
     }
 }
 
@@ -57,7 +57,7 @@ pub fn has_upload(connection: &Connection) -> bool {
 /// Whether a client of this core may send more of its request.
 pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> bool {
     connections.get(client.index).filter(|connection| has_upload(connection)).is_none_or(|connection| {
-        core.memory.work.admits_upload(&*core.ledger, upload_of(client.id, connection), total_bytes(connection))
+        core.memory.work.admits_upload(core.memory.ledger(), upload_of(client.id, connection), total_bytes(connection))
     })
 }
 
@@ -71,7 +71,7 @@ pub fn end_waits(core: &Core, connections: &Connections, waits: &mut Waits) {
 /// Whether this is the upload for which the others wait.
 pub fn is_largest(core: &Core, client: &Client, connection: &Connection) -> bool {
     let rank = || upload_of(client.id, connection).highest_rank;
-    has_upload(connection) && rank() >= core.ledger.uploads().highest_rank
+    has_upload(connection) && rank() >= core.memory.ledger().uploads().highest_rank
 }
 
 fn upload_of(client_id: u64, connection: &Connection) -> Uploads {

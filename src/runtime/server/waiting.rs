@@ -48,7 +48,7 @@ impl Waiting<'_> {
     pub fn charge(&mut self, client: ClientRef) {
         let core = &mut *self.core;
         self.waits.charge(client.id, |until| guards::guard_of(core, until));
-        core.stats.guards.follow(&mut self.waits.delays, core.clock.monotonic_us());
+        core.stats.guards.follow(&mut self.waits.delays, core.time.clock.monotonic_us());
     }
 
     /// Ends the wait of a client of this core if that is for its own requests, and these have come far enough.
@@ -64,7 +64,7 @@ impl Waiting<'_> {
         if is_over {
             self.waits.end(client.id);
             let own = &mut self.core.clients[client.index as usize];
-            (own.wait, own.last_interaction) = (WaitState::None, self.core.clock.monotonic());
+            (own.wait, own.last_interaction) = (WaitState::None, self.core.time.clock.monotonic());
         }
     }
 

@@ -9,13 +9,16 @@ use super::{CoreServer, congestion};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet, key_slot};
-use crate::engine::accounts;
-use crate::engine::client::{Caller, Endpoint};
+use crate::engine::access;
+use crate::engine::call::{Call, Caller, OwnedCall};
+use crate::engine::client::Endpoint;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call, OwnedCall};
-use crate::engine::gate::{late, span};
+use crate::engine::execute;
+use crate::engine::gate::late;
 use crate::engine::large_writes;
+use crate::engine::placement;
+use crate::engine::span;
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group, Trait};
 use crate::engine::transactions::Exec;
@@ -109,14 +112,14 @@ impl Work {
             // The gate has let later requests follow it, which would not wait for its loan.
             _ if self.caller().needs_all_keys && !core.view.are_slots_spread() => !slots.is_empty(),
             // Only core 0 is sure to keep slots, and to borrow for its work.
-            _ if self.caller().needs_all_keys && core.id != CoreId::FIRST => true,
+            _ if self.caller().needs_all_keys && core.view.id != CoreId::FIRST => true,
             Work::Call { call, .. } if call.caller.needs_all_keys => false,
             // The fast path lets keys of several slots pass while these are not spread.
             Work::Call { call, .. } if call.slot.is_none() => self.is_for_keys() && !slots.is_empty(),
             Work::Call { call, .. } => is_among(call.slot),
             Work::Exec { exec, .. } => {
                 exec.queue.iter().any(|queued| is_among(queued.slot))
-                    || core.watches.has_keys_in(exec.caller.client.id, slots)
+                    || core.key_users.watches.has_keys_in(exec.caller.client.id, slots)
             }
             Work::Share { .. } => true,
         }
@@ -134,7 +137,7 @@ impl Work {
     pub fn prepare_to_leave(&mut self, core: &mut Core) {
         match self {
             Work::Exec { exec, .. } => exec.copy_client(core),
-            Work::Call { call, peer: peer @ None, .. } if !core.monitors.is_empty() => {
+            Work::Call { call, peer: peer @ None, .. } if !core.clients.monitors().is_empty() => {
                 *peer = core.own_client(call.caller.client).map(|own| Box::new(own.peer.clone()));
             }
             Work::Call { .. } | Work::Share { .. } => {}
@@ -216,15 +219,16 @@ impl Work {
     /// Whether the work must wait for a suspended script. Other work gets BUSY then, or does not disturb the script.
     fn follows_script(&self, core: &Core, has_waited: bool) -> bool {
         // The steps of a migration count on its writes having run.
-        let is_held = core.scripting.holds_requests() && !(self.is_import() && matches!(self, Work::Call { .. }));
+        let is_held =
+            core.scripting.parked.holds_requests() && !(self.is_import() && matches!(self, Work::Call { .. }));
         let Work::Share { call, .. } = self else {
-            return has_waited || is_held || core.is_busy_with(self.client().id);
+            return has_waited || is_held || core.scripting.parked.is_busy_with(core.view.id, self.client().id);
         };
         // A share that changes something cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
         // DEBUG would see only the first writes of the script.
-        let sees_half = spec.has(Trait::Debugs) && core.is_any_script_half_done();
+        let sees_half = spec.has(Trait::Debugs) && core.scripting.parked.is_any_script_half_done();
         let gets_busy = is_held && self.judge(core).is_err();
         (changes_script || sees_half || gets_busy) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
@@ -238,15 +242,17 @@ impl Work {
         let reads = |spec: &CommandSpec| spec.flags.has(Flags::READONLY) || spec.runs_script();
         // With an in-sync set, a read must not show old values of slots that their target already serves.
         let may_be_stale = core.log.is_sync_primary() && self.commands().any(|(spec, _)| reads(spec));
-        core.stalls.pauses_late(writes, core.clock.unix())
+        core.stalls.pauses_late(writes, core.time.clock.unix())
             || (writes || may_be_stale) && core.view.migration.held.is_some()
     }
 
     /// Whether MIGRATE or RESTORE has locked keys that the work needs.
     pub fn is_locked(&self, core: &Core) -> bool {
         match self {
-            Work::Call { call, .. } => core.active_key_moves().any(|moves| moves.holds(&call.as_call())),
-            Work::Exec { exec, .. } => core.active_key_moves().any(|moves| moves.holds_transaction(exec)),
+            Work::Call { call, .. } => core.key_users.active_key_moves().any(|moves| moves.holds(&call.as_call())),
+            Work::Exec { exec, .. } => {
+                core.key_users.active_key_moves().any(|moves| moves.holds_transaction(&exec.queue))
+            }
             Work::Share { .. } => false,
         }
     }
@@ -260,7 +266,7 @@ impl Work {
         match () {
             () if has_waited && self.is_paused(core) => Some(Until::PauseEnds),
             // Another core does not tell this one when it unlocks keys.
-            () if is_locked && core.is_borrowing() => Some(Until::NextTick),
+            () if is_locked && core.key_users.is_borrowing() => Some(Until::NextTick),
             () if is_locked => Some(Until::KeysAreUnlocked),
             () => (!self.unsaved_keys(core).1.is_empty()).then_some(Until::ValuesAreSaved),
         }
@@ -271,7 +277,7 @@ impl Work {
     pub fn owners(&self, core: &Core) -> Option<CoreSet> {
         let (slots, mut owners) = match self {
             Work::Call { call, .. } => {
-                (loans::slots_of(core, call.command.spec(), &call.args.as_args())?, CoreSet::default())
+                (placement::slots_of(core, call.command.spec(), &call.args.as_args())?, CoreSet::default())
             }
             // Its script may have become known since, and have a proof. It runs as an attempt all the same without all keys.
             Work::Exec { exec, .. } if exec.may_be_undone => return None,
@@ -280,7 +286,7 @@ impl Work {
         };
         slots.iter().for_each(|slot| owners.insert(core.view.owners.owner(*slot)));
         if self.caller().needs_all_keys {
-            self.commands().for_each(|(spec, args)| owners.extend(loans::linked_owners(core, spec, &args)));
+            self.commands().for_each(|(spec, args)| owners.extend(span::linked_owners(core, spec, &args)));
         }
         if self.may_write() && loans::has_ties(core) {
             owners.extend(blocking::partners(core, &slots));
@@ -290,9 +296,9 @@ impl Work {
 
     /// Whether the work may begin a compaction rule between two slots (`cores::linked_slots`).
     fn may_link(&self, core: &Core) -> bool {
-        let may_link = |(spec, args)| match self.caller().needs_all_keys || core.is_borrowing() {
-            true => loans::may_link(core, spec, &args),
-            false => loans::restores_series(core, spec, &args),
+        let may_link = |(spec, args)| match self.caller().needs_all_keys || core.key_users.is_borrowing() {
+            true => span::may_link(core, spec, &args),
+            false => span::restores_series(core, spec, &args),
         };
         core.view.are_slots_spread() && !matches!(self, Work::Share { .. }) && self.commands().any(may_link)
     }
@@ -303,7 +309,7 @@ impl Work {
         let (spec, args) = (call.command.spec(), call.args.as_args());
         !call.caller.needs_all_keys
             && span::reaches_linked_keys(spec, &args)
-            && call.slot.is_some_and(|slot| !loans::are_links_within(core, spec, &args, slot))
+            && call.slot.is_some_and(|slot| !span::are_links_within(core, spec, &args, slot))
     }
 
     /// What this core lacks to run the work.
@@ -322,7 +328,10 @@ impl Work {
         {
             // A request with wrong keys fails by itself.
             let slots: Vec<Slot> = keys::named(call.command.spec(), &call.args.as_args()).map(key_slot).collect();
-            return slots.iter().any(|slot| core.view.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
+            return slots
+                .iter()
+                .any(|slot| core.view.owners.owner(*slot) != core.view.id)
+                .then_some(Lack::Slots(slots));
         }
         (!are_here(self.owners(core).unwrap_or(core.view.slot_cores()))).then_some(Lack::Loan)
     }
@@ -342,9 +351,9 @@ impl Work {
 #[inline]
 fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
     call.caller.needs_all_keys && core.view.are_slots_spread()
-        || core.view.are_slots_spread() && loans::restores_series(core, call.command.spec(), &call.args)
+        || core.view.are_slots_spread() && span::restores_series(core, call.command.spec(), &call.args)
         || loans::has_ties(core) && call.command.spec().may_write()
-        || core.key_moves.is_active() && core.key_moves.holds(call)
+        || core.key_users.key_moves.is_active() && core.key_users.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
             && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
 }
@@ -376,12 +385,12 @@ impl CoreServer {
         // The next loan has a later place. At the barrier, no request is on its way.
         let is_early = work.may_link(&self.core)
             && !self.mesh.order.linked_slots().ask_to_link(self.backlog.place_ns)
-            && !self.core.is_at_barrier;
+            && !self.core.running.is_at_barrier();
         let (caller, lack) =
             (*work.caller(), if is_queued || is_early { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
-            let may_slow_down = work.is_for_keys() && !self.core.is_at_barrier && lack.is_none();
+            let may_slow_down = work.is_for_keys() && !self.core.running.is_at_barrier() && lack.is_none();
             // A disk that stalls stops no reads.
             let may_slow_down = may_slow_down && (wait.until != Until::WritesHaveRoom || work.may_write());
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
@@ -392,23 +401,25 @@ impl CoreServer {
         if let Some(lack) = lack {
             return self.await_keys(work, lack);
         }
-        if self.core.is_busy() && work.follows_script(&self.core, has_waited && !self.core.is_borrowing()) {
+        if self.core.scripting.parked.is_busy()
+            && work.follows_script(&self.core, has_waited && !self.core.key_users.is_borrowing())
+        {
             return self.replies().hold(work, Until::ScriptEnds);
         }
         // As at the gate, not even a refusal ends the wait for CLIENT PAUSE.
-        let is_by_client = has_waited && self.core.stalls.is_paused_by_client(self.core.clock.unix());
+        let is_by_client = has_waited && self.core.stalls.is_paused_by_client(self.core.time.clock.unix());
         if is_by_client && work.target().is_some() && work.is_paused(&self.core) {
             return self.replies().hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
         if matches!(verdict, Err(CommandError::Loading))
-            && self.core.view.disk.is_load_awaited(self.core.clock.monotonic_us())
+            && self.core.view.disk.is_load_awaited(self.core.time.clock.monotonic_us())
             && work.is_for_keys()
             && !caller.must_not_wait
         {
             return self.replies().hold(work, Until::PauseEnds);
         }
-        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.is_at_barrier;
+        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.running.is_at_barrier();
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
         }
@@ -418,7 +429,8 @@ impl CoreServer {
         {
             return self.replies().hold(work, Until::WorkHasRoom);
         }
-        let may_defer = !has_waited && verdict.is_ok() && !self.core.is_at_barrier && !self.core.is_borrowing();
+        let may_defer =
+            !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier() && !self.core.key_users.is_borrowing();
         if may_defer && throttle::defers_write(self, caller.client.id, || work.deferrable_write_bytes()) {
             return self.replies().hold(work, Until::WritesAreAllowed);
         }
@@ -458,7 +470,7 @@ impl CoreServer {
                 // The gate has accepted a split request as a whole. The cores learn of a changed user at different times.
                 let may_run = |is_open| match self.core.log.journal.ordering.is_in_part() {
                     true => Ok(is_open),
-                    false => accounts::admit_again(&mut self.core, &call.as_call()).map(|()| is_open),
+                    false => access::admit_again(&mut self.core, &call.as_call()).map(|()| is_open),
                 };
                 match verdict.and_then(may_run) {
                     Ok(is_slot_open) => {

@@ -138,7 +138,7 @@ impl<B: Backend> Worker<B> {
             backend.watch(Operation::Signal, acceptor.borrow().signal_descriptor());
             server.begin_accepting(&mut backend, &mut *acceptor.borrow_mut());
         }
-        StandbyAcceptor::begin(server.core.id, &mut backend);
+        StandbyAcceptor::begin(server.core.view.id, &mut backend);
         let mut worker = Worker {
             backend,
             server,
@@ -332,7 +332,7 @@ impl<B: Backend> Worker<B> {
             self.server.keep_limits();
         }
         let core = &self.server.core;
-        self.stream_share.end_turn(|| core.nanos.now_ns().saturating_sub(core.stats.turn_begun_ns));
+        self.stream_share.end_turn(|| core.time.nanos.now_ns().saturating_sub(core.stats.turn_begun_ns));
         features::end_turn(&mut self.server);
         features::write_journal(&mut self.server, &mut self.backend);
         memory_limit::publish(&self.server.core);
@@ -342,7 +342,7 @@ impl<B: Backend> Worker<B> {
         self.flush_connections();
         features::submit(&mut self.server, &mut self.backend);
         let CoreServer { core, waits, .. } = &mut self.server;
-        core.stats.guards.follow(&mut waits.delays, core.clock.monotonic_us());
+        core.stats.guards.follow(&mut waits.delays, core.time.clock.monotonic_us());
         if worked {
             self.server.core.stats.turn_ends();
         }
@@ -354,7 +354,7 @@ impl<B: Backend> Worker<B> {
         let sends = std::mem::take(&mut self.sends);
         // A send may find its socket full, so the core must soon look at the results. Frequent sends share a nap for that.
         // A rare one gets another turn at once, which costs less than a wake-up.
-        let now_us = self.server.core.clock.monotonic_us();
+        let now_us = self.server.core.time.clock.monotonic_us();
         let is_rare = sends.count > 0
             && now_us > std::mem::replace(&mut self.timers.sent_at_us, now_us) + RARE_SENDS_US
             && sends.count <= RARE_SENDS_COUNT;
@@ -446,7 +446,8 @@ impl<B: Backend> Worker<B> {
     /// Starts a timer for the next deadline of a blocked client or of a feature.
     fn start_deadline_timer(&mut self) {
         let core = &self.server.core;
-        let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
+        let next =
+            core.key_users.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
         let Some(next_ms) = next else { return };
         if let Some(delay_ms) = self.timers.deadlines.start(next_ms, self.server.now_ms()) {
             self.backend.start_timer(Timer::Deadline, Duration::from_millis(delay_ms));

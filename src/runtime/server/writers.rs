@@ -4,8 +4,7 @@ use super::CoreServer;
 use super::waits::Until;
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
-use crate::engine::client::Caller;
-use crate::engine::stalls;
+use crate::engine::call::Caller;
 use crate::keyspace::search;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::replication::throttle;
@@ -21,7 +20,7 @@ pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
 /// Charges a client for the write that has just run here. Returns what its next request on this core must wait for.
 #[inline]
 pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> {
-    stalls::update(host.core_mut());
+    host.core_mut().update_stalls();
     let has_outrun_indexes = search::slows_writer(&mut host.core_mut().keyspace);
     if host.core().log.journal.feeds_first_core() {
         if throttle::slows_writer(host, caller.client.id) {
@@ -32,7 +31,7 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
         }
     }
     // The gate holds this core's own clients.
-    if host.core().stalls.lacks_room() && caller.client.core != host.core().id {
+    if host.core().stalls.lacks_room() && caller.client.core != host.core().view.id {
         return Some(Until::WritesHaveRoom);
     }
     has_outrun_indexes

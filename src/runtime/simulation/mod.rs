@@ -41,7 +41,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::commands::ROWS;
 use crate::config::{self, Config, Loaded, Sources};
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::tls::{self, Credentials};
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
@@ -172,7 +172,7 @@ impl Node {
         let count = self.cores[0].worker.server.mesh.working_count();
         let is_calm = self.cores[..count].iter().map(|core| &core.worker.server).all(|server| {
             let has_exchange = count > 1 && (server.mesh.has_mail() || server.has_waits());
-            !(has_exchange || server.is_barrier_due() || server.core.scripting.holds_requests())
+            !(has_exchange || server.is_barrier_due() || server.core.scripting.parked.holds_requests())
         });
         let core = if is_calm { core } else { core.min(count - 1) };
         let client = self.new_client(false);
@@ -320,7 +320,7 @@ impl Node {
 
     /// How many subscriptions a core knows of.
     pub fn subscriptions_count(&self, core: usize) -> usize {
-        self.cores[core].worker.server.core.subscriptions.count()
+        self.cores[core].worker.server.core.clients.subscriptions.count()
     }
 
     /// How many changes of keys all cores have made.
@@ -341,12 +341,12 @@ impl Node {
     /// Lets the node act as if other processes left so much memory for it, beside what it has now.
     pub fn set_available_bytes(&mut self, bytes: u64) {
         let capacity_bytes = bytes.saturating_add_signed(self.allocated_bytes());
-        self.cores[0].worker.server.core.ledger.enter_capacity(capacity_bytes as usize);
+        self.cores[0].worker.server.core.memory.ledger().enter_capacity(capacity_bytes as usize);
     }
 
     /// Lets the node act as if so many bytes were resident although they are not allocated.
     pub fn set_resident_waste_bytes(&mut self, bytes: usize) {
-        self.cores[0].worker.server.core.ledger.enter_resident_waste(bytes);
+        self.cores[0].worker.server.core.memory.ledger().enter_resident_waste(bytes);
     }
 
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.
@@ -357,14 +357,14 @@ impl Node {
             let core = &server.core;
             let kept = [
                 ("clients", !core.clients.is_empty()),
-                ("watches", !core.watches.is_empty()),
-                ("monitors", !core.monitors.is_empty()),
-                ("subscriptions", !core.subscriptions.is_empty()),
-                ("tracked prefixes", core.caching.prefixes.has_prefixes()),
-                ("redirects", !core.caching.redirects.is_empty()),
-                ("a slow script", core.is_busy()),
+                ("watches", !core.key_users.watches.is_empty()),
+                ("monitors", !core.clients.monitors().is_empty()),
+                ("subscriptions", !core.clients.subscriptions.is_empty()),
+                ("tracked prefixes", core.clients.caching.prefixes.has_prefixes()),
+                ("redirects", !core.clients.caching.redirects.is_empty()),
+                ("a slow script", core.scripting.parked.is_busy()),
                 ("a relocation", relocation::is_under_way(server)),
-                ("moved clients", !core.caching.moved_clients.is_empty()),
+                ("moved clients", !core.clients.caching.moved_clients.is_empty()),
                 ("waits", server.has_waits()),
                 ("a call of the barrier", server.is_barrier_due()),
             ];

@@ -4,11 +4,11 @@
 use super::pops::{end_of, pop_event};
 use super::{limits, push_event, uncount_one};
 use crate::config::NotifyFlags;
-use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::waiters::{Nothing, Timeout, Wait};
 use crate::keyspace::list::{End, Incoming, Item, List};
 use crate::keyspace::{Edit, Lookup, ValueKind};
 use crate::resp::Args;

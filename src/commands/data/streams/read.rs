@@ -9,11 +9,11 @@ use super::{at_most, no_group_to_read, now_ms, reply_entry, reply_id, reply_id_a
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
-use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::waiters::{Nothing, Timeout, Wait};
 use crate::keyspace::ValueKind;
 use crate::keyspace::stream::{self, ConsumerId, Entry, IdText, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, ArgsBuf, Deferred, Reply, RespVersion};

@@ -2,10 +2,9 @@
 
 use crate::base::guards::GuardSet;
 use crate::engine::core::Core;
-use crate::engine::memory_limit;
-use crate::engine::pubsub::Kind;
 use crate::engine::relocation::Layout;
-use crate::engine::stalls::{self, Stalls};
+use crate::engine::stalls::Stalls;
+use crate::engine::subscriptions::Kind;
 use crate::tls::{self, CertificateFacts, Which};
 
 /// A copy of what every core knows about the node.
@@ -43,15 +42,15 @@ impl CommonFigures {
             functions_count: core.scripting.libraries().functions_count(),
             libraries_count: core.scripting.libraries().count(),
             libraries_bytes: core.scripting.libraries().code_bytes() as u64,
-            channels_count: core.subscriptions.names_count(Kind::Channel),
-            patterns_count: core.subscriptions.names_count(Kind::Pattern),
-            shard_channels_count: core.subscriptions.names_count(Kind::Shard),
-            tracking_prefixes_count: core.caching.prefixes.prefixes_count(),
+            channels_count: core.clients.subscriptions.names_count(Kind::Channel),
+            patterns_count: core.clients.subscriptions.names_count(Kind::Pattern),
+            shard_channels_count: core.clients.subscriptions.names_count(Kind::Shard),
+            tracking_prefixes_count: core.clients.caching.prefixes.prefixes_count(),
             stalls: core.stalls,
-            present_stalls: stalls::present(core),
+            present_stalls: core.stalls.present(&core.view, &core.time.clock, &core.keyspace),
             work_budget_bytes: core.memory.work.shown_bytes(),
-            room_bytes: memory_limit::room_bytes(core),
-            layout: core.layout(),
+            room_bytes: core.memory.room_bytes(&core.view),
+            layout: Layout::present(&core.view),
             active_cores_reason: core.view.active_cores_reason,
             certificates: certificates.collect(),
             slots_by_core: Vec::new(),

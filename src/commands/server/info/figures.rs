@@ -11,21 +11,20 @@ use crate::cluster::auth::AuthStatus;
 use crate::cluster::group::{GroupStatus, PortFigures};
 use crate::cluster::machine::SyncStatus;
 use crate::config::Config;
-use crate::engine::blocking::WaitFigures;
 use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::memory_limit::{self, HeldMemory};
 use crate::engine::readiness::{self, ProbeFailure};
-use crate::engine::scripting::ScriptFigures;
+use crate::engine::scripts::ScriptFigures;
 use crate::engine::search::SearchFigures;
 use crate::engine::spec::Part;
-use crate::engine::stalls;
 use crate::engine::stats::{CommandStats, CoreStats};
 use crate::engine::table::table;
 use crate::engine::verdict;
 use crate::engine::view::NodeFacts;
+use crate::engine::waiters::WaitFigures;
 use crate::keyspace::packing::PackStats;
 use crate::keyspace::retained_bytes;
 use crate::keyspace::{Keyspace, KeyspaceStats};
@@ -215,16 +214,17 @@ impl Share {
         if wanted.memory {
             cx.core.scripting.collect_if_small();
         }
-        let clients = if wanted.clients { ClientFigures::of(cx.core) } else { ClientFigures::default() };
+        let clients =
+            if wanted.clients { cx.core.clients.figures(&cx.core.time.clock) } else { ClientFigures::default() };
         let mut share = Share::with_clients(cx.core, wanted, clients);
         if cx.caller.needs_all_keys && cx.core.view.facts.cores_count > 1 {
             // A script gets no other share.
-            share.memory.allocated_bytes = cx.core.ledger.settle(cx.core.allocated_bytes());
+            share.memory.allocated_bytes = cx.core.memory.ledger().settle(cx.core.memory.allocated_bytes());
             // The ledger does not tell the data of other cores from what they had at their start.
             let counted_bytes = memory_limit::counted_bytes(cx.core);
             share.memory.data_bytes +=
                 counted_bytes - std::mem::replace(&mut share.memory.counted_bytes, counted_bytes);
-            cx.core.ledger.raise_peak(share.memory.allocated_bytes);
+            cx.core.memory.ledger().raise_peak(share.memory.allocated_bytes);
             for keyspace in cx.core.keyspace.borrowed() {
                 for (db, figures) in share.databases.iter_mut().enumerate() {
                     figures.add(DatabaseFigures::of(keyspace, db, wanted.tables));
@@ -237,21 +237,21 @@ impl Share {
     /// A core's share, for a caller that has the sums over its clients. Changes nothing, and visits no client.
     pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
-        let allocated_bytes = core.allocated_bytes();
+        let allocated_bytes = core.memory.allocated_bytes();
         let data_bytes = account::data_bytes() - retained_bytes(&core.keyspace).cast_signed();
         let verdict = verdict::of_core(core);
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
             replication: ReplicationFigures {
-                good_replicas: node.good_replicas_count(core.clock.monotonic()),
-                ..ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic())
+                good_replicas: node.good_replicas_count(core.time.clock.monotonic()),
+                ..ReplicationFigures::of(&node.replication, &node.config, core.time.clock.monotonic())
             },
             sync: node.cluster.as_deref().map(|cluster| cluster.machine().in_sync().sync_status()).unwrap_or_default(),
             replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().data().condition()),
             group: node.cluster.as_deref().and_then(|cluster| cluster.machine().group().group_status()),
             loading: node.persistence.loading,
-            rewrite: node.persistence.append_only.figures(&core.clock),
+            rewrite: node.persistence.append_only.figures(&core.time.clock),
             saving: node.persistence.saving.figures(),
             bus: BusFigures {
                 links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().peers().links().count()),
@@ -260,11 +260,11 @@ impl Share {
                 auth: node.cluster.as_deref().and_then(|cluster| cluster.auth_status()).unwrap_or_default(),
             },
             cluster_info: wanted.cluster.then(|| node.cluster_info()).flatten(),
-            readiness: readiness::check(core, node, verdict),
+            readiness: readiness::check(&core.view, &core.time.clock, node, verdict),
         });
         Share {
             verdict,
-            stalls: stalls::present(core),
+            stalls: core.stalls.present(&core.view, &core.time.clock, &core.keyspace),
             calls: None,
             search: if wanted.search { SearchFigures::of(core) } else { SearchFigures::default() },
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
@@ -281,10 +281,10 @@ impl Share {
                 counted_bytes: data_bytes + core.memory.fixed_bytes(),
                 held: HeldMemory::of(core, allocated_bytes),
             },
-            clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
-            waits: core.blocked.figures(),
-            own_expiries: core.own_expiries.len(),
-            migrate_sockets: core.key_moves.sockets_count,
+            clients: ClientFigures { watched_keys_count: core.key_users.watches.keys_count() as u64, ..clients },
+            waits: core.key_users.blocked.figures(),
+            own_expiries: core.key_users.own_expiries.len(),
+            migrate_sockets: core.key_users.key_moves.sockets_count,
             append: AppendFigures {
                 syncs_delayed: core
                     .log
@@ -378,7 +378,7 @@ impl DatabaseFigures {
 
 /// The shares of all cores but the first `working_count`.
 fn resting_shares(core: &Core, working_count: usize) -> Vec<Immutable<Share>> {
-    (core.resting_figures)(working_count).take()
+    core.observed.resting_figures(working_count).take()
 }
 
 /// Adds the counters by command of all cores but the first `working_count`.
@@ -394,13 +394,14 @@ impl<'a> Figures<'a> {
         let working: Vec<Share> = parts.into_iter().map(Part::take).collect();
         let resting = of_resting.map_or_else(Vec::new, |_| resting_shares(core, working.len()));
         let shares = working.iter().chain(resting.iter().map(|share| &**share));
-        let mut figures = Figures::of(&core.view.config, &core.view.facts, core.clock, CommonFigures::of(core), shares);
+        let mut figures =
+            Figures::of(&core.view.config, &core.view.facts, core.time.clock, CommonFigures::of(core), shares);
         if of_resting.is_some_and(|wanted| wanted.commands || wanted.latencies) {
             add_resting_calls(core, working.len(), &mut figures.stats);
         }
         // The peak must not fall below what is shown now. Cores free each other's memory, so only the whole sum is right.
         if figures.cores.len() == core.view.facts.cores_count {
-            core.ledger.raise_peak(figures.allocated_bytes);
+            core.memory.ledger().raise_peak(figures.allocated_bytes);
         }
         figures
     }

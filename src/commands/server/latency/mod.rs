@@ -142,7 +142,7 @@ fn graph(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResu
         let event = String::from_utf8_lossy(&args[2]);
         return Err(CommandError::formatted(format!("ERR No samples available for event '{event}'")));
     };
-    let text = graph::draw(event, series, cx.core.clock.unix().seconds());
+    let text = graph::draw(event, series, cx.core.time.clock.unix().seconds());
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }
@@ -150,7 +150,7 @@ fn graph(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResu
 /// LATENCY DOCTOR.
 fn doctor(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let events = merged(parts);
-    let text = doctor::report(&events, &cx.core.view.config, cx.core.clock.unix().seconds());
+    let text = doctor::report(&events, &cx.core.view.config, cx.core.time.clock.unix().seconds());
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::{Journal, Route};
-use crate::engine::client::Caller;
+use crate::engine::call::Caller;
 use crate::resp::{Args, LARGE_BYTES_MIN, wire_bytes};
 
 impl Journal {

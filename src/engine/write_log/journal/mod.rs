@@ -44,7 +44,7 @@ pub use self::records::Record;
 pub use self::savepoint::Savepoint;
 use self::stream::{Readers, Stream, pieces_with};
 pub use self::taps::{Tap, TapOutput};
-use crate::engine::client::Caller;
+use crate::engine::call::Caller;
 use crate::persistence::aof::writer::Source;
 use crate::replication::log::Block;
 use crate::resp::{wire_bytes, write_request};

@@ -6,7 +6,7 @@ use super::envelope::Content;
 use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES, QUEUE_MIN_BYTES};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::Timestamp;
-use crate::engine::execute::Call;
+use crate::engine::call::Call;
 use crate::engine::write_log::ClientLsn;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{Admission, Position, ReplyTarget, RequestBatch};

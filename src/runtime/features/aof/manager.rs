@@ -254,7 +254,7 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Files, &mut Contex
     let core = host.core();
     let facts = Facts {
         now_ms: host.now_ms(),
-        now_s: core.clock.unix().seconds(),
+        now_s: core.time.clock.unix().seconds(),
         writers_count: core.view.writers_count(),
         is_loading: core.view.disk.loading,
         are_files_replaced: core.view.disk.replaces_files,

@@ -6,7 +6,6 @@
 
 use std::convert::Infallible;
 
-use crate::engine::stalls;
 use crate::engine::write_log::journal::JournalReader;
 use crate::runtime::features::{Feature, Host};
 
@@ -28,7 +27,7 @@ impl Feature for RelayDriver {
         let core = host.core_mut();
         if core.view.relays_records() {
             core.log.renew_relay_budget(&core.view);
-            stalls::update(core);
+            core.update_stalls();
         }
     }
 }

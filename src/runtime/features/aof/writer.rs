@@ -7,9 +7,9 @@ use super::tail::Tail;
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::Event as ClusterEvent;
 use crate::config::AppendFsync;
+use crate::engine::blocking;
 use crate::engine::write_log::journal::JournalReader;
 use crate::engine::write_log::{Action, Event as FileEvent};
-use crate::engine::{blocking, stalls};
 use crate::persistence::aof::batching::{Batching, Due, Facts};
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::format::FileEnd;
@@ -71,7 +71,7 @@ impl Feature for WriterDriver {
         host.carry_out_effects();
         detect_hang(host);
         let (core, WriterDriver { tail, .. }) = host.split();
-        tail.tick(core.clock.monotonic_us());
+        tail.tick(core.time.clock.monotonic_us());
         if !core.view.config.aof_tail {
             tail.remove_if_written();
         }
@@ -79,7 +79,7 @@ impl Feature for WriterDriver {
         let stats = *host.core().log.file_stats();
         let (size_bytes, base_bytes) = (stats.size_bytes, stats.base_bytes);
         let has_changed = stats.is_open && state(host).told_bytes != (size_bytes, base_bytes);
-        if has_changed && host.core().id != CoreId::FIRST {
+        if has_changed && host.core().view.id != CoreId::FIRST {
             state_mut(host).told_bytes = (size_bytes, base_bytes);
             emit(host, Event::FileChanged(FileReport::Size { size_bytes, base_bytes }));
         }
@@ -96,7 +96,7 @@ impl Feature for WriterDriver {
     fn begin_turn(host: &mut impl Host) {
         let core = host.core_mut();
         core.log.follow_safe_position(&core.view);
-        stalls::follow_disk(core);
+        core.follow_disk();
     }
 
     #[inline]
@@ -144,7 +144,7 @@ impl Feature for WriterDriver {
     #[inline]
     fn submit(host: &mut impl Host, _: &mut dyn Backend) {
         let (core, WriterDriver { tail, .. }) = host.split();
-        tail.before_poll(|| core.nanos.now_ns() / 1000);
+        tail.before_poll(|| core.time.nanos.now_ns() / 1000);
     }
 
     /// Begins to write and fsync everything that was recorded.
@@ -209,7 +209,7 @@ fn carry_out(host: &mut impl Host) {
     let (log, inputs) = core.log_with_inputs();
     let ready = log.ready(inputs, tail.status());
     if ready.has_advanced {
-        stalls::follow_disk(core);
+        core.follow_disk();
     }
     ready.actions.into_iter().for_each(|action| act(host, action));
     while let Some(job) = state_mut(host).tail.next_job() {
@@ -224,7 +224,7 @@ fn act(host: &mut impl Host, action: Action) {
     match action {
         Action::Close(file) => disk::discard(host, file),
         // The driver that asks may be in the middle of a step.
-        Action::Answer { asker, has_files } if asker.core == host.core().id => {
+        Action::Answer { asker, has_files } if asker.core == host.core().view.id => {
             state_mut(host).own_answers.push((asker.ticket, has_files));
         }
         Action::Answer { asker: Asker { core, ticket }, has_files } => {
@@ -266,7 +266,7 @@ pub fn on_cut(host: &mut impl Host, cut: Cut) {
         switch_file(host, SwitchKind::Cut);
     }
     if cut.plan.begins_files {
-        if host.core().id == CoreId::FIRST {
+        if host.core().view.id == CoreId::FIRST {
             emit(host, Event::RecordingBegun { cut: cut.number });
         }
         record_for_file(host);
@@ -343,7 +343,7 @@ fn write_records(host: &mut impl Host, backend: &mut dyn Backend) {
     step(host, FileEvent::IterationEnded { spares_disk });
 
     let (core, WriterDriver { tail, due, offset_marks, .. }) = host.split();
-    let (was_due, now_us) = (std::mem::take(due), core.clock.monotonic_us());
+    let (was_due, now_us) = (std::mem::take(due), core.time.clock.monotonic_us());
     let is_awaited = (offset_marks.take_urgency() || core.log.is_write_awaited(&core.view))
         && !(core.view.config.aof_tail && core.log.copy_unwritten(|unwritten| tail.copy(unwritten, now_us)));
     while begin_operation(host, backend, is_awaited) {}
@@ -359,7 +359,7 @@ fn write_records(host: &mut impl Host, backend: &mut dyn Backend) {
 #[inline]
 fn begin_operation(host: &mut impl Host, backend: &mut dyn Backend, is_awaited: bool) -> bool {
     let (core, WriterDriver { disk, tail, sync_begun_ns, batching, due, .. }) = host.split();
-    let (now_us, waits_count) = (core.clock.monotonic_us(), core.log.waits_count());
+    let (now_us, waits_count) = (core.time.clock.monotonic_us(), core.log.waits_count());
     let may_write = |unwritten_bytes, is_asked| {
         *due = batching.decide(Facts { now_us, unwritten_bytes, waits_count, is_awaited: is_awaited || is_asked });
         *due == Due::Now
@@ -369,7 +369,7 @@ fn begin_operation(host: &mut impl Host, backend: &mut dyn Backend, is_awaited: 
         tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset });
     }
     if !matches!(operation, DiskOperation::Write { then_sync: false, .. }) {
-        *sync_begun_ns = core.nanos.now_ns();
+        *sync_begun_ns = core.time.nanos.now_ns();
         tail.on_sync_begun();
     }
     // SAFETY: the write log keeps the bytes until the write has completed. `delays_stop` waits for that.
@@ -383,14 +383,14 @@ fn begin_operation(host: &mut impl Host, backend: &mut dyn Backend, is_awaited: 
 fn on_ended(host: &mut impl Host, ended: Ended) {
     let (core, WriterDriver { tail, sync_begun_ns, batching, .. }) = host.split();
     if let Ended::Sync(0) = ended {
-        core.stats.fsyncs.record(core.nanos.now_ns().saturating_sub(*sync_begun_ns));
+        core.stats.fsyncs.record(core.time.nanos.now_ns().saturating_sub(*sync_begun_ns));
         if core.view.config.appendfsync == AppendFsync::Always {
-            batching.on_group_synced(core.clock.monotonic_us(), core.log.waits_count());
+            batching.on_group_synced(core.time.clock.monotonic_us(), core.log.waits_count());
         }
     }
     let event = match ended {
         Ended::Write(result) => {
-            tail.on_write_ended(result, core.clock.monotonic_us());
+            tail.on_write_ended(result, core.time.clock.monotonic_us());
             FileEvent::Wrote(result)
         }
         Ended::Sync(result) => {
@@ -429,7 +429,7 @@ pub fn awaits_fsync(host: &impl Host) -> bool {
 /// Tells the waiter when everything that the cores have recorded so far has this durability.
 pub fn await_all_cores(host: &mut impl Host, waiter: Waiter, durability: Durability) {
     let cores_count = host.core().view.facts.cores_count;
-    let asker = Asker { core: host.core().id, ticket: state_mut(host).waits.begin(waiter, cores_count) };
+    let asker = Asker { core: host.core().view.id, ticket: state_mut(host).waits.begin(waiter, cores_count) };
     WriterDriver::send_to_all(host, || FileMessage::Ask(asker, durability));
 }
 

@@ -2,15 +2,14 @@
 
 use crate::cluster::auth::{BusCredentials, ReplicaUsers};
 use crate::engine::accounts::rights::Request;
-use crate::engine::core::Core;
-use crate::engine::node::FirstCore;
+use crate::engine::core::{Core, FirstCore};
 use crate::engine::table::table;
 use crate::resp::ArgsBuf;
 
 /// Replaces the credentials if they are out of date. `users_version` is the number of the last change of users that they have.
 pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
     let Some(cluster) = core.node().cluster.as_deref() else { return };
-    let version = Some(core.accounts.changes_count());
+    let version = Some(core.view.accounts.changes_count());
     let config = &core.node().config;
     if *users_version == version && cluster.credentials().are_of(config, core.view.tls.as_ref()) {
         return;
@@ -28,6 +27,7 @@ fn replica_users(core: &Core) -> ReplicaUsers {
     let Some(psync) = table().find_by_own_name(b"psync") else { return ReplicaUsers::new() };
     let args = ArgsBuf::from_iter([&b"psync"[..], b"?", b"-1"]);
     let request = Request::new(psync, args.as_args(), 0, &core.view.config);
-    let replicas = core.accounts.all().filter(|account| account.user.is_on && account.rights.check(&request).is_ok());
+    let replicas =
+        core.view.accounts.all().filter(|account| account.user.is_on && account.rights.check(&request).is_ok());
     replicas.map(|account| (account.name.clone(), account.user.passwords.clone())).collect()
 }

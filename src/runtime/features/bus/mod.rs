@@ -45,10 +45,10 @@ use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
 use crate::cluster::view::{GroupRole, SyncRole};
-use crate::engine::accounts;
 use crate::engine::core::StateUpdate;
+use crate::engine::core::liveness::Watchdog;
 use crate::engine::flush;
-use crate::engine::liveness::Watchdog;
+use crate::engine::group_users;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::replication::history::HistoryFacts;
@@ -80,7 +80,7 @@ pub struct BusDriver {
     ticked_ms: u64,
     /// Core 0 has been silent for too long, and speaks again.
     hears_first_again: bool,
-    /// Core 0 only: another core or a claim is stuck, so this one neither ticks nor sends nor beats (`engine::liveness`).
+    /// Core 0 only: another core or a claim is stuck, so this one neither ticks nor sends nor beats (`engine::core::liveness`).
     is_silent: bool,
     watchdog: Watchdog,
     /// Core 0 only, in cluster mode.
@@ -233,7 +233,7 @@ pub fn step_with<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) 
 
 /// Brings the facts up to date, lets `run` make a step, and carries out what that has decided.
 fn run_step<T>(host: &mut impl FirstHost, run: impl FnOnce(&mut Membership, &Clock) -> (T, Step)) -> Option<T> {
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     progress::report(&mut host.first_core());
     if let (mut core, BusDriver { on_bus: Some(on_bus), .. }) = host.split_first() {
         credentials::refresh(&mut core, &mut on_bus.users_version);
@@ -254,7 +254,7 @@ pub fn order<T>(
     durability: Durability,
     order: impl Fn(&mut Machine, Now) -> T,
 ) -> Poll<io::Result<T>> {
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     progress::report(&mut host.first_core());
     let cluster = host.node_mut().cluster.as_deref_mut().ok_or_else(|| io::Error::other("cluster mode is off"))?;
     cluster.order(&clock, Some(requester), durability, order).map(|stored| {
@@ -296,7 +296,7 @@ fn look_for_standstill(host: &mut impl Host) {
         return;
     }
     let between_ms = 1000 / u64::from(core.view.config.hz.clamp(1, 500));
-    let now_ms = core.clock.monotonic_us() / 1000;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
     let late_ms = now_ms.saturating_sub(state(host).ticked_ms);
     if late_ms > standstill_ms(core.view.config.cluster_node_timeout).max(between_ms * 2) {
         stood_still(host);
@@ -308,7 +308,8 @@ fn look_for_standstill(host: &mut impl Host) {
 /// have them. Redis answers nobody meanwhile.
 #[inline]
 fn listen_to_first(host: &mut impl Host) {
-    let is_silent = if host.core().id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
+    let is_silent =
+        if host.core().view.id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
     let (core, own) = host.split::<BusDriver>();
     if is_silent != core.stalls.has(Guard::CutOff) {
         match is_silent {
@@ -323,7 +324,7 @@ fn listen_to_first(host: &mut impl Host) {
 fn stood_still(host: &mut impl Host) {
     let now_ms = host.now_ms();
     let late_ms = now_ms.saturating_sub(std::mem::replace(&mut state_mut(host).ticked_ms, now_ms));
-    if host.core().id == CoreId::FIRST {
+    if host.core().view.id == CoreId::FIRST {
         step(host, ClusterEvent::Woken);
     } else if host.is_heartbeat_fresh()
         || late_ms <= harmless_standstill_ms(host.core().view.config.cluster_node_timeout)
@@ -404,7 +405,7 @@ fn open_if_loaded(host: &mut impl FirstHost) -> bool {
     let loaded = on_bus.loaded;
     let files = progress::files_at_start(loaded, &host.core().view.config);
     let version = file_versions::at_start(loaded, &host.core().view.config);
-    let changes_count = host.core().ledger.changes();
+    let changes_count = host.core().memory.ledger().changes();
     step_with(host, |machine, now| {
         machine.note(Fact::ChangesCount(changes_count));
         machine.note(Fact::FirstFiles(version));
@@ -453,7 +454,7 @@ fn tick(host: &mut impl FirstHost) {
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
-    if is_silent || core.debug.paused_tick {
+    if is_silent || core.view.debug.paused_tick {
         return;
     }
     on_bus.sockets().retry_accepts();
@@ -465,7 +466,7 @@ fn tick(host: &mut impl FirstHost) {
     emit_on_first(host, NodeEvent::ClusterTick);
     host.first_core().tell_cluster_of_core_ports();
     host.node_mut().tell_cluster_of_settings();
-    let changes_count = host.core().ledger.changes();
+    let changes_count = host.core().memory.ledger().changes();
     run_step(host, |cluster, clock| {
         cluster.note(Fact::ChangesCount(changes_count));
         ((), cluster.tick(clock))
@@ -476,7 +477,7 @@ fn tick(host: &mut impl FirstHost) {
 /// Tells a member of a failover group which addresses `group-members` stands for now.
 fn list_members(host: &mut impl FirstHost) {
     let (mut core, BusDriver { on_bus: Some(on_bus), .. }) = host.split_first() else { return };
-    let now_ms = core.clock.monotonic_us() / 1000;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
     let node = core.node_mut();
     let Some(listed) = on_bus.sockets().listed_members(&node.config, now_ms) else { return };
     if let Some(group) = &mut node.cluster {
@@ -583,7 +584,7 @@ fn find_link(host: &impl FirstHost, number: u32) -> Option<(LinkId, bool)> {
 
 /// A connection is broken: it is reported at the end of the turn, or with the next tick.
 fn link_is_lost(host: &mut impl FirstHost, id: LinkId) {
-    let now_ms = host.core().clock.monotonic_us() / 1000;
+    let now_ms = host.core().time.clock.monotonic_us() / 1000;
     let Some(cluster) = host.node().cluster.as_deref() else { return };
     let Some(link) = cluster.machine().peers().link(id) else { return };
     let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
@@ -649,7 +650,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             Action::SyncFiles => emit_on_first(host, NodeEvent::FailoverCaughtUp),
             Action::MapChanged => emit_on_first(host, NodeEvent::MapChanged),
             Action::ApplyUsers(names) => {
-                accounts::group::apply(&mut host.first_core(), &names);
+                group_users::apply(&mut host.first_core(), &names);
                 host.publish_effects();
             }
             Action::DropKeys(slots) => dropped = Some(slots),
@@ -686,7 +687,7 @@ pub fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
 /// marks the others as IMPORTING. No key is deleted, because only the owner could tell whether it is an old copy or
 /// the only one. `slotcore cluster check` reports such slots, and `fix` compares the keys with the owner's.
 pub fn claim_slots(host: &mut impl FirstHost, with_keys: &SlotSet) -> Option<StateUpdate> {
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     // Those that were on their way as a whole go.
     let coming = host.node().migrations.hidden_slots();
     let cluster = host.node_mut().cluster.as_deref_mut()?;

@@ -4,12 +4,12 @@ use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
 use crate::config::Config;
-use crate::engine::node::FirstCore;
+use crate::engine::core::FirstCore;
 use crate::replication::history::HistoryFacts;
 
 /// Tells the cluster's machine this node's replication offset. Returns true if a manual failover has waited for it.
 pub fn report(core: &mut FirstCore<'_>) -> bool {
-    let now = core.clock.monotonic();
+    let now = core.time.clock.monotonic();
     // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
     // of a pause are there: a promotion swaps them in. A large buffer of the stream counts as part of the load.
     let lacks_data =

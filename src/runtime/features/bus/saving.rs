@@ -19,7 +19,7 @@ impl SaveTask for Task<Saved> {
 /// Begins a write if one is due.
 #[inline]
 pub fn begin(host: &mut impl FirstHost) {
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     let Some(save) = host.node_mut().cluster.as_mut().and_then(|cluster| cluster.next_save(&clock)) else { return };
     let task = disk::run(host, Queue::Cluster, || save.run());
     if let Some(cluster) = &mut host.node_mut().cluster {
@@ -30,7 +30,7 @@ pub fn begin(host: &mut impl FirstHost) {
 /// Does what has waited for a write that has ended. Returns true if one has.
 #[inline]
 pub fn poll(host: &mut impl FirstHost) -> bool {
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     let Some(cluster) = &mut host.node_mut().cluster else { return false };
     let has_stepped = match cluster.ended_save(&clock) {
         Some(Ok(draft)) => step(host, ClusterEvent::DraftStored(&draft)),

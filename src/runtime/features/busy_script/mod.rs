@@ -1,10 +1,10 @@
 //! The driver of suspended scripts (`engine::scripting::parked`). It gives such a script a slice in every turn, and carries
-//! what scripts tell or ask other cores (`engine::scripting::detour`).
+//! what scripts tell or ask other cores (`engine::scripts::detour`).
 
 use super::{Driver, Feature, Host};
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::execute::PartialResult;
-use crate::engine::scripting::detour::ScriptMessage;
+use crate::engine::call::PartialResult;
+use crate::engine::scripts::ScriptMessage;
 
 /// It has no state.
 #[derive(Default)]
@@ -33,7 +33,9 @@ impl Feature for BusyScriptDriver {
     fn receive(host: &mut impl Host, from: CoreId, message: BusyScriptMessage) {
         match message {
             BusyScriptMessage::OfScript(message) => handle_message(host, from, *message),
-            BusyScriptMessage::Answer { number, share } => host.core_mut().scripting.add_answer(from, number, share),
+            BusyScriptMessage::Answer { number, share } => {
+                host.core_mut().scripting.parked.add_answer(from, number, share)
+            }
         }
     }
 
@@ -53,7 +55,7 @@ pub fn tell(host: &mut impl Host, message: &ScriptMessage) {
     let wrapped = || BusyScriptDriver::wrap(BusyScriptMessage::OfScript(Box::new(message.clone())));
     let count = host.working_count();
     if let ScriptMessage::Question(_) = message {
-        host.core_mut().scripting.expect_answers(count);
+        host.core_mut().scripting.parked.expect_answers(count);
     }
     host.multicast(CoreSet::first(count).iter().map(|to| (to, wrapped())).collect());
 }

@@ -7,7 +7,6 @@ use releaser::Releaser;
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
-use crate::engine::memory_limit;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
@@ -84,13 +83,13 @@ impl Feature for DefragDriver {
                     return;
                 }
                 // A round returns the pages that it empties, so it needs no purge.
-                let begun_ns = core.nanos.now_ns();
+                let begun_ns = core.time.nanos.now_ns();
                 pages::releasing_at_once(pages::collect);
-                core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
+                core.note_latency("active-defrag-cycle", core.time.nanos.now_ns().saturating_sub(begun_ns));
                 Self::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
             }
             DefragMessage::Order(Order::Round { number, effort_percent }) => {
-                let (window, now_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
+                let (window, now_ns) = (number % FOREIGN_WINDOWS_COUNT, core.time.nanos.now_ns());
                 own.round = Some(Round { window, effort_percent, outcome: Outcome::default() });
                 own.collect_at_ns = (core.view.facts.cores_count > 1).then_some(now_ns);
             }
@@ -116,12 +115,12 @@ impl Feature for DefragDriver {
 
     fn tick(host: &mut impl Host) {
         let (core, own) = host.split::<Self>();
-        if let Some(due_ns) = own.collect_at_ns.as_mut().filter(|due_ns| **due_ns <= core.nanos.now_ns()) {
-            let begun_ns = core.nanos.now_ns();
+        if let Some(due_ns) = own.collect_at_ns.as_mut().filter(|due_ns| **due_ns <= core.time.nanos.now_ns()) {
+            let begun_ns = core.time.nanos.now_ns();
             pages::releasing_at_once(pages::collect);
-            *due_ns = begun_ns + COLLECT_PAUSE_FACTOR * core.nanos.now_ns().saturating_sub(begun_ns);
+            *due_ns = begun_ns + COLLECT_PAUSE_FACTOR * core.time.nanos.now_ns().saturating_sub(begun_ns);
         }
-        if core.id == CoreId::FIRST {
+        if core.view.id == CoreId::FIRST {
             watch(host);
         }
     }
@@ -162,13 +161,13 @@ pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {
     let mut counts = MoveCounts::default();
     let deferred_count = &mut round.outcome.deferred_count;
     let step = || pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
-    let has_more = core.view.config.activedefrag && pages::releasing_at_once(|| slice.repeat(&core.nanos, step));
+    let has_more = core.view.config.activedefrag && pages::releasing_at_once(|| slice.repeat(&core.time.nanos, step));
     round.outcome.counts.add(counts);
     core.stats.defrag.counts.add(counts);
-    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.nanos));
+    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.time.nanos));
     if let Some(round) = own.round.take_if(|_| !has_more) {
         own.has_ended_round = true;
-        own.defragmented_changes_count = core.ledger.changes();
+        own.defragmented_changes_count = core.memory.ledger().changes();
         core.keyspace.rewind_defragmentation();
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
     }
@@ -188,15 +187,15 @@ pub fn continue_purge(host: &mut impl Host, slice: TimeSlice) {
         if pages_count < *prepared_pages_count {
             return true;
         }
-        let spent_ns = slice.spent_ns(&core.nanos);
+        let spent_ns = slice.spent_ns(&core.time.nanos);
         if pages_count == std::mem::replace(prepared_pages_count, pages_count) {
             skipping_ns = spent_ns;
         }
         // New pages get at least as much time as the prepared ones have taken, or a large heap would never end.
-        spent_ns <= 2 * skipping_ns || slice.lasts(&core.nanos)
+        spent_ns <= 2 * skipping_ns || slice.lasts(&core.time.nanos)
     });
     let ended = own.purge.take_if(|_| !has_more).inspect(|_| pages::purge());
-    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.nanos));
+    core.note_latency("active-defrag-cycle", slice.spent_ns(&core.time.nanos));
     if ended.is_some_and(|purge| purge.is_awaited) {
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
     }
@@ -211,7 +210,7 @@ fn watch(host: &mut impl Host) {
         0 => stats.current_ms = 0,
         _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),
     }
-    let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.ledger.changes());
+    let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.memory.ledger().changes());
     if changes_count != read_changes_count || now_ms >= read_ms + QUIET_READING_MS {
         own.last_reading = (now_ms, changes_count);
         let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
@@ -223,11 +222,11 @@ fn watch(host: &mut impl Host) {
 /// `None` if the node must not defragment now.
 fn read(host: &mut impl Host) -> Option<Reading> {
     let (core, own) = host.split::<DefragDriver>();
-    let used_bytes = u64::try_from(core.ledger.settle(core.allocated_bytes())).unwrap_or(0);
+    let used_bytes = u64::try_from(core.memory.ledger().settle(core.memory.allocated_bytes())).unwrap_or(0);
     own.peak_bytes = own.peak_bytes.max(used_bytes);
     let reading = Reading {
-        now_ms: core.clock.monotonic_us() / 1000,
-        changes_count: core.ledger.changes(),
+        now_ms: core.time.clock.monotonic_us() / 1000,
+        changes_count: core.memory.ledger().changes(),
         ..Reading::default()
     };
     if !core.view.config.activedefrag || core.view.disk.loading {
@@ -244,7 +243,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     let resident_bytes = system_memory::anonymous_bytes()?;
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
-    let spare_bytes = Some(memory_limit::room_bytes(core) as u64);
+    let spare_bytes = Some(core.memory.room_bytes(&core.view) as u64);
     Some(Reading { used_bytes, waste_bytes, spare_bytes, ..reading })
 }
 

@@ -9,7 +9,8 @@
 //! The end of the output leaves in one packet with the last reply. So a library finds it before it sends more. One that pipelines
 //! has sent more already. Its socket *lingers*, because a reset would destroy the replies that it has not read yet.
 
-use crate::engine::client::{Client, ClientPort, CloseReason};
+use crate::engine::call::ClientPort;
+use crate::engine::client::{Client, CloseReason};
 use crate::engine::spec::{Group, Trait};
 use crate::runtime::features::Host;
 
@@ -60,7 +61,7 @@ impl Dismissal {
         };
         let (mut due, mut are_any_left) = (Vec::new(), false);
         for client in core.clients.iter().map(|(_, client)| client).filter(is_open) {
-            let is_idle = core.clock.monotonic().since(client.last_interaction) >= IDLE_MS as i64;
+            let is_idle = core.time.clock.monotonic().since(client.last_interaction) >= IDLE_MS as i64;
             match elapsed_ms >= DISMISSAL_MAX_MS
                 || elapsed_ms >= NOTICE_MS && (is_idle || awaits_last_reply(host, client))
             {

@@ -120,13 +120,13 @@ impl Logins {
             let may_fail_over = request.as_ref().is_some_and(|request| account.rights.check(request).is_ok());
             (account.name.clone(), account.user.clone(), if may_fail_over { Access::FailOver } else { Access::Read })
         };
-        let users = core.accounts.all().map(login).collect();
-        Logins { changes_count: core.accounts.changes_count(), password: password_of(core), users }
+        let users = core.view.accounts.all().map(login).collect();
+        Logins { changes_count: core.view.accounts.changes_count(), password: password_of(core), users }
     }
 
     /// Whether these are still the node's.
     pub fn are_of(&self, core: &Core) -> bool {
-        self.changes_count == core.accounts.changes_count() && self.password == password_of(core)
+        self.changes_count == core.view.accounts.changes_count() && self.password == password_of(core)
     }
 
     /// Whether `group-sentinel-password` is set.

@@ -12,10 +12,10 @@ use super::{Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pe
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
+use crate::engine::call::{Call, PartialResult};
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::engine::execute::{Call, PartialResult};
-use crate::engine::node::{FirstCore, Node};
+use crate::engine::core::{Core, Effect, FirstCore, StateUpdate};
+use crate::engine::node::Node;
 use crate::engine::write_log::ReplyScope;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;

@@ -7,8 +7,10 @@ mod links;
 use std::convert::Infallible;
 
 use super::{Feature, Host};
+use crate::engine::attention;
 use crate::engine::core::Core;
-use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
+use crate::engine::key_locks::Restore;
+use crate::engine::key_moves::{self, LinkEvent, Mover};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
@@ -31,7 +33,7 @@ impl Feature for KeyMovesDriver {
     fn tick(host: &mut impl Host) {
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         own.links.close_unused(now_ms);
-        core.key_moves.sockets_count = own.links.len();
+        core.key_users.key_moves.sockets_count = own.links.len();
     }
 
     fn needs_ticks(host: &impl Host) -> bool {
@@ -45,7 +47,7 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let has_ended = (host.core().key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
+        let has_ended = (host.core().key_users.key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
         if has_ended {
             host.carry_out_effects();
             host.resume_key_waiters();
@@ -56,7 +58,8 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().key_moves.has_fresh() && may_begin(host.core()) || !host.state::<Self>().links.orders.is_empty()
+        host.core().key_users.key_moves.has_fresh() && may_begin(host.core())
+            || !host.state::<Self>().links.orders.is_empty()
     }
 
     #[inline]
@@ -102,14 +105,14 @@ fn go_on_moving(host: &mut impl Host) -> bool {
     let (core, KeyMovesDriver { mover, links }) = host.split();
     links.dialer = Dialer::new(core, core.view.config.tls_cluster).with_any_source();
     if may_begin(core) {
-        core.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
+        core.key_users.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
     }
     if are_called_off(core) {
         mover.call_off(links);
     }
     mover.connect_waiting(core, links);
     mover.send(core, links);
-    core.key_moves.sockets_count = links.len();
+    core.key_users.key_moves.sockets_count = links.len();
     may_end(core) && answer_ended(host)
 }
 
@@ -134,9 +137,9 @@ pub fn dump_urgency(host: &impl Host) -> Option<Urgency> {
 /// Dumps keys for MIGRATE. The poll of this turn sends them.
 pub fn dump(host: &mut impl Host, slice: TimeSlice) {
     let (core, KeyMovesDriver { mover, links }) = host.split();
-    while mover.dump_step(core, links) && slice.lasts(&core.nanos) {}
+    while mover.dump_step(core, links) && slice.lasts(&core.time.nanos) {}
     // Keys may have been found to have expired.
-    core.settle();
+    attention::settle_background(core);
     core.log.journal.close_unit();
 }
 
@@ -144,23 +147,27 @@ pub fn dump(host: &mut impl Host, slice: TimeSlice) {
 #[inline]
 pub fn restore_urgency(host: &impl Host) -> Option<Urgency> {
     let core = host.core();
-    (core.key_moves.has_restores() && (are_called_off(core) || !core.holds_late_writes())).then_some(Urgency::Normal)
+    (core.key_users.key_moves.has_restores() && (are_called_off(core) || !core.holds_late_writes()))
+        .then_some(Urgency::Normal)
 }
 
 /// Goes on with the values that RESTORE is making, and answers the clients of those that are complete.
 pub fn restore(host: &mut impl Host, slice: TimeSlice) {
     let mut made = Vec::new();
     let core = host.core_mut();
-    while Restore::go_on(core).map(|restore| made.extend(restore)).is_some() && slice.lasts(&core.nanos) {}
+    while Restore::go_on(&mut core.key_users.key_moves).map(|restore| made.extend(restore)).is_some()
+        && slice.lasts(&core.time.nanos)
+    {}
     if made.is_empty() {
         return;
     }
     for restore in made {
         let sequence = restore.sequence;
-        host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
-        let call = restore.prepare(host.core_mut());
+        host.core_mut().stats.last_instant_ns = host.core().time.nanos.now_ns();
+        let users = &mut host.core_mut().key_users;
+        let call = restore.prepare(&mut users.key_moves, &mut users.blocked);
         host.run_call(&call.as_call(), sequence);
-        Restore::done(host.core_mut());
+        Restore::done(&mut host.core_mut().key_users.key_moves);
     }
     host.carry_out_effects();
     host.resume_key_waiters();
@@ -179,5 +186,5 @@ fn may_begin(core: &Core) -> bool {
 fn may_end(core: &Core) -> bool {
     are_called_off(core)
         || !core.holds_late_writes()
-        || core.view.replication.ends_moves && !core.is_handing_over() && !core.is_busy()
+        || core.view.replication.ends_moves && !core.is_handing_over() && !core.scripting.parked.is_busy()
 }

@@ -38,11 +38,14 @@ use crate::base::user_data;
 use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::config::{Config, DisklessLoad};
+use crate::engine::attention;
 use crate::engine::compression;
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
+use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
+use crate::engine::settings;
 use crate::engine::tracking;
 use crate::keyspace::{self, Disposal, Keyspace};
 use crate::persistence::loading::Reload;
@@ -198,13 +201,13 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
     order.inbox.shared.keys.before.fetch_add(core.keyspace.total_len(), Ordering::Relaxed);
     if let OldData::Flushed(disposal) = order.old_data {
         tracking::flushed(core, false);
-        if core.id == CoreId::FIRST {
+        if core.view.id == CoreId::FIRST {
             libraries::forget_all(core);
             core.first().iter_mut().for_each(|core| _ = search::apply(core, Update::clearing()));
         }
         core.keyspace.flush(None, disposal);
     }
-    core.settle();
+    attention::settle_background(core);
     emit(host, Event::JournalBoundary);
     // What is loaded is in a file already, or `count_unsaved_changes` counts it at the end.
     host.core_mut().suspend_journal(true);
@@ -223,7 +226,7 @@ fn swap(host: &mut impl Host) {
     let core = host.core_mut();
     tracking::flushed(core, false);
     core.keyspace.swap_in(*staging, disposal_on_replica(&core.view.config));
-    core.settle();
+    attention::settle_background(core);
 }
 
 fn discard(host: &mut impl Host) {
@@ -233,7 +236,7 @@ fn discard(host: &mut impl Host) {
     }
     tracking::flushed(core, false);
     core.keyspace.flush(None, Disposal::Background);
-    core.settle();
+    attention::settle_background(core);
 }
 
 /// How a replica frees the data that its primary's replace.
@@ -269,7 +272,7 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     } else {
         state_mut(host).part = Some(part);
     }
-    host.core_mut().settle();
+    attention::settle_background(host.core_mut());
     host.carry_out_effects();
     came_to != Slice::Idle
 }
@@ -282,7 +285,7 @@ fn follow_compression(host: &mut impl Host, is_on: bool) {
         host.publish_effects();
     }
     if host.core_mut().view.set_data_compressed(is_on) {
-        host.core_mut().settings_changed();
+        settings::follow(host.core_mut());
     }
 }
 
@@ -291,7 +294,7 @@ fn follow_compression(host: &mut impl Host, is_on: bool) {
 fn tell_of_journal(host: &mut impl Host, number: u64) {
     // A slow script, or a flush under way, would change data later. The files would lack that.
     host.complete_script();
-    if host.core().is_any_script_half_done() {
+    if host.core().scripting.parked.is_any_script_half_done() {
         // It has borrowed keys, so it can end only slice by slice.
         return;
     }
@@ -480,7 +483,7 @@ fn note_progress(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
     reading.shared.key_delay_us.store(core.view.config.key_load_delay, Ordering::Relaxed);
-    let now = core.clock.unix();
+    let now = core.time.clock.unix();
     let loading = &mut core.node_mut().persistence.loading;
     let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
     loading.progress = Some(progress);
@@ -501,7 +504,7 @@ fn finish_if_due(host: &mut impl FirstHost) {
     }
     let swaps =
         own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure.get().is_none());
-    if !swaps || core.view.hides_data() || !core.stalls.is_paused_by_client(core.clock.unix()) {
+    if !swaps || core.view.hides_data() || !core.stalls.is_paused_by_client(core.time.clock.unix()) {
         step(host, Loader::finish);
     } else if !core.view.disk.is_swap_held && !host.is_publishing() {
         tracing::info!("MASTER <-> REPLICA sync: The new data are loaded, and wait for the end of CLIENT PAUSE");
@@ -575,7 +578,7 @@ fn count_unsaved_changes(core: &mut Core, reading: &Reading) {
 /// A line for the log. The old data are untouched.
 fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>], indexes: Option<Update>) -> Result<(), String> {
     host.abort_script();
-    libraries::restore(host.core_mut(), codes, libraries::RestorePolicy::Flush)
+    libraries::restore(host.core_mut(), codes, RestorePolicy::Flush)
         .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))?;
     [Update::clearing()]
         .into_iter()
@@ -610,7 +613,7 @@ fn reload_reply(host: &mut impl FirstHost, source: Source, failure: Option<Strin
         (Source::Snapshot, _) => tracing::warn!("DB reloaded by DEBUG RELOAD"),
         (Source::AppendOnly, None) => {
             tracing::warn!("Append Only File loaded by DEBUG LOADAOF");
-            let changes = host.core().ledger.changes();
+            let changes = host.core().memory.ledger().changes();
             host.node_mut().persistence.saving.forget_changes(changes);
         }
         // The node cannot go on with half of the append-only files.

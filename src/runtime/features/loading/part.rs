@@ -9,13 +9,14 @@ use bytes::Bytes;
 use super::parcel::{Chunk, Inbox, KeyItem, Parcel};
 use crate::base::client_ref::ClientRef;
 use crate::base::user_data;
-use crate::engine::client::Caller;
+use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
-use crate::engine::execute::{self, Call};
+use crate::engine::execute;
 use crate::engine::origin::Origin;
 use crate::engine::scheduler::TimeSlice;
 use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
+use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
 use crate::keyspace::{Disposal, Key, LoadedValue, Lookup, Object};
 use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
@@ -95,7 +96,7 @@ impl Part {
 
     /// Works for one slice, or until `loading-process-events-interval-bytes` are done.
     pub fn slice(&mut self, core: &mut Core) -> Slice {
-        let time = TimeSlice::of_requests(core.nanos.now_ns(), core.stats.turn_ns());
+        let time = TimeSlice::of_requests(core.time.nanos.now_ns(), core.stats.turn_ns());
         let mut bytes_left = u64::from(core.view.config.loading_process_events_interval_bytes);
         let mut came_to = Slice::Idle;
         loop {
@@ -117,7 +118,7 @@ impl Part {
                 false => self.inbox.give_back(current.parcel),
             }
             bytes_left = bytes_left.saturating_sub(done_bytes);
-            if bytes_left == 0 || !time.lasts(&core.nanos) {
+            if bytes_left == 0 || !time.lasts(&core.time.nanos) {
                 return came_to;
             }
         }
@@ -132,7 +133,7 @@ impl Part {
         }
         let codes = std::mem::take(&mut current.parcel.libraries);
         if !codes.is_empty()
-            && let Err(text) = libraries::restore(core, &codes, libraries::RestorePolicy::Replace)
+            && let Err(text) = libraries::restore(core, &codes, RestorePolicy::Replace)
         {
             self.failed(format!("Failed creating the library: {}", user_data::command_error(&text)));
             return 0;

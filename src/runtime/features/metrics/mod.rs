@@ -76,8 +76,8 @@ impl Feature for MetricsDriver {
     fn set_ticking(host: &mut impl Host, is_ticking: bool) {
         let core = host.core();
         if let Some(snapshots) = &host.state::<Self>().snapshots {
-            let woken_us = if is_ticking { core.clock.monotonic_us() } else { u64::MAX };
-            snapshots.0[core.id.index()].woken_us.store(woken_us, Ordering::Relaxed);
+            let woken_us = if is_ticking { core.time.clock.monotonic_us() } else { u64::MAX };
+            snapshots.0[core.view.id.index()].woken_us.store(woken_us, Ordering::Relaxed);
         }
     }
 }
@@ -101,7 +101,7 @@ pub fn publish(host: &mut impl Host, clients: ClientFigures) {
     own.collector.observe(core);
     let mut published = Some(Published::new(|| own.collector.snapshot(core, clients)));
     // If the port's thread has the lock, it may have lost its CPU. The next tick tries again.
-    if let Ok(mut place) = snapshots.0[core.id.index()].published.try_lock() {
+    if let Ok(mut place) = snapshots.0[core.view.id.index()].published.try_lock() {
         std::mem::swap(&mut *place, &mut published);
         own.published_s = Some(now_s);
     }

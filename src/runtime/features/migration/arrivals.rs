@@ -7,6 +7,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::arguments::is_word;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
+use crate::engine::relocation::Layout;
 use crate::resp::ArgsBuf;
 use crate::runtime::features::host::MovingClient;
 use crate::runtime::features::{FirstHost, Host};
@@ -53,16 +54,17 @@ pub(super) fn arrive(host: &mut impl FirstHost, moving: MovingClient, words: &Ar
     let client = target.client;
     host.answer(target, Box::default());
     // On its way it was among the clients of no core.
-    match host.core().accounts.exists(host.core().clients[client.index as usize].user) {
+    match host.core().view.accounts.exists(host.core().clients[client.index as usize].user) {
         true => hear_word(host, client, words),
         false => host.close(client.index, CloseReason::Killed),
     }
 }
 
 fn should_move(core: &mut Core, client: ClientRef) -> bool {
-    let is_first_free = core.layout().cores_with_slots(&core.view.config).start > 0 && !core.view.has_central_writes();
+    let is_first_free =
+        Layout::present(&core.view).cores_with_slots(&core.view.config).start > 0 && !core.view.has_central_writes();
     let is_bound = |own: &Client| own.is_node() || own.has_footprint || own.monitor || own.closing.is_some();
-    core.id != CoreId::FIRST && is_first_free && core.own_client(client).is_some_and(|own| !is_bound(own))
+    core.view.id != CoreId::FIRST && is_first_free && core.own_client(client).is_some_and(|own| !is_bound(own))
 }
 
 fn stay(host: &mut impl Host, client: ClientRef, words: ArgsBuf) {

@@ -50,7 +50,7 @@ pub(super) fn carry_out(host: &mut impl Host, discard: Box<Discard>) {
     let owner = host.core().view.owners.owner(discard.slot);
     if host.now_ms() >= discard.deadline_ms {
         send(host, discard.client, format!("-{TOO_LATE}\r\n").into());
-    } else if owner != host.core().id {
+    } else if owner != host.core().view.id {
         MigrationDriver::send(host, owner, Said::Discard(discard));
     } else {
         flush::drop_moved_keys(host.core_mut(), discard.keys.iter().map(|key| (usize::from(discard.db), &**key)));

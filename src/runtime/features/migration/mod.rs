@@ -40,10 +40,13 @@ use crate::commands::cluster::migration as words;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::compression;
 use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
 use crate::engine::gate::{Awaited, Verdict};
-use crate::engine::migration::{MigrationEffect, MigrationMessage, MigrationView, bundle};
+use crate::engine::migration::MigrationMessage;
+use crate::engine::migration::bundle;
 use crate::engine::scheduler::{TimeSlice, Urgency};
+use crate::engine::view::MigrationView;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
 
@@ -134,7 +137,7 @@ impl Feature for MigrationDriver {
             Said::Close(client) if core.own_client(client).is_none() => return,
             Said::Close(client) => return host.close(client.index, CloseReason::Killed),
             Said::Undo { job, slots } => return Self::send_to_all(host, || Said::Drop { job, slots: slots.clone() }),
-            Said::Mark(job) if core.is_any_script_half_done() => return own.early_marks.push(job),
+            Said::Mark(job) if core.scripting.parked.is_any_script_half_done() => return own.early_marks.push(job),
             Said::Mark(job) => {
                 let news = own.exporting.exports.marked(core, job);
                 return news.into_iter().for_each(|message| tell_first(host, message));
@@ -152,7 +155,7 @@ impl Feature for MigrationDriver {
         own.exporting.exports.tick(core);
         if !own.early_marks.is_empty() && !host.has_pending(Pending::Backlog) {
             for job in std::mem::take(&mut state_mut(host).early_marks) {
-                Self::receive(host, host.core().id, Said::Mark(job));
+                Self::receive(host, host.core().view.id, Said::Mark(job));
             }
         }
     }
@@ -188,7 +191,7 @@ impl Feature for MigrationDriver {
 
     fn client_left(host: &mut impl Host, client: &Client) {
         if client.migration.is_some() {
-            tell_first(host, Said::Left(client.caller(host.core().id).client));
+            tell_first(host, Said::Left(client.caller(host.core().view.id).client));
         }
     }
 }
@@ -200,7 +203,7 @@ pub fn walk_urgency(host: &impl Host) -> Option<Urgency> {
 
 pub fn continue_walk(host: &mut impl Host, slice: TimeSlice) {
     let (core, own) = host.split::<MigrationDriver>();
-    while own.exporting.exports.step(core) && slice.lasts(&core.nanos) {}
+    while own.exporting.exports.step(core) && slice.lasts(&core.time.nanos) {}
 }
 
 #[inline]
@@ -246,7 +249,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>, has_running: boo
         return Verdict::Wait(Awaited::EarlierRequests);
     }
     if let Verdict::Refused { error, .. } = &verdict {
-        let client = host.core().clients[index as usize].caller(host.core().id).client;
+        let client = host.core().clients[index as usize].caller(host.core().view.id).client;
         let name = args.get(0).unwrap_or_default();
         let name = String::from_utf8_lossy(name.get(..64).unwrap_or(name));
         let reason = user_data::command_error(error.text().as_bytes());
@@ -271,7 +274,7 @@ fn poll_jobs(host: &mut impl FirstHost) -> bool {
     if is_due || ownership::cluster(host).is_some_and(|cluster| cluster.generation() != state(host).generation) {
         review(host);
     }
-    if is_due && !host.core().debug.paused_tick {
+    if is_due && !host.core().view.debug.paused_tick {
         state_mut(host).ticked_ms = now_ms;
         let (now, node) = (moment(host), host.node_mut());
         let limits = node.migration_limits();
@@ -470,5 +473,5 @@ fn is_handing_over(host: &impl FirstHost) -> bool {
 }
 
 fn moment(host: &impl Host) -> Moment {
-    Moment { ms: host.now_ms(), unix_s: host.core().clock.unix().seconds() }
+    Moment { ms: host.now_ms(), unix_s: host.core().time.clock.unix().seconds() }
 }

@@ -26,7 +26,7 @@ use crate::cluster::migration::ownership::{Ownership, SlotRoles, may_be_slotcore
 use crate::cluster::migration::receipts::{self, Receipts};
 use crate::engine::error::CommandError;
 use crate::engine::flush;
-use crate::engine::migration::ConfirmedMoves;
+use crate::engine::view::ConfirmedMoves;
 use crate::resp::{Args, write_word};
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
@@ -160,7 +160,7 @@ pub(super) fn on_slot_set(host: &mut impl FirstHost, slot: Slot, is_importing: b
 
 /// Keys have come from another shard. With save points, they must be in a snapshot soon.
 pub(super) fn note_arrival(host: &mut impl FirstHost) {
-    let (now_s, node) = (host.core().clock.unix().seconds(), host.node_mut());
+    let (now_s, node) = (host.core().time.clock.unix().seconds(), host.node_mut());
     node.persistence.saving.note_arrival(&node.config, now_s);
 }
 
@@ -345,7 +345,7 @@ fn delete_received(host: &mut impl FirstHost, term: HexId, node: HexId, received
         bus::step_with(host, |machine, now| {
             slots.iter().for_each(|slot| _ = machine.set_slot(now, slot, SetSlot::Stable, false))
         });
-        let (now_s, own) = (host.core().clock.unix().seconds(), host.node_mut());
+        let (now_s, own) = (host.core().time.clock.unix().seconds(), host.node_mut());
         own.persistence.saving.note_departure(&own.config, now_s);
     }
     let delete = || Said::Delete { term, node, slots: slots.clone(), migrating: migrating.clone(), keys: keys.into() };

@@ -170,7 +170,7 @@ pub fn expect_compressed_slots(host: &mut impl FirstHost) {
 fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
     let saved_bytes = core.keyspace.packing.stats().saved_bytes * core.view.active_cores as u64;
     let (plain_bytes, limit_bytes) = (data_bytes.unsigned_abs() + saved_bytes, core.view.config.maxmemory.bytes);
-    if core.id == CoreId::FIRST && saved_bytes > 0 && (1..plain_bytes).contains(&limit_bytes) {
+    if core.view.id == CoreId::FIRST && saved_bytes > 0 && (1..plain_bytes).contains(&limit_bytes) {
         tracing::warn!(
             "value-compression is off, and the plain data need about {} MiB, which is more than maxmemory. \
              After a restart, keys are evicted or writes refused. Raise maxmemory before that.",
@@ -183,7 +183,7 @@ fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
 #[inline]
 pub fn recent_urgency(host: &impl Host) -> Option<Urgency> {
     let core = host.core();
-    (core.keyspace.packing.is_over_budget() && !core.is_busy()).then(|| {
+    (core.keyspace.packing.is_over_budget() && !core.scripting.parked.is_busy()).then(|| {
         let is_short = core.view.disk.loading || counted_bytes(core) >= limit_bytes(core) / 2;
         if is_short { Urgency::Critical } else { Urgency::Urgent }
     })
@@ -196,11 +196,11 @@ pub fn pack_recent(host: &mut impl Host, slice: TimeSlice) {
     core.keyspace.packing.set_budget(budget);
     while core.keyspace.packing.is_over_budget() {
         core.keyspace.packer().pack_oldest(true);
-        if !slice.lasts(&core.nanos) {
+        if !slice.lasts(&core.time.nanos) {
             break;
         }
     }
-    core.note_latency("packing-cycle", slice.spent_ns(&core.nanos));
+    core.note_latency("packing-cycle", slice.spent_ns(&core.time.nanos));
     send_sample(host, false);
 }
 
@@ -223,8 +223,10 @@ pub fn continue_pass(host: &mut impl Host, slice: TimeSlice) {
         ended_pass = core.keyspace.packer().step(VISITS_PER_LOOK);
         ended_pass.is_none()
     };
-    pages::releasing_at_once(|| slice.at_most_us(core.view.config.active_defrag_cycle_us).repeat(&core.nanos, step));
-    core.note_latency("packing-cycle", slice.spent_ns(&core.nanos));
+    pages::releasing_at_once(|| {
+        slice.at_most_us(core.view.config.active_defrag_cycle_us).repeat(&core.time.nanos, step)
+    });
+    core.note_latency("packing-cycle", slice.spent_ns(&core.time.nanos));
     if let Some(Progress { visits_count, packed_count, .. }) = ended_pass {
         let is_fruitful = packed_count > visits_count / FRUITFUL_DIVISOR;
         let pass_ns = visits_count * VISIT_NS;

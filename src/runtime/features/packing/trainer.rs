@@ -4,7 +4,7 @@ use std::thread::JoinHandle;
 
 use crate::base::clock::NanoClock;
 use crate::base::simulated;
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::keyspace::packing::{Encoder, Sample};
 use crate::runtime::process::{allocator, pages, priority, threads};
 

@@ -30,7 +30,7 @@ pub fn gather_slots(host: &mut impl Host, slots: &[Slot]) {
 /// Orders a relocation if the slots are spread, and must not be.
 pub(super) fn order_if_due(host: &mut impl Host) {
     if let Some(reason) = reason(host).filter(|_| host.core().view.are_slots_spread() && !has_orders(host)) {
-        let layout = Some(Layout { slot_cores: 1, ..host.core().layout() });
+        let layout = Some(Layout { slot_cores: 1, ..Layout::present(&host.core().view) });
         order(host, Relocation { layout, reason, ..Relocation::default() }, None);
     }
 }

@@ -20,6 +20,7 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::relocation::orders::{Action, Context, Orders};
 use crate::engine::relocation::{self, Layout, Moved, Relocation, Transfers};
+use crate::engine::updates;
 use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::aof::orders::SwitchKind;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -107,13 +108,13 @@ impl Feature for RelocationDriver {
                     Self::send_to_working(host, || RelocationMessage::Arrived(client));
                 }
             }
-            RelocationMessage::Arrived(client) => host.core_mut().client_moved(client),
+            RelocationMessage::Arrived(client) => host.core_mut().clients.note_move(client),
         }
     }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        if host.core().view.are_slots_spread() && host.core().id == CoreId::FIRST {
+        if host.core().view.are_slots_spread() && host.core().view.id == CoreId::FIRST {
             gathering::order_if_due(host);
         }
         Self::needs_short_timer(host)
@@ -123,7 +124,7 @@ impl Feature for RelocationDriver {
     }
 
     fn tick(host: &mut impl Host) {
-        if host.core().id == CoreId::FIRST && host.can_more_cores_rest() && !has_orders(host) {
+        if host.core().view.id == CoreId::FIRST && host.can_more_cores_rest() && !has_orders(host) {
             order(host, Relocation::default(), None);
         }
     }
@@ -196,17 +197,17 @@ fn go_on_preparing(host: &mut impl Host) -> bool {
 
 fn check(host: &mut impl Host) {
     let (core, Some(attempt)) = (host.core(), &state(host).attempt) else { unreachable!("all cores have prepared") };
-    let is_concerned = |all: &Transfers| all.is_giver(core.id) || all.is_taker(core.id);
+    let is_concerned = |all: &Transfers| all.is_giver(core.view.id) || all.is_taker(core.view.id);
     let why = match () {
         // Also without slots: a command of all cores that is half done could miss a client.
         () if host.has_pending(Pending::ForSlots(&attempt.leaving)) => Some("requests wait for its keys"),
-        () if core.id == CoreId::FIRST
+        () if core.view.id == CoreId::FIRST
             && attempt.relocation.layout.is_some_and(|layout| gathering::limit(host, layout) != layout) =>
         {
             Some("all slots must be on core 0")
         }
         () if !attempt.transfers.as_ref().is_some_and(is_concerned) => None,
-        () if core.is_busy() => Some("a script runs"),
+        () if core.scripting.parked.is_busy() => Some("a script runs"),
         () if attempt.leaving.is_empty() => None,
         () => relocation::obstacle_of_giver(core, &attempt.leaving),
     };
@@ -221,7 +222,7 @@ fn apply(host: &mut impl Host) {
     if let Relocation { layout: Some(layout @ Layout { active_cores, .. }), reason, .. } = relocation {
         let core = host.core_mut();
         core.view.set_active_cores(active_cores, reason);
-        if core.id == CoreId::FIRST {
+        if core.view.id == CoreId::FIRST {
             core.stats.active_cores_changes += 1;
             tracing::info!(
                 "{active_cores} core(s) are active, {} with slots: {reason}",
@@ -233,7 +234,7 @@ fn apply(host: &mut impl Host) {
 }
 
 fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
-    let (id, has_file) = (host.core().id, has_own_file(host.core()));
+    let (id, has_file) = (host.core().view.id, has_own_file(host.core()));
     let (is_giver, is_taker) = (transfers.is_giver(id), transfers.is_taker(id));
     if id == CoreId::FIRST && has_file && !transfers.givers().is_empty() {
         manager::expect_givers(host, number, transfers.givers());
@@ -242,7 +243,7 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     for (taker, moved) in transfers.apply(host.core_mut()) {
         RelocationDriver::send(host, taker, RelocationMessage::Tables(moved));
     }
-    host.core_mut().follow_owners();
+    updates::follow_owners(host.core_mut());
     if id == CoreId::FIRST {
         replication::stream::owners_changed(host);
     }
@@ -266,7 +267,7 @@ fn has_own_file(core: &Core) -> bool {
 
 /// Orders a relocation. One that cannot be carried out for a while is given up.
 pub fn order(host: &mut impl Host, relocation: Relocation, client: Option<ReplyTarget>) {
-    assert!(host.core().id == CoreId::FIRST, "core 0 has the orders");
+    assert!(host.core().view.id == CoreId::FIRST, "core 0 has the orders");
     let now_ms = host.now_ms();
     state_mut(host).orders.add(relocation, client, now_ms);
 }
@@ -298,7 +299,7 @@ fn step<T>(
     event: impl FnOnce(&mut Orders<ReplyTarget>, &mut Context<'_, ReplyTarget>) -> T,
 ) -> T {
     let (of_all, of_slots, now_ms) = (obstacle_of_all(host), obstacle_of_slots(host), host.now_ms());
-    let is_forced = host.core().id == CoreId::FIRST && gathering::reason(host).is_some();
+    let is_forced = host.core().view.id == CoreId::FIRST && gathering::reason(host).is_some();
     let (core, own) = host.split::<RelocationDriver>();
     let obstacle = |relocation: &Relocation| {
         let is_by_load = !is_forced

@@ -57,7 +57,7 @@ fn still_can_move(host: &impl Host, client: ClientRef) -> bool {
 /// Parks this core's clients of the attempt under way.
 pub fn begin(host: &mut impl Host) {
     let attempt = state(host).attempt.as_ref().expect("all cores have prepared");
-    let is_parked = |client: ClientRef| client.core == host.core().id && still_can_move(host, client);
+    let is_parked = |client: ClientRef| client.core == host.core().view.id && still_can_move(host, client);
     let mut clients: Vec<_> = attempt.relocation.clients.iter().copied().filter(|(one, _)| is_parked(*one)).collect();
     clients.compact_sort_by_key(|(client, _)| client.index);
     let unreported = Some(attempt.number);

@@ -14,10 +14,11 @@ use crate::base::slot::Slot;
 use crate::base::timestamp::Timestamp;
 use crate::base::user_data;
 use crate::config::PropagationErrorBehavior;
-use crate::engine::client::{Caller, Endpoint};
+use crate::engine::call::{Call, Caller};
+use crate::engine::client::Endpoint;
 use crate::engine::core::Core;
 use crate::engine::emptied_documents;
-use crate::engine::execute::{self, Call};
+use crate::engine::execute;
 use crate::engine::monitor;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::Action;
@@ -224,7 +225,7 @@ fn run_commands(
                 is_open = false;
                 host.core_mut().log.journal.end_transaction();
             }
-            if !is_open && host.core().blocked.has_ready() {
+            if !is_open && host.core().key_users.blocked.has_ready() {
                 host.serve_blocked_clients();
             }
             outcome?;
@@ -270,7 +271,7 @@ pub(super) fn call(
         true => {
             let share = host.run_share(call);
             let failed = share.part.err().map(|error| error.line().into_owned());
-            if host.core().id == CoreId::FIRST {
+            if host.core().view.id == CoreId::FIRST {
                 host.core_mut().stats.called(call.command, share.duration_ns, failed.is_some(), false);
             }
             failed
@@ -288,8 +289,9 @@ pub(super) fn call(
         }
     };
     execute::end_repeated(host.core_mut(), outer);
-    let is_shown_here = || host.core().id == CoreId::FIRST || peer.is_some() && call.command.spec().run.is_for_owner();
-    if !host.core().monitors.is_empty() && is_shown_here() {
+    let is_shown_here =
+        || host.core().view.id == CoreId::FIRST || peer.is_some() && call.command.spec().run.is_for_owner();
+    if !host.core().clients.monitors().is_empty() && is_shown_here() {
         monitor::feed(host.core_mut(), call, peer);
     }
     let Some(line) = failed else { return Ok(()) };
@@ -337,7 +339,7 @@ pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
     if !host.core().view.config.replica_ignore_disk_write_errors {
         give_up("Replica was unable to write command to disk.");
     }
-    let (now_s, said_s) = (host.core().clock.monotonic().seconds(), &mut state_mut(host).applier.without_disk_s);
+    let (now_s, said_s) = (host.core().time.clock.monotonic().seconds(), &mut state_mut(host).applier.without_disk_s);
     if now_s > *said_s + WITHOUT_DISK_EVERY_S {
         *said_s = now_s;
         tracing::warn!("Replica is applying a command it is unable to write to disk.");

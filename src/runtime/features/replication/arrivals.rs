@@ -83,7 +83,7 @@ pub(super) fn arrive(host: &mut impl Host, Arrival { client, request }: Arrival)
     let target = host.attach(client);
     let client = target.client;
     // On its way it was among the clients of no core.
-    match host.core().accounts.exists(host.core().clients[client.index as usize].user) {
+    match host.core().view.accounts.exists(host.core().clients[client.index as usize].user) {
         true => state_mut(host).arrivals.asking.push((target, request)),
         false => host.close(client.index, CloseReason::Killed),
     }

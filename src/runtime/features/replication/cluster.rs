@@ -51,7 +51,7 @@ pub fn report_slots(host: &mut impl FirstHost, changes: &SlotChanges) {
 /// Makes this node a replica of the node at that address. With `is_heir`, that node has taken over from this one, with
 /// everything that it had.
 pub fn follow(host: &mut impl FirstHost, ip: String, port: u16, is_heir: bool) {
-    let now = host.core().clock.monotonic();
+    let now = host.core().time.clock.monotonic();
     // With another address in the same shard, the data stay as old as they are.
     let down_since = match &host.node().replication.upstream {
         Some(old) if old.is(&ip, port) => return, // as nodes.conf had it at the start

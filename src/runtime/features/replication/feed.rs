@@ -126,7 +126,8 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let mut sending = std::mem::take(&mut state_mut(host).transfers.sending);
     let (core, connections) = host.outputs();
-    let Core { node: Some(node), clients, view, clock, .. } = core else { return };
+    let Core { node: Some(node), clients, view, time, .. } = core else { return };
+    let clock = &time.clock;
     let config = &view.config;
     let mut outputs = ReplicaOutputs {
         connections,

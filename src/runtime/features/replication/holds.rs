@@ -41,7 +41,7 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
 /// Whether core 0 must be told that this core moves no keys any more, and has closed the clients of `group-port`.
 #[inline]
 pub(super) fn have_moves_ended(host: &impl Host) -> bool {
-    state(host).core_holds.have_moves_ended(key_moves::moves_keys(host), host.core().is_busy())
+    state(host).core_holds.have_moves_ended(key_moves::moves_keys(host), host.core().scripting.parked.is_busy())
         && !group::is_dismissing(host)
 }
 
@@ -59,8 +59,8 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
 #[inline]
 pub(super) fn is_still(host: &impl Host) -> bool {
     !state(host).core_holds.still_after_script.is_empty()
-        && !host.core().is_any_script_half_done()
-        && !host.core().is_at_barrier
+        && !host.core().scripting.parked.is_any_script_half_done()
+        && !host.core().running.is_at_barrier()
         && !host.has_pending(Pending::Backlog)
 }
 

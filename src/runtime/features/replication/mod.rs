@@ -42,6 +42,7 @@ use crate::base::guards::Guard;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
+use crate::engine::group_users::group_stream;
 use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
@@ -278,7 +279,7 @@ fn state_mut(host: &mut impl Host) -> &mut ReplicationDriver {
 
 /// Takes over the replication history from the files that were loaded at the start.
 pub fn on_history_loaded(host: &mut impl FirstHost, facts: HistoryFacts) {
-    let now = host.core().clock.monotonic();
+    let now = host.core().time.clock.monotonic();
     host.node_mut().replication.take_history_up(facts, now);
     publish_role(host);
 }
@@ -286,7 +287,7 @@ pub fn on_history_loaded(host: &mut impl FirstHost, facts: HistoryFacts) {
 /// Gives one of core 0's machines an event, and carries out its actions.
 fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
     let has_files = host.core().view.records_in_files();
-    let clock = host.core().clock;
+    let clock = host.core().time.clock;
     let cores_count = host.core().view.facts.cores_count;
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (node, config, random) = core.split();
@@ -336,7 +337,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::ReplicasChanged => bus::beat(host),
         Action::TellState => {
             cluster::tell_open_slots(host);
-            crate::engine::accounts::group_stream::tell_replicas(&mut host.first_core());
+            group_stream::tell_replicas(&mut host.first_core());
             crate::engine::compression::setting::tell_replicas(&mut host.first_core());
         }
         Action::RenewReceipts => state_mut(host).machines.waits.are_receipts_stale = true,
@@ -373,7 +374,7 @@ fn lead(host: &mut impl FirstHost) {
 
 /// Gives every core the view of replication, if it has changed.
 pub fn publish_role(host: &mut impl FirstHost) {
-    let now = host.core().clock.monotonic();
+    let now = host.core().time.clock.monotonic();
     let view = host.node().replication_view(now);
     if view != host.core().view.replication {
         host.publish(vec![StateUpdate::Replication(view)], None);

@@ -177,7 +177,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     if let Some(attempt) = &state(host).link.attempt {
         attempt.set_timeout_s(host.core().view.config.repl_timeout);
     }
-    let now = host.core().clock.monotonic();
+    let now = host.core().time.clock.monotonic();
     state_mut(host).link.waiting.iter_mut().for_each(|waiting| waiting.tick(now));
     state_mut(host).dealer.buffered.inbox.tick();
     note_buffer(host);
@@ -308,7 +308,7 @@ fn reported(host: &mut impl FirstHost, report: Report) {
             step(host, |machines, cx| machines.following.full_sync_begins(cx, data));
         }
         Report::Stream { link, awaits_ack } => {
-            let waiting = WaitingLink::new(link, awaits_ack, spill_settings(host), host.core().clock.monotonic());
+            let waiting = WaitingLink::new(link, awaits_ack, spill_settings(host), host.core().time.clock.monotonic());
             state_mut(host).link.waiting = Some(Box::new(waiting));
         }
         Report::Received(received) => {
@@ -450,7 +450,7 @@ fn end_of_brief_load_us(host: &impl FirstHost) -> u64 {
     const WAIT_MAX_US: u64 = 1_000_000;
     let (config, received) = (&host.core().view.config, state(host).link.received.as_ref());
     let is_small = received.is_some_and(|own| own.bytes < u64::from(config.loading_process_events_interval_bytes));
-    if is_small && config.key_load_delay == 0 { host.core().clock.monotonic_us() + WAIT_MAX_US } else { 0 }
+    if is_small && config.key_load_delay == 0 { host.core().time.clock.monotonic_us() + WAIT_MAX_US } else { 0 }
 }
 
 fn is_loading_async(host: &impl FirstHost) -> bool {
@@ -488,7 +488,7 @@ pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String
             if loading::keeps_old_data(&host.core().view.config) {
                 return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
             }
-            let changes = host.core().ledger.changes();
+            let changes = host.core().memory.ledger().changes();
             host.node_mut().persistence.saving.forget_changes(changes);
             step(host, |machines, cx| machines.following.not_loaded(cx));
         }

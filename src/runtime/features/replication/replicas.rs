@@ -66,7 +66,7 @@ pub(super) fn asks(
     request: &SyncRequest,
     modules: Option<PeerModules>,
 ) {
-    let now = host.core().clock.monotonic();
+    let now = host.core().time.clock.monotonic();
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
     let mut replica = Replica::waiting(facts, client.host(), target.client, now);
@@ -88,12 +88,12 @@ pub(super) fn asks(
         PeerModules::Unknown => PeerModules::configured(core.view.config.replica_modules),
         known => known,
     };
-    let lacked_module = replica.facts.modules.lacks(core.ledger.module_kinds());
+    let lacked_module = replica.facts.modules.lacks(core.memory.ledger().module_kinds());
     if lacked_module.is_some() && replica.facts.modules == PeerModules::Unknown {
         return probes::begin(host, &replica, Some((target, request.clone())));
     }
-    let lacks_fields = replica.facts.dialect.is_none() && core.ledger.has_expiring_fields();
-    let lacks_keys = replica.facts.lacks_databases && core.ledger.uses_other_databases();
+    let lacks_fields = replica.facts.dialect.is_none() && core.memory.ledger().has_expiring_fields();
+    let lacks_keys = replica.facts.lacks_databases && core.memory.ledger().uses_other_databases();
     let need = lacks_fields.then_some(NEEDS_FIELD_EXPIRY).or(lacks_keys.then_some(NEEDS_DATABASES));
     if let Some(need) = need.map(str::to_owned).or(lacked_module.map(needs_module)) {
         tracing::warn!("Refusing replica {}: {need}", replica.name());
@@ -164,13 +164,14 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     }
     feed::flush_journal(host);
     step(host, |_, cx| hand_over::go_on(cx));
-    if host.core().ledger.has_expiring_fields() {
+    if host.core().memory.ledger().has_expiring_fields() {
         let lacks_fields = |replica: &Replica| replica.facts.dialect.is_none();
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_FIELD_EXPIRY, lacks_fields));
     }
     cancel_snapshot_if_needless(host);
     begin_snapshot_if_due(host);
-    let Core { clients, clock, view, .. } = host.core();
+    let Core { clients, time, view, .. } = host.core();
+    let clock = &time.clock;
     let config = &view.config;
     let heard = |replica: &Replica| {
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
@@ -235,8 +236,8 @@ fn spill_rules(host: &mut impl FirstHost) -> SpillRules {
     const AHEAD_BYTES_MAX: u64 = 64 << 20;
     let windows_bytes = snapshots::windows_bytes(host);
     let core = host.core_mut();
-    let own_bytes = core.allocated_bytes();
-    let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
+    let own_bytes = core.memory.allocated_bytes();
+    let used_bytes = u64::try_from(core.memory.ledger().settle(own_bytes)).unwrap_or(0);
     let limit = output_limit(&core.view.config);
     let limits = [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
     let has_files = core.view.config.appendonly || !core.view.config.save.is_empty();
@@ -250,7 +251,7 @@ fn spill_rules(host: &mut impl FirstHost) -> SpillRules {
 /// Tells the replicas of a snapshot at which replication offset its cut is.
 pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
-    let contents = host.core().ledger.cut_contents();
+    let contents = host.core().memory.ledger().cut_contents();
     if contents.uses_other_databases {
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
     }

@@ -3,6 +3,7 @@
 use super::{ReplicationDriver, state, state_mut};
 use crate::base::guards::Guard;
 use crate::engine::core::Core;
+use crate::engine::relocation::Layout;
 use crate::replication::sync_throttle::WriterPaces;
 use crate::replication::throttle::{Allowances, Limits, WriteBudget};
 use crate::runtime::features::Host;
@@ -33,11 +34,11 @@ pub(super) fn set_limits(host: &mut impl Host, limits: Limits) {
     if limits.lowest().is_none() {
         return *throttle = None;
     }
-    let cores_count = core.layout().cores_with_slots(&core.view.config).len() as u64;
+    let cores_count = Layout::present(&core.view).cores_with_slots(&core.view.config).len() as u64;
     let own = throttle.get_or_insert_with(|| {
         Box::new(Throttle { seen_position: core.log.journal.recorded_bytes(), ..Throttle::default() })
     });
-    let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
+    let (now_us, position) = (core.time.clock.monotonic_us(), own.position(core));
     match (&mut own.lag, limits.lag.map(|rate| rate / cores_count)) {
         (Some((budget, _)), Some(share)) => budget.set_rate(share, now_us),
         (lag, share) => *lag = share.map(|share| (WriteBudget::new(share, now_us, position), Allowances::default())),
@@ -66,13 +67,13 @@ pub(super) fn begin_turn(host: &mut impl Host) {
 pub fn is_spent(host: &mut impl Host) -> bool {
     let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
     let position = own.position(core);
-    own.lag.as_mut().is_some_and(|(budget, _)| budget.is_spent(core.clock.monotonic_us(), position))
+    own.lag.as_mut().is_some_and(|(budget, _)| budget.is_spent(core.time.clock.monotonic_us(), position))
 }
 
 /// Whether a client that waits must go on waiting because of a full synchronisation.
 pub fn holds_writer(host: &mut impl Host, client_id: u64) -> bool {
     let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
-    own.full_sync.as_mut().is_some_and(|paces| paces.holds(core.clock.monotonic_us(), client_id))
+    own.full_sync.as_mut().is_some_and(|paces| paces.holds(core.time.clock.monotonic_us(), client_id))
 }
 
 /// Charges a client for what its request has just written. Returns true if it must wait.
@@ -80,7 +81,7 @@ pub fn holds_writer(host: &mut impl Host, client_id: u64) -> bool {
 pub fn slows_writer(host: &mut impl Host, client_id: u64) -> bool {
     let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
     std::hint::cold_path();
-    let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
+    let (now_us, position) = (core.time.clock.monotonic_us(), own.position(core));
     let bytes = position.saturating_sub(std::mem::replace(&mut own.seen_position, position));
     let is_paced = bytes > 0 && own.full_sync.as_mut().is_some_and(|paces| paces.charge(now_us, client_id, bytes));
     let is_lagged = own.lag.as_mut().is_some_and(|(budget, allowances)| {
@@ -95,7 +96,7 @@ pub fn slows_writer(host: &mut impl Host, client_id: u64) -> bool {
 pub fn defers_write(host: &impl Host, client_id: u64, request_bytes: impl Fn() -> usize) -> bool {
     let Some(own) = &state(host).throttle else { return false };
     std::hint::cold_path();
-    let (now_us, request_bytes) = (host.core().clock.monotonic_us(), || request_bytes() as u64);
+    let (now_us, request_bytes) = (host.core().time.clock.monotonic_us(), || request_bytes() as u64);
     let is_lagged = |(budget, allowances): &(WriteBudget, Allowances)| {
         budget.is_deep_in_debt(now_us) && request_bytes() > allowances.each_bytes(budget)
     };
@@ -115,7 +116,7 @@ pub(super) fn count_published(host: &mut impl Host, bytes: usize) {
 #[cold]
 pub fn count_imported(host: &mut impl Host, bytes: usize) {
     if is_on(host) {
-        let cores_count = host.core().layout().cores_with_slots(&host.core().view.config).len();
+        let cores_count = Layout::present(&host.core().view).cores_with_slots(&host.core().view.config).len();
         count_published(host, bytes.div_ceil(cores_count));
     }
 }

@@ -8,7 +8,6 @@ use crate::base::core_id::CoreId;
 use crate::config::ActiveCores;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory_limit;
 use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::room::CoreRoom;
@@ -103,12 +102,12 @@ impl Feature for ScalingDriver {
                 }
             }
             ScalingMessage::AskCosts => {
-                let costs = SlotCosts::of(host.core(), host.core().nanos.now_ns(), thread_work_ns());
+                let costs = SlotCosts::of(host.core(), host.core().time.nanos.now_ns(), thread_work_ns());
                 Self::send(host, CoreId::FIRST, ScalingMessage::Costs(costs));
             }
             ScalingMessage::Costs(costs) => {
                 let has_orders = relocation::has_orders(host);
-                let first = host.core().layout().cores_with_slots(&host.core().view.config).start;
+                let first = Layout::present(&host.core().view).cores_with_slots(&host.core().view.config).start;
                 let homes = host.state_mut::<Self>().rebalancing.load_came(costs, has_orders, first);
                 if !homes.is_empty() {
                     relocation::order(host, Relocation { homes, ..Relocation::default() }, None);
@@ -119,7 +118,7 @@ impl Feature for ScalingDriver {
 
     fn tick(host: &mut impl Host) {
         collect_memory(host);
-        if host.core().id != CoreId::FIRST {
+        if host.core().view.id != CoreId::FIRST {
             return;
         }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
@@ -151,7 +150,7 @@ impl Feature for ScalingDriver {
 /// A core that has taken slots gives back the foreign blocks that it has not used again.
 fn collect_memory(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    let has_slots = core.layout().cores_with_slots(&core.view.config).contains(&core.id.index());
+    let has_slots = Layout::present(&core.view).cores_with_slots(&core.view.config).contains(&core.view.id.index());
     own.has_had_slots |= has_slots;
     if now_ms < own.collected_ms + COLLECT_EVERY_MS {
         return;
@@ -167,7 +166,7 @@ fn collect_memory(host: &mut impl Host) {
 }
 
 fn gets_clients(core: &Core) -> bool {
-    core.layout().client_cores(core.view.has_central_writes()).contains(&core.id.index())
+    Layout::present(&core.view).client_cores(core.view.has_central_writes()).contains(&core.view.id.index())
 }
 
 /// Whether this core may have clients that must go to another one, and can. Among many, only a survey finds out.
@@ -184,10 +183,10 @@ fn begin_survey(host: &mut impl Host) {
     let (core, own) = host.split::<ScalingDriver>();
     if !gets_clients(core) {
         let end = core.clients.capacity().min(own.next_stray_index + STRAYS_PER_PERIOD);
-        (own.next_stray_index..end).for_each(|index| core.active_clients.insert(index as u32));
+        core.clients.list_idle(own.next_stray_index..end);
         own.next_stray_index = if end == core.clients.capacity() { 0 } else { end };
     }
-    own.survey = Some(Survey { load, unvisited: core.active_clients.take().into_iter() });
+    own.survey = Some(Survey { load, unvisited: core.clients.take_active().into_iter() });
     survey_step(host);
 }
 
@@ -197,7 +196,7 @@ pub fn survey_urgency(host: &impl Host) -> Option<Urgency> {
 }
 
 pub fn continue_survey(host: &mut impl Host, slice: TimeSlice) {
-    while survey_step(host) && slice.lasts(&host.core().nanos) {}
+    while survey_step(host) && slice.lasts(&host.core().time.nanos) {}
 }
 
 /// Returns false when the survey has ended, and core 0 has been sent the load.
@@ -210,7 +209,11 @@ fn survey_step(host: &mut impl Host) -> bool {
         let client = &host.core().clients[index as usize];
         if (bytes > 0 || !keeps_clients) && host.connection(index).is_some_and(|own| can_move(client, own)) {
             let keys_core = client.affinity.core();
-            survey.load.clients.push(ClientLoad { client: client.caller(host.core().id).client, bytes, keys_core });
+            survey.load.clients.push(ClientLoad {
+                client: client.caller(host.core().view.id).client,
+                bytes,
+                keys_core,
+            });
         }
     }
     let has_more = survey.unvisited.len() > 0;
@@ -225,7 +228,7 @@ fn survey_step(host: &mut impl Host) -> bool {
 fn measure(host: &mut impl Host) -> CoreLoad {
     let (core, own) = host.split::<ScalingDriver>();
     let now = Reading {
-        at_ns: core.nanos.now_ns(),
+        at_ns: core.time.nanos.now_ns(),
         cpu_ns: thread_work_ns(),
         turns_ns: core.stats.turns_ns,
         commands_ns: core.stats.commands_ns,
@@ -270,7 +273,7 @@ fn end_period(host: &mut impl Host) -> bool {
     let fixed = fixed_layout(host);
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     (own.asked_ms, own.setting) = (now_ms, core.view.config.active_cores);
-    let (layout, cores_count) = (core.layout(), core.view.facts.cores_count);
+    let (layout, cores_count) = (Layout::present(&core.view), core.view.facts.cores_count);
     if fixed == Some(layout) && layout.active_cores == cores_count && !has_stray_clients(host) {
         return false;
     }
@@ -305,7 +308,7 @@ fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
 fn core_room(core: &Core, coming_bytes: u64) -> CoreRoom {
     CoreRoom {
         system_bytes: core.memory.system_bytes,
-        available_bytes: memory_limit::room_bytes(core) as u64,
+        available_bytes: core.memory.room_bytes(&core.view) as u64,
         coming_bytes,
         all_cores_count: core.view.facts.cores_count,
     }
@@ -318,7 +321,7 @@ fn decide(host: &mut impl Host) {
         .or_else(|| layout_for_full_sync(host).map(|layout| Step { layout, reason: "a snapshot is received" }));
     let is_gathered = gathering::reason(host).is_some();
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    let (layout, cores) = (core.layout(), std::mem::take(&mut own.loads));
+    let (layout, cores) = (Layout::present(&core.view), std::mem::take(&mut own.loads));
 
     let step = match fixed {
         Some(fixed) => {

@@ -31,12 +31,12 @@ pub fn index_writes(host: &mut impl Host, slice: TimeSlice) {
             let of_others = core.node.as_ref().map_or(0, |node| node.search.indexes.inbox.next_backlog());
             delta(&core.keyspace).map_or(0, |delta| delta.backlog()).max(of_others) > BACKLOG_MAX
         };
-        while views::index_some(&mut host.first_core()) && (slice.lasts(&host.core().nanos) || is_overrun(host.core()))
-        {
-        }
+        while views::index_some(&mut host.first_core())
+            && (slice.lasts(&host.core().time.nanos) || is_overrun(host.core()))
+        {}
         send_receipts(host);
     } else {
-        while deliver(host) && slice.lasts(&host.core().nanos) {}
+        while deliver(host) && slice.lasts(&host.core().time.nanos) {}
     }
     note_slice(host.core_mut(), slice);
 }
@@ -51,7 +51,7 @@ pub fn keep_indexes_up(host: &mut impl Host, slice: TimeSlice) {
     for _ in 0..UPKEEP_STEPS_MAX {
         delta_mut(&mut core.keyspace).into_iter().for_each(|delta| (0..16).for_each(|_| delta.keep_up()));
         core.first().iter_mut().for_each(|core| views::with_indexes(core, |indexes| indexes.keep_up()));
-        if !(has_upkeep(core) && slice.lasts(&core.nanos)) {
+        if !(has_upkeep(core) && slice.lasts(&core.time.nanos)) {
             break;
         }
     }
@@ -80,7 +80,7 @@ pub fn poll(host: &mut impl Host) -> bool {
         deliver(host);
     }
     if is_awaited(host.core()) && views::has_work(host.core()) {
-        index_writes(host, TimeSlice::of_requests(host.core().nanos.now_ns(), host.core().stats.turn_ns()));
+        index_writes(host, TimeSlice::of_requests(host.core().time.nanos.now_ns(), host.core().stats.turn_ns()));
     }
     has_worked
 }
@@ -121,7 +121,7 @@ fn begin_cut(host: &mut impl FirstHost) {
 
 /// Takes a step of delivering this core's changes. Returns false if it cannot.
 fn deliver(host: &mut impl Host) -> bool {
-    let (id, can_deliver) = (host.core().id, views::can_deliver(host.core()));
+    let (id, can_deliver) = (host.core().view.id, views::can_deliver(host.core()));
     if can_deliver && let Some(delivery) = views::deliver(host.core_mut(), id) {
         SearchDriver::send(host, CoreId::FIRST, SearchMessage::Delivery(delivery));
     }
@@ -146,5 +146,5 @@ fn has_upkeep(core: &Core) -> bool {
 }
 
 fn note_slice(core: &mut Core, slice: TimeSlice) {
-    core.note_latency("search-indexing", slice.spent_ns(&core.nanos));
+    core.note_latency("search-indexing", slice.spent_ns(&core.time.nanos));
 }

@@ -9,12 +9,15 @@ use super::tasks::{self, Assigned};
 use super::{SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
+use crate::engine::call::{Call, OwnedCall};
 use crate::engine::core::Core;
-use crate::engine::execute::{Call, OwnedCall};
-use crate::engine::gate::span;
+use crate::engine::memory;
 use crate::engine::memory_limit;
+use crate::engine::node_search::{Attempt, Deferred, Errand, Halt, NodeSearch};
 use crate::engine::scheduler::TimeSlice;
-use crate::engine::search::{self, Attempt, Deferred, Errand, Halt, views};
+use crate::engine::search;
+use crate::engine::search::views;
+use crate::engine::span;
 use crate::engine::write_log::KeyScope;
 use crate::engine::write_log::ReplyScope;
 use crate::resp::RespVersion;
@@ -88,7 +91,7 @@ pub struct Jobs {
 impl Jobs {
     pub fn has_work(&self, core: &Core) -> bool {
         self.next_ready(core).is_some()
-            || self.next_ms.is_some_and(|next_ms| next_ms <= core.clock.monotonic_us() / 1000)
+            || self.next_ms.is_some_and(|next_ms| next_ms <= core.time.clock.monotonic_us() / 1000)
             || core.node.as_ref().is_some_and(|node| node.search.cursors.has_garbage())
     }
 
@@ -106,7 +109,7 @@ impl Jobs {
     /// The place in the line of the first job that need not wait for memory.
     fn next_ready(&self, core: &Core) -> Option<usize> {
         let bytes_of = |job: &u64| self.running.get(job).map_or(0, |running| running.memory_bytes);
-        let may_grow = |job: &u64| memory_limit::may_job_grow(&core.memory.work, &*core.ledger, *job, bytes_of(job));
+        let may_grow = |job: &u64| memory::may_job_grow(&core.memory.work, core.memory.ledger(), *job, bytes_of(job));
         self.ready.iter().position(may_grow)
     }
 
@@ -197,13 +200,13 @@ impl Jobs {
 pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTarget) -> bool {
     let Some(deferred) = host.node_mut().search.deferred.take() else { return false };
     let Deferred { errand: Errand { job, timeout_ms, forwarded_in, .. }, attempt, stand, memory_bytes } = *deferred;
-    let spent_ms = host.core().nanos.now_ns().saturating_sub(attempt.begun_ns) / 1_000_000;
+    let spent_ms = host.core().time.nanos.now_ns().saturating_sub(attempt.begun_ns) / 1_000_000;
     let deadline_ms =
         timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
     let requester = Some(Requester { call: OwnedCall::new(call), target, attempt, forwarded_in });
     let is_on_index = matches!(&stand, Halt::InTask(task, _) if task.on_index().is_some());
     let in_round = State::InRound(Answers::default(), 1, (!is_on_index).then_some(host.node().search.layouts_count));
-    let number = host.core().ledger.next_job_number();
+    let number = host.core().memory.ledger().next_job_number();
     let own = state_mut(host);
     own.is_used = true;
     own.jobs.add(number, Running { requester, deadline_ms, tasks_count: 1, ..Running::new(job, in_round) });
@@ -235,11 +238,11 @@ pub fn run(host: &mut impl FirstHost) -> bool {
     if state(host).jobs.ready.is_empty() {
         return has_woken;
     }
-    let end_ns = TimeSlice::of_requests(host.core().nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
+    let end_ns = TimeSlice::of_requests(host.core().time.nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
     while let Some(place) = state(host).jobs.next_ready(host.core()) {
         let number = state_mut(host).jobs.ready.remove(place).expect("the place is in the line");
         resume(host, number);
-        if host.core().nanos.now_ns() >= end_ns {
+        if host.core().time.nanos.now_ns() >= end_ns {
             break;
         }
     }
@@ -251,7 +254,7 @@ pub fn tick(host: &mut impl FirstHost) {
     let now_ms = host.now_ms();
     let pinned_bytes = views::with_indexes(&mut host.first_core(), |indexes| indexes.review_pinned());
     let is_too_much = pinned_bytes > views::pinned_bytes_max(host.core());
-    let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
+    let NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
     cursors.expire(now_ms, |index| catalog.definitions().get(index).is_some());
     if is_too_much {
         let count = cursors.close_oldest_streams();
@@ -263,7 +266,7 @@ pub fn tick(host: &mut impl FirstHost) {
 fn wake(host: &mut impl FirstHost, now_ms: u64) -> bool {
     let may_write = !host.core().holds_late_writes();
     // A handler may search at once, and must not see half of a script.
-    let may_read = !host.core().is_busy();
+    let may_read = !host.core().scripting.parked.is_busy();
     let jobs = &mut state_mut(host).jobs;
     jobs.next_ms = None;
     let mut has_woken = false;
@@ -421,7 +424,7 @@ fn retry(host: &mut impl FirstHost, number: u64) {
         return host.rerun_with_all_keys(&call.as_call(), target.sequence);
     }
     host.node_mut().search.attempt = attempt;
-    host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
+    host.core_mut().stats.last_instant_ns = host.core().time.nanos.now_ns();
     host.run_call(&call.as_call(), target.sequence);
     host.node_mut().search.attempt = Attempt::default();
     host.carry_out_effects();
@@ -436,7 +439,7 @@ fn remove(host: &mut impl FirstHost, number: u64) -> Option<Requester> {
         links.cancel(|ask| ask.job == number, "");
         SearchDriver::send_to_working(host, || SearchMessage::Cancel(number));
     }
-    let search::NodeSearch { claims, runners, .. } = &mut host.node_mut().search;
+    let NodeSearch { claims, runners, .. } = &mut host.node_mut().search;
     runners.release(number);
     if matches!(state, State::Claiming) {
         claims.waiting.retain(|(job, _)| *job != number);

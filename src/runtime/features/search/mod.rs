@@ -25,7 +25,8 @@ use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
-use crate::engine::search::{Task, views};
+use crate::engine::node_search::Task;
+use crate::engine::search::views;
 use crate::engine::spec::Group;
 use crate::keyspace::search::delta_mut;
 use crate::runtime::io::backend::{Backend, Operation};
@@ -179,11 +180,11 @@ fn poll_used(host: &mut impl Host) -> bool {
         | has_indexed
         | host.first().is_some_and(|mut host| graph_files::poll(&mut host));
     let (core, own) = host.split::<SearchDriver>();
-    if core.id == CoreId::FIRST {
-        core.ledger.set_oldest_query(own.jobs.oldest());
+    if core.view.id == CoreId::FIRST {
+        core.memory.ledger().set_oldest_query(own.jobs.oldest());
     }
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
-    core.search_results_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
+    core.memory.set_search_results_bytes(own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes);
     has_worked
 }
 

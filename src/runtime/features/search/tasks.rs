@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{SearchDriver, SearchMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::engine::attention;
 use crate::engine::core::Core;
-use crate::engine::memory_limit::{self, LARGE_WORK_BYTES};
+use crate::engine::memory::{self, LARGE_WORK_BYTES};
+use crate::engine::memory_limit;
+use crate::engine::node_search::Task;
 use crate::engine::scheduler::TimeSlice;
-use crate::engine::search::{self, Task, runners};
+use crate::engine::search;
+use crate::engine::search::runners;
 use crate::engine::write_log::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
@@ -81,10 +85,10 @@ impl Tasks {
     /// a small one behind `last_large_job`, because its next step may be as large.
     fn may_run(&self, core: &Core, assigned: &Assigned) -> bool {
         let work = &core.memory.work;
-        let oldest_job = core.ledger.oldest_query();
+        let oldest_job = core.memory.ledger().oldest_query();
         let bytes = if self.last_large_job > oldest_job { usize::MAX } else { assigned.memory_bytes };
-        !(core.is_busy() || assigned.task.deletes() && core.holds_late_writes())
-            && memory_limit::may_job_grow(work, &*core.ledger, assigned.job, bytes)
+        !(core.scripting.parked.is_busy() || assigned.task.deletes() && core.holds_late_writes())
+            && memory::may_job_grow(work, core.memory.ledger(), assigned.job, bytes)
     }
 }
 
@@ -94,7 +98,7 @@ pub fn run(host: &mut impl Host) -> bool {
     if count == 0 {
         return false;
     }
-    let end_ns = TimeSlice::of_requests(host.core().nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
+    let end_ns = TimeSlice::of_requests(host.core().time.nanos.now_ns(), host.core().stats.turn_ns()).end_ns();
     for _ in 0..count {
         let Some(mut assigned) = state_mut(host).tasks.queue.pop_front() else { break };
         match run_one(host, &mut assigned, end_ns) {
@@ -102,7 +106,7 @@ pub fn run(host: &mut impl Host) -> bool {
             Progress::Fetch(batches) => go_on(host, assigned, batches),
             Progress::Done(result) => end(host, assigned, result),
         }
-        if host.core().nanos.now_ns() >= end_ns {
+        if host.core().time.nanos.now_ns() >= end_ns {
             break;
         }
     }
@@ -118,7 +122,7 @@ pub fn go_on(host: &mut impl Host, assigned: Assigned, batches: Batches) {
         false => _ = state_mut(host).tasks.fetching.insert(job, assigned),
     }
     for (owner, fetch) in batches {
-        let assigned = Assigned::new(job, Task::Fetch(fetch, host.core().id), client, 0);
+        let assigned = Assigned::new(job, Task::Fetch(fetch, host.core().view.id), client, 0);
         SearchDriver::send(host, owner, SearchMessage::Task(Box::new(assigned)));
     }
 }
@@ -140,7 +144,7 @@ fn run_one(host: &mut impl Host, assigned: &mut Assigned, end_ns: u64) -> Progre
         None => return Progress::Paused,
     };
     if deletes {
-        core.settle();
+        attention::settle_background(core);
     } else {
         let grown_bytes = core.memory.work_bytes() - before_bytes;
         assigned.memory_bytes = assigned.memory_bytes.saturating_add_signed(grown_bytes);
@@ -157,14 +161,14 @@ fn run_one(host: &mut impl Host, assigned: &mut Assigned, end_ns: u64) -> Progre
 
 /// A core that is no longer active may rest, and then does not learn where the slots are.
 fn must_leave(core: &Core, assigned: &Assigned) -> bool {
-    assigned.has_runner && core.id.index() >= core.view.active_cores
+    assigned.has_runner && core.view.id.index() >= core.view.active_cores
 }
 
 /// Lets a task that has paused go on, here or on another core.
 fn place(host: &mut impl Host, mut assigned: Assigned) {
     let core = host.core_mut();
     let active_count = core.view.active_cores;
-    let mut runner = if must_leave(core, &assigned) { CoreId::FIRST } else { core.id };
+    let mut runner = if must_leave(core, &assigned) { CoreId::FIRST } else { core.view.id };
     if let Some(core) = &mut core.first().filter(|_| assigned.task.on_index().is_some() && !assigned.has_runner) {
         runner = core.node_mut().search.runners.assign(assigned.job, assigned.client, active_count);
         assigned.has_runner = true;

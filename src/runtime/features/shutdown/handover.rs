@@ -74,7 +74,8 @@ impl Handover {
         let replication = &mut host.node_mut().replication;
         replication.replicas.must_be_asked = true;
         let offset = replication.place_of_all();
-        let stage = Stage::Choosing { offset, asked: host.core().clock.monotonic(), until_ms: now_ms + timeout_ms / 2 };
+        let stage =
+            Stage::Choosing { offset, asked: host.core().time.clock.monotonic(), until_ms: now_ms + timeout_ms / 2 };
         Handover { stage, deadline_ms: now_ms + timeout_ms, advanced_ms }
     }
 

@@ -114,7 +114,8 @@ pub(super) fn report_if_written(host: &mut impl Host, round: u64) {
     let figures = *core.log.file_stats();
     let is_written = core.log.journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
     // A replica may have got such changes with a snapshot, and the files may lack them.
-    let is_whole = !(core.debug.has_changed_data || core.scripting.has_muted_calls || core.log.has_local_writes());
+    let is_whole =
+        !(core.view.debug.has_changed_data || core.scripting.has_muted_calls() || core.log.has_local_writes());
     if is_written && !host.has_pending(Pending::Flush) {
         state_mut(host).round_to_answer = None;
         feed::flush_journal(host);
@@ -129,7 +130,7 @@ fn offset_of_files(host: &impl FirstHost) -> Option<StreamOffset> {
     let (id, offset) = replication.resumable_place();
     let is_in_history = match &replication.upstream {
         Some(upstream) => core.view.config.replica_read_only && upstream.resumes && !upstream.is_diverged && offset > 0,
-        None => replication.feeds_log() && !replication.intake.has_flushes() && !core.is_busy(),
+        None => replication.feeds_log() && !replication.intake.has_flushes() && !core.scripting.parked.is_busy(),
     };
     let is_exact = has_files && core.view.disk.refusal.is_none() && is_in_history;
     is_exact.then_some(StreamOffset { id, offset, db: replication.stream_db })

@@ -246,7 +246,7 @@ fn restart(host: &mut impl FirstHost, client: ReplyTarget, options: ShutdownOpti
 /// Ends the node, once its replicas and its files have the data.
 pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
     let Some(host) = &mut host.require_first() else { return };
-    if options.save == Some(false) && host.core().is_any_script_half_done() {
+    if options.save == Some(false) && host.core().scripting.parked.is_any_script_half_done() {
         // The snapshot of an earlier shutdown would wait for the script, which may have no end.
         let own = state_mut(host);
         own.leaving.iter_mut().for_each(|leaving| leaving.options.save = options.save);
@@ -325,7 +325,7 @@ fn begin_leaving(host: &mut impl FirstHost, options: ShutdownOptions, waiting: O
     let timeout_ms = if options.now { 0 } else { u64::from(host.core().view.config.shutdown_timeout) * 1000 };
     let now_ms = host.now_ms();
     let handover = hands_over.then(|| Handover::begin(host, timeout_ms));
-    let leaves_by = host.core().clock.monotonic().plus(timeout_ms.cast_signed());
+    let leaves_by = host.core().time.clock.monotonic().plus(timeout_ms.cast_signed());
     let node = host.node_mut();
     node.replication.leaves_by = Some(leaves_by);
     node.persistence.saving.set_shutting_down(true);
@@ -457,7 +457,7 @@ pub fn resume(host: &mut impl FirstHost) {
 /// Lets a shutdown that does not save go on without the snapshots that wait for a half-done script.
 fn skip_snapshots_behind_script(host: &mut impl FirstHost) {
     let awaits_others = matches!(state(host).ending, Some(Ending { saves: false, last_offset: None, .. }));
-    if awaits_others && host.core().is_any_script_half_done() && snapshots::has_next(host) {
+    if awaits_others && host.core().scripting.parked.is_any_script_half_done() && snapshots::has_next(host) {
         snapshots::take_back(host, |_| true);
         resume(host);
     }

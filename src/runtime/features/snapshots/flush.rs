@@ -152,7 +152,7 @@ fn end(host: &mut impl FirstHost, stored: Stored) {
         Stored::Replaced(old) => disk::discard(host, old),
         Stored::Removed => {}
         Stored::Unchanged => {
-            let now_s = host.core().clock.unix().seconds();
+            let now_s = host.core().time.clock.unix().seconds();
             host.node_mut().persistence.saving.note_failure(now_s);
             host.publish_refusal();
         }

@@ -7,7 +7,7 @@ use crate::base::version::REDIS_VERSION;
 use crate::cluster::machine::SetSlot;
 use crate::cluster::migration::{End, Job};
 use crate::cluster::slot_changes::SlotChanges;
-use crate::engine::node::FirstCore;
+use crate::engine::core::FirstCore;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
@@ -68,11 +68,11 @@ impl Front {
             }
             _ => None,
         };
-        let own_bytes = core.allocated_bytes();
+        let own_bytes = core.memory.allocated_bytes();
         let facts = FileFacts {
             server_version: REDIS_VERSION,
-            created_s: core.clock.unix().seconds(),
-            used_memory: u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0),
+            created_s: core.time.clock.unix().seconds(),
+            used_memory: u64::try_from(core.memory.ledger().settle(own_bytes)).unwrap_or(0),
             replication,
             aof_base: kind == Kind::Base,
             slot_imports: self.slot_imports,

@@ -32,7 +32,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::memory_limit::CutContents;
+use crate::engine::memory::CutContents;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::rdb::Dialect;
@@ -124,7 +124,8 @@ impl Feature for SnapshotsDriver {
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first().filter(|host| !host.core().view.disk.loading) else { return };
         let core = host.core();
-        let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
+        let (now_s, changes, is_whole) =
+            (core.time.clock.unix().seconds(), core.memory.ledger().changes(), core.has_whole_data());
         let node = host.node_mut();
         let cluster = node.cluster.as_deref().filter(|_| node.config.cluster_enabled);
         if let Some(myself) = cluster.map(|cluster| cluster.state().myself()) {
@@ -176,7 +177,7 @@ impl Feature for SnapshotsDriver {
     fn has_work(host: &impl Host) -> bool {
         let can_begin = has_next(host)
             && !wants_barrier(host)
-            && !host.core().is_any_script_half_done()
+            && !host.core().scripting.parked.is_any_script_half_done()
             && !host.has_pending(Pending::Backlog)
             && !Condition::ApplyingStream.holds(host);
         can_begin || machine(host).is_over()
@@ -232,7 +233,7 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         // A replica that begins with this snapshot has selected no database.
         core.log.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
-        core.ledger.offer_cut_contents(CutContents {
+        core.memory.ledger().offer_cut_contents(CutContents {
             uses_other_databases: core.keyspace.uses_other_databases(),
             module_kinds: core.keyspace.module_kinds(),
         });
@@ -264,7 +265,7 @@ pub fn ask(host: &mut impl Host, purpose: SaveFor, waiting: Option<Waiting>) {
 
 /// Asks for a snapshot that no command has registered.
 pub fn register_and_ask(host: &mut impl FirstHost, purpose: SaveFor) {
-    let now_s = host.core().clock.unix().seconds();
+    let now_s = host.core().time.clock.unix().seconds();
     host.node_mut().persistence.saving.begin(purpose, now_s);
     ask(host, purpose, None);
 }
@@ -421,12 +422,12 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     let unwritten_bytes = machine(host).unwritten_bytes();
     let windows_bytes = windows_bytes(host);
     let core = host.core_mut();
-    let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.ledger.held_bytes();
+    let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.memory.ledger().held_bytes();
     if ahead_bytes == 0 || core.view.config.maxmemory.bytes == 0 {
         return 0;
     }
-    let own_bytes = core.allocated_bytes();
-    let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
+    let own_bytes = core.memory.allocated_bytes();
+    let used_bytes = u64::try_from(core.memory.ledger().settle(own_bytes)).unwrap_or(0);
     if used_bytes + ahead_bytes > core.view.config.maxmemory.bytes { ahead_bytes } else { 0 }
 }
 
@@ -436,13 +437,13 @@ fn facts(host: &impl Host) -> Facts {
     let core = host.core();
     Facts {
         now_ms: host.now_ms(),
-        now_s: core.clock.unix().seconds(),
+        now_s: core.time.clock.unix().seconds(),
         is_ending: Condition::ShuttingDown.holds(host),
-        are_cores_tied: core.is_at_barrier || core.is_borrowing(),
+        are_cores_tied: core.running.is_at_barrier() || core.key_users.is_borrowing(),
         is_replica: core.view.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
-        has_slow_script: core.is_busy(),
-        is_script_half_done: core.is_any_script_half_done() || host.has_pending(Pending::Backlog),
+        has_slow_script: core.scripting.parked.is_busy(),
+        is_script_half_done: core.scripting.parked.is_any_script_half_done() || host.has_pending(Pending::Backlog),
         do_cores_run: core.view.are_slots_spread(),
         is_replica_sent_to: Condition::SendingToNewReplica.holds(host),
     }

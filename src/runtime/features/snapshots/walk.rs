@@ -46,7 +46,7 @@ impl CoreWalk {
     /// The cut of this core: what is in the keyspace now is what the snapshot has.
     pub fn begin(&mut self, core: &mut Core, cut: Cut) -> AtCut {
         assert!(!self.is_under_way, "one snapshot at a time");
-        let begun_us = core.clock.monotonic_us();
+        let begun_us = core.time.clock.monotonic_us();
         let is_hurried = cut.plan.is_hurried;
         let window_bytes = match core.view.config.maxmemory.bytes as usize {
             0 => WINDOW_BYTES,
@@ -116,7 +116,7 @@ impl CoreWalk {
     /// Encodes the values for which writes wait, or else walks on. Returns what there is to send off.
     pub fn work(&mut self, core: &mut Core, slice: TimeSlice) -> Vec<Chunk<Uncounted>> {
         if core.keyspace.is_snapshot_awaited() {
-            slice.repeat(&core.nanos, || {
+            slice.repeat(&core.time.nanos, || {
                 core.keyspace.snapshot_slice(STEP_BYTES);
                 core.keyspace.is_snapshot_awaited()
             });
@@ -149,7 +149,7 @@ impl CoreWalk {
                 );
             }
             let has_enough = output(core).is_some_and(|output| output.has_enough(self.chunk_bytes));
-            if has_enough || !slice.lasts(&core.nanos) {
+            if has_enough || !slice.lasts(&core.time.nanos) {
                 return None;
             }
         }
@@ -158,7 +158,7 @@ impl CoreWalk {
     /// How many more keys a delay of so many microseconds for each allows; of a negative one, so many keys for each
     /// microsecond.
     fn keys_due(&self, core: &mut Core, delay_us: i64) -> u64 {
-        let elapsed_us = core.clock.monotonic_us().saturating_sub(self.begun_us);
+        let elapsed_us = core.time.clock.monotonic_us().saturating_sub(self.begun_us);
         let factor = delay_us.unsigned_abs();
         let due = if delay_us > 0 { elapsed_us / factor } else { elapsed_us.saturating_mul(factor) };
         due.saturating_sub(output(core).map_or(0, |output| output.keys()))

@@ -10,7 +10,7 @@ use super::loan::Loan;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::guards::Guard;
-use crate::engine::accounts;
+use crate::engine::access;
 use crate::engine::client::{Client, CloseReason};
 use crate::runtime::features::retired::Reporter;
 use crate::runtime::features::{Feature, Host};
@@ -82,7 +82,7 @@ pub fn input(host: &mut impl Host, index: u32, received: &[u8]) {
     if encryption.waiting.len() + received.len() <= if is_lent { query_bytes_max } else { WAITING_BYTES_MAX } {
         encryption.waiting.extend_from_slice(received);
         if is_first && !is_lent {
-            let client = host.core().clients[index as usize].caller(host.core().id).client;
+            let client = host.core().clients[index as usize].caller(host.core().view.id).client;
             host.state_mut::<EncryptionDriver>().handshakes.push_back(client);
         }
     } else if encryption.has_answered && !is_lent {
@@ -163,7 +163,7 @@ fn open(host: &mut impl Host, index: u32, received: &[u8]) {
 fn log_in_by_certificate(host: &mut impl Host, index: u32) {
     let field = host.core().view.config.tls_auth_clients_user;
     let names = encryption(host, index).and_then(|own| Some(own.session()?.peer_name(field))).unwrap_or_default();
-    accounts::log_in_by_certificate(host.core_mut(), index, &names);
+    access::log_in_by_certificate(host.core_mut(), index, &names);
     host.carry_out_effects();
 }
 

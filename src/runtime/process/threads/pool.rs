@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
-use crate::engine::core::MemoryFigures;
+use crate::engine::memory::MemoryFigures;
 use crate::runtime::process::{allocator, threads};
 
 const STACK_BYTES: usize = 1 << 20;

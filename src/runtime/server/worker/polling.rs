@@ -90,7 +90,7 @@ impl<B: Backend> Worker<B> {
         if writer::awaits_fsync(&self.server) {
             return self.backend.submit(want);
         }
-        let begun_ns = self.server.core.nanos.now_ns();
+        let begun_ns = self.server.core.time.nanos.now_ns();
         let polls = self.idle.polling.pays(begun_ns, limit_ns);
         if polls {
             self.poll(want, limit_ns, writer::awaits_disk(&self.server))?;
@@ -98,14 +98,14 @@ impl<B: Backend> Worker<B> {
         if !polls || self.completions.len() < want {
             self.backend.submit(want - self.completions.len())?;
         }
-        self.idle.polling.note_wait(self.server.core.nanos.now_ns().saturating_sub(begun_ns), limit_ns);
+        self.idle.polling.note_wait(self.server.core.time.nanos.now_ns().saturating_sub(begun_ns), limit_ns);
         Ok(())
     }
 
     /// Collects completions until there are `want`, for `limit_ns` at most. With `is_writing`, a thread that takes the CPU for
     /// a moment is probably the one that writes this core's file.
     fn poll(&mut self, want: usize, limit_ns: u64, is_writing: bool) -> io::Result<()> {
-        let nanos = &self.server.core.nanos;
+        let nanos = &self.server.core.time.nanos;
         self.backend.submit(0)?;
         self.backend.reap(&mut self.completions);
         let mut now_ns = nanos.now_ns();

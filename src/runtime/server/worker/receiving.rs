@@ -47,10 +47,10 @@ impl<B: Backend> Worker<B> {
     #[inline(never)]
     fn receive_stream(&mut self, index: u32, completion: Completion) {
         let is_free = self.stream_share.has_time() && !self.read_budgets.is_behind(index);
-        let begun_ns = self.server.core.nanos.now_ns();
+        let begun_ns = self.server.core.time.nanos.now_ns();
         self.receive(index, completion, if is_free { 1 } else { completion.result.unsigned_abs() });
         self.stream_share
-            .spend(self.server.core.nanos.now_ns().saturating_sub(begun_ns), completion.result.unsigned_abs());
+            .spend(self.server.core.time.nanos.now_ns().saturating_sub(begun_ns), completion.result.unsigned_abs());
     }
 
     /// Runs the requests in received bytes, and handles the end of a receive.

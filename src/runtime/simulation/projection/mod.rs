@@ -154,7 +154,7 @@ impl Projection {
 
     /// Which cores of the primary work now.
     pub fn layout(&self) -> Layout {
-        self.computers[0].node.cores[0].worker.server.core.layout()
+        Layout::present(&self.computers[0].node.cores[0].worker.server.core.view)
     }
 
     /// Lets virtual time pass.

@@ -76,7 +76,8 @@ pub fn try_apply_before_leading(host: &mut impl FirstHost) -> bool {
         return false;
     }
     apply_before_leading(host);
-    let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().view.disk.loading;
+    let lacks_keys =
+        dealer(host).awaits_barrier && !host.core().scripting.parked.is_busy() && !host.core().view.disk.loading;
     dealer(host).overrides_pause = lacks_keys;
     !lacks_keys
 }
@@ -85,13 +86,15 @@ pub fn try_apply_before_leading(host: &mut impl FirstHost) -> bool {
 /// obstacle: that core serves nobody until the script has ended, and flushes first then.
 #[inline]
 pub fn wants_barrier(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().view.cluster.enabled || !host.core().is_busy())
+    state(host).dealer.awaits_barrier
+        && may_apply(host)
+        && (host.core().view.cluster.enabled || !host.core().scripting.parked.is_busy())
 }
 
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    wants_barrier(host) && !host.core().view.cluster.enabled && !host.core().is_at_barrier
+    wants_barrier(host) && !host.core().view.cluster.enabled && !host.core().running.is_at_barrier()
 }
 
 /// Whether this is the connection to the primary, and it has left bytes in its inbox, or bytes that may need a loan. It must
@@ -110,7 +113,7 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
 pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
-    let lacks_keys = core.is_borrowing() && core.view.cluster.enabled;
+    let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
     let is_wanted = || state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms());
     let is_paused = is_paused_by_client(host) && !is_wanted();
     !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused)
@@ -119,7 +122,7 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.
 #[inline]
 pub fn is_paused_by_client(host: &impl Host) -> bool {
-    host.core().stalls.is_paused_by_client(host.core().clock.unix())
+    host.core().stalls.is_paused_by_client(host.core().time.clock.unix())
 }
 
 fn deal_put_aside(host: &mut impl FirstHost, may_wait: bool) {

@@ -170,7 +170,7 @@ fn follow_inbox(host: &mut impl FirstHost) {
     own.inbox.poll(&core.view.config);
     let (thread, is_large) = (own.inbox.release_buffer(), own.inbox.is_large());
     let holds_input = !own.inbox.wants_input(&core.view.config);
-    let now = core.clock.monotonic();
+    let now = core.time.clock.monotonic();
     if std::mem::replace(&mut own.holds_input, holds_input) != holds_input
         && let Some(client) = core.own_client(link)
     {

@@ -7,15 +7,17 @@
 use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::client::{Caller, CloseReason};
+use crate::engine::call::{Call, Caller};
+use crate::engine::client::CloseReason;
 use crate::engine::compression;
-use crate::engine::execute::Call;
+use crate::engine::flush;
+use crate::engine::group_users::group_stream;
+use crate::engine::monitor;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::spec::Trait;
 use crate::engine::table::table;
-use crate::engine::{accounts, flush, monitor};
 use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
@@ -34,7 +36,8 @@ const UNIT_BYTES_MAX: u64 = 2 << 30;
 /// everything behind it. `may_wait` allows waits for the barrier. Returns false if the stream has ended with an error.
 pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool) -> bool {
     let has_loan = has_loan(host);
-    let has_own_batch = may_wait && host.core().view.are_slots_spread() && !has_loan && !host.core().is_at_barrier;
+    let has_own_batch =
+        may_wait && host.core().view.are_slots_spread() && !has_loan && !host.core().running.is_at_barrier();
     if !has_own_batch {
         apply::run_own(host);
     }
@@ -149,7 +152,7 @@ fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
 
 /// Whether core 0 applies the commands for all cores now.
 pub fn has_loan(host: &impl Host) -> bool {
-    host.core().is_borrowing() && !host.core().view.cluster.enabled
+    host.core().key_users.is_borrowing() && !host.core().view.cluster.enabled
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
@@ -204,7 +207,7 @@ fn deal_group(
             host.core_mut().log.journal.end_transaction();
             dealer(host).lists.end_transaction();
         }
-        if !is_open && host.core().blocked.has_ready() {
+        if !is_open && host.core().key_users.blocked.has_ready() {
             host.serve_blocked_clients();
         }
         outcome?;
@@ -248,7 +251,9 @@ fn run_item(
         }
         Action::Data(Destination::Select(_)) => {
             // Monitors see it.
-            if let Some(command) = table().find_recorded(b"select", None).filter(|_| !host.core().monitors.is_empty()) {
+            if let Some(command) =
+                table().find_recorded(b"select", None).filter(|_| !host.core().clients.monitors().is_empty())
+            {
                 monitor::feed(host.core_mut(), &call(command), None);
             }
         }
@@ -258,7 +263,7 @@ fn run_item(
             compression::setting::follow(&mut host.first_core(), *is_on);
             host.publish_effects();
         }
-        Action::Users => accounts::group_stream::follow(&mut host.first_core(), &args[2], args.get(4)),
+        Action::Users => group_stream::follow(&mut host.first_core(), &args[2], args.get(4)),
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => {
             state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);
@@ -291,7 +296,7 @@ pub(super) fn hand_on(host: &mut impl FirstHost, client: ClientRef, piece: Piece
 }
 
 fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64, lists: Vec<List>) {
-    let is_monitored = !host.core().monitors.is_empty();
+    let is_monitored = !host.core().clients.monitors().is_empty();
     let peer = host.core_mut().own_client(client).filter(|_| is_monitored).map(|link| Box::new(link.peer.clone()));
     let ReplicationDriver { dealer: Dealer { origin, spanning, .. }, machines, .. } = state_mut(host);
     let lists_bytes: usize = lists.iter().map(|(_, list)| size_of::<ApplyBatch>() + size_of_val(&list[..])).sum();

@@ -284,12 +284,15 @@ fn may_hand_on(host: &impl Host) -> bool {
     may_apply(host)
         && !state(host).dealer.awaits_barrier
         && core.view.are_slots_spread()
-        && !(core.is_borrowing() || core.is_at_barrier || needs_one_core(host) || core.view.disk.refusal.is_some())
+        && !(core.key_users.is_borrowing()
+            || core.running.is_at_barrier()
+            || needs_one_core(host)
+            || core.view.disk.refusal.is_some())
 }
 
 /// Monitors must see the commands in their order, and clients that are blocked on several cores each change.
 fn needs_one_core(host: &impl Host) -> bool {
-    !host.core().monitors.is_empty() || host.has_pending(Pending::TiedSlots)
+    !host.core().clients.monitors().is_empty() || host.has_pending(Pending::TiedSlots)
 }
 
 fn pause_if_full(host: &mut impl FirstHost) {

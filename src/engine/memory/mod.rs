@@ -1,0 +1,25 @@
+//! One core's accounts of memory, and its view of the node's. Only the methods of [`CoreMemory`] change them.
+//!
+//! This module measures and decides. `memory_limit` acts on that: it evicts keys, and refuses or holds requests.
+
+mod available;
+mod clients;
+mod jobs;
+mod ledger;
+mod pressure;
+mod room;
+pub(super) mod shares;
+mod state;
+mod uploads;
+mod work;
+
+pub(super) use available::size;
+pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TransitAge, clients_limit_bytes, limits_clients};
+pub use jobs::may_job_grow;
+pub use ledger::{CutContents, Ledger};
+pub use pressure::Transit;
+pub use room::Room;
+pub use shares::ExcessTrend;
+pub use state::{CoreMemory, MemoryFigures};
+pub use uploads::Uploads;
+pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, budget_bytes};

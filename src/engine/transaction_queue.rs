@@ -1,0 +1,105 @@
+//! The commands that a client has queued since MULTI. `transactions` plans and runs them.
+
+use super::error::CommandError;
+use super::fieldsets::Fieldsets;
+use super::spec::{Flags, Trait};
+use super::table::CommandId;
+use crate::base::number::parse_i64;
+use crate::base::slot::Slot;
+use crate::resp::ArgsBuf;
+
+/// A request that was queued.
+#[derive(Clone)]
+pub struct Queued {
+    pub command: CommandId,
+    /// The command's, but for a script that says something of itself (`Scripting::flags_of`).
+    pub flags: Flags,
+    pub slot: Option<Slot>,
+    /// It may use keys of any slot.
+    pub needs_all_keys: bool,
+    pub args: ArgsBuf,
+}
+
+impl Queued {
+    /// The database that this selects, if it is a SELECT of one of so many.
+    #[inline]
+    pub fn selected_db(&self, databases_count: u32) -> Option<u16> {
+        if !self.command.spec().has(Trait::SelectsDatabase) {
+            return None;
+        }
+        let db = parse_i64(&self.args.as_args()[1]).and_then(|db| u16::try_from(db).ok());
+        db.filter(|db| u32::from(*db) < databases_count)
+    }
+}
+
+/// What a client has queued since MULTI.
+#[derive(Clone, Default)]
+pub struct Transaction {
+    pub queue: Vec<Queued>,
+    /// The size of all queued requests. `client-query-buffer-limit` bounds it.
+    pub requests_bytes: usize,
+    /// The size of the largest one. As outside of a transaction, `maxmemory-work` does not limit that.
+    pub largest_bytes: usize,
+    /// A request was refused: EXEC will be, too.
+    pub failed: bool,
+    /// It has failed for `maxmemory-work`, and its queue has been freed.
+    pub is_over_budget: bool,
+    /// Whether it may run depends on which keys are here (set by `plan`).
+    pub is_slot_open: bool,
+    /// The database of the next command, if SELECT has been queued.
+    pub selected_db: Option<u16>,
+    /// The fieldsets for the next command, if HIMPORT has been queued.
+    pub fieldsets: Option<Fieldsets>,
+    /// The strongest objection of any core, at the barrier.
+    pub objection: Option<Objection>,
+}
+
+impl Transaction {
+    /// What replaces a transaction for which `maxmemory-work` has no room.
+    #[cold]
+    pub fn over_budget() -> Box<Transaction> {
+        Box::new(Transaction { failed: true, is_over_budget: true, ..Transaction::default() })
+    }
+
+    /// Queues a request, on a node with this many databases.
+    pub fn add(&mut self, queued: Queued, databases_count: u32) {
+        if let Some(db) = queued.selected_db(databases_count) {
+            self.selected_db = Some(db);
+        }
+        let bytes = queued.args.as_args().total_bytes();
+        self.requests_bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
+        self.queue.push(queued);
+    }
+
+    /// Bytes that the queue takes.
+    pub fn memory_bytes(&self) -> usize {
+        self.requests_bytes + self.queue.capacity() * size_of::<Queued>()
+    }
+
+    /// Whether EXEC is refused while the node lacks memory: when any of its commands would be.
+    pub fn needs_memory(&self) -> bool {
+        self.queue.iter().any(|queued| queued.flags.has(Flags::DENYOOM))
+    }
+}
+
+impl Transaction {
+    /// Keeps an objection, unless there is a stronger one.
+    pub fn object(&mut self, objection: Objection) {
+        match (&self.objection, &objection) {
+            (Some(Objection::KeysLocked), _) | (Some(_), Objection::WatchedKeyChanged) => {}
+            _ => self.objection = Some(objection),
+        }
+    }
+}
+
+/// Why a core does not let a transaction run at the barrier. Later variants are stronger.
+#[derive(Clone)]
+pub enum Objection {
+    /// EXEC replies nil.
+    WatchedKeyChanged,
+    /// EXEC replies with this error.
+    Refused(CommandError),
+    /// MIGRATE or RESTORE has locked keys that the transaction writes. It must try again later.
+    KeysLocked,
+}

@@ -37,9 +37,9 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use assembly::{FirstCoreSetup, NodeSetup};
 use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
-use features::aof::completeness::LastRun;
+use features::aof::Folder;
+use features::aof::contents::{Contents, LastRun};
 use features::aof::marker::{Gap, Marker};
-use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
 use features::group::{GroupListeners, GroupPorts};
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
@@ -212,8 +212,7 @@ fn begin_append_only(
     cores_count: usize,
 ) -> Result<(Folder, Vec<AppendFile>), String> {
     // There is nothing to load, so existing files are empty.
-    let loaded = Loaded { may_continue: true, ..Loaded::default() };
-    let files = folder.begin(writers_count(config, cores_count), &loaded)?;
+    let files = folder.begin(writers_count(config, cores_count), &Contents::default())?;
     Ok((folder, files))
 }
 

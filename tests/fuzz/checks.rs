@@ -24,7 +24,7 @@ use slotcore::cluster::settings::ClusterSettings;
 use slotcore::config::{Config, DIRECTIVES, Sources, load, split_words};
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, LoadedValue, Object, StringValue, Value};
-use slotcore::persistence::aof::format::{CommandReader, Damage, Step, Units};
+use slotcore::persistence::aof::format::{AtomicRecords, CommandReader, Damage, Step};
 use slotcore::persistence::rdb::{
     Encoder, LoadLimits, RdbError, ReaderOptions, Record, RecordReader, decode_value, payload,
 };
@@ -554,7 +554,7 @@ fn content(value: Value<'_>) -> Vec<Vec<u8>> {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ReadCommands {
     commands: Vec<Vec<Vec<u8>>>,
-    units: Units,
+    units: AtomicRecords,
     /// Its place counts from the start of the file.
     damage: Option<Damage>,
 }

@@ -206,7 +206,7 @@ impl Manifest {
 
     /// Whether the incremental file at this place may end in the middle of a command, because a core wrote to it when the node died, or
     /// nothing was written to those that the core went on to. `is_empty` says that of a place.
-    pub fn may_be_cut(&self, at: usize, is_empty: impl Fn(usize) -> bool) -> bool {
+    pub fn may_be_torn(&self, at: usize, is_empty: impl Fn(usize) -> bool) -> bool {
         match self.writers.unwrap_or(1) {
             _ if self.switching_from.is_some() => true,
             0 => true,
@@ -381,18 +381,18 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_be_cut_when_its_core_has_written_nothing_behind_it() {
-        let may_be_cut = |writers: Option<usize>, sizes: &[u64], at: usize| {
+    fn a_file_may_be_torn_when_its_core_has_written_nothing_behind_it() {
+        let may_be_torn = |writers: Option<usize>, sizes: &[u64], at: usize| {
             let increments = (1..=sizes.len() as u64).map(|number| entry("a", number)).collect();
             let manifest = Manifest { increments, writers, ..Manifest::default() };
-            manifest.may_be_cut(at, |at| sizes[at] == 0)
+            manifest.may_be_torn(at, |at| sizes[at] == 0)
         };
-        assert!(may_be_cut(None, &[5], 0) && may_be_cut(None, &[5, 0, 0], 0) && may_be_cut(None, &[5, 5], 1));
-        assert!(!may_be_cut(None, &[5, 5], 0) && !may_be_cut(None, &[5, 0, 5], 0));
-        assert!(may_be_cut(Some(2), &[5, 5, 0, 5], 0) && may_be_cut(Some(2), &[5, 5, 0, 5], 2));
-        assert!(!may_be_cut(Some(2), &[5, 5, 0, 5], 1));
+        assert!(may_be_torn(None, &[5], 0) && may_be_torn(None, &[5, 0, 0], 0) && may_be_torn(None, &[5, 5], 1));
+        assert!(!may_be_torn(None, &[5, 5], 0) && !may_be_torn(None, &[5, 0, 5], 0));
+        assert!(may_be_torn(Some(2), &[5, 5, 0, 5], 0) && may_be_torn(Some(2), &[5, 5, 0, 5], 2));
+        assert!(!may_be_torn(Some(2), &[5, 5, 0, 5], 1));
         // Files of a version that did not say which core wrote which.
-        assert!((0..3).all(|at| may_be_cut(Some(0), &[5, 5, 5], at)));
+        assert!((0..3).all(|at| may_be_torn(Some(0), &[5, 5, 5], at)));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 pub mod manifest;
 pub mod offset_mark;
+pub mod plausibility;
 pub mod predecessors;
 pub mod reader;
 pub mod spanning;
@@ -13,12 +14,17 @@ pub mod values;
 pub use manifest::{FileEntry, Manifest, ManifestError};
 pub use offset_mark::{LastMarks, OffsetMark, ReachMark};
 pub use predecessors::FileEnd;
-pub use reader::{CommandReader, Damage, Mark, Step, Units};
+pub use reader::{AtomicRecords, CommandReader, Damage, Mark, Step};
 pub use spanning::{PartsTally, UnitMark};
 pub use values::{Piece, ValueWriter};
 
 /// The RDB file of a node without keys, marked as the base of append-only files, with its checksum.
 pub const EMPTY_BASE: &[u8] = b"REDIS0010\xfa\x08aof-base\xc0\x01\xff\xfd\xbd\xc2\x76\x36\x10\x52\x05";
+
+/// Whether a file that begins with these bytes is an RDB file, or has one before its commands.
+pub fn begins_with_snapshot(start: &[u8]) -> bool {
+    start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")
+}
 
 /// The manifest's name: `appendonly.aof.manifest`.
 pub fn manifest_name(append_file_name: &str) -> String {

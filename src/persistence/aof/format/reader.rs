@@ -189,14 +189,14 @@ fn annotation(data: &[u8]) -> Result<Step, Damage> {
 
 /// How far a file can be used: to the end of its last command that is not within an unfinished transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Units {
-    /// Bytes from the start of the file to the end of the last whole unit.
+pub struct AtomicRecords {
+    /// Bytes from the start of the file to the end of the last whole atomic record.
     pub whole_bytes: u64,
     /// Within MULTI.
     pub is_open: bool,
 }
 
-/// What a command is to the units of a file.
+/// What a command is to the atomic records of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// MULTI: what follows is applied whole or not at all.
@@ -206,7 +206,7 @@ pub enum Mark {
     Other,
 }
 
-impl Units {
+impl AtomicRecords {
     /// A command whose first word is `name` ends at `end` of the file. A second MULTI, or an EXEC without one, is a command that
     /// fails, as it is to Redis.
     pub fn command(&mut self, name: &[u8], end: u64) -> Mark {
@@ -300,13 +300,13 @@ mod tests {
 
     #[test]
     fn a_transaction_is_whole_with_its_exec() {
-        let mut units = Units::default();
+        let mut units = AtomicRecords::default();
         let names = ["SET", "MULTI", "SET", "multi", "EXEC", "EXEC", "MULTI", "SET"];
         let marks: Vec<Mark> =
             names.iter().zip(1..).map(|(name, end)| units.command(name.as_bytes(), end * 10)).collect();
         use Mark::{Begins, Ends, Other};
         assert_eq!(marks, [Other, Begins, Other, Other, Ends, Other, Begins, Other]);
-        assert_eq!(units, Units { whole_bytes: 60, is_open: true });
+        assert_eq!(units, AtomicRecords { whole_bytes: 60, is_open: true });
     }
 
     proptest! {

@@ -6,30 +6,24 @@
 //! Before all that, `--fix` completes the files from their tails. `rewind` has `--truncate-to-timestamp`.
 
 mod rewind;
+mod summary;
 
-use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{ErrorKind, Read};
+use std::fs::{self, Metadata};
+use std::io::ErrorKind;
 use std::path::Path;
 
-use super::completeness::may_be_shortened;
+use self::summary::{FileSummary, cannot_open, check_snapshot, summarize};
+use super::contents::{DataFile, End, Flaw, ScanWindow, inspect};
+use super::file_set::FileSet;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
-use super::successors;
+use super::repair::{self, TruncateError};
 use super::tail::recovery::{IfFull, Tails};
-use super::torn_units::TornUnits;
 use crate::base::folder::reason;
-use crate::base::number::parse_i64;
-use crate::config::{Config, RdbVersionCheck};
-use crate::persistence::aof::format::{
-    CommandReader, Coverage, FileEntry, Manifest, ManifestError, Step, Units, manifest_name, timestamp_in,
-};
-use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
+use crate::persistence::aof::format::{Manifest, begins_with_snapshot, manifest_name};
 
 pub use rewind::truncate_to_timestamp;
-
-/// Bytes read at a time.
-const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Checks the files that `path` is or names. `said` gets the lines for the operator.
 ///
@@ -38,53 +32,24 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let (folder, found) = locate(path)?;
     let _lock = fix.then(|| lock(path, folder, &found, said)).transpose()?;
+    let file_name = &appendfilename_of(path);
     if !is_manifest(path) {
         said("Start checking Old-Style AOF".to_owned());
-        let beside = folder.join(manifest_name(&appendfilename_of(path)));
-        if let Some(manifest) = fs::read(&beside).ok().and_then(|text| Manifest::parse(&text).ok()) {
-            check_tails(&beside, &manifest, fix, said)?;
+        if let Ok((manifest, _)) = &read_manifest(&folder.join(manifest_name(file_name)), false) {
+            check_tails(FileSet { folder, file_name, manifest }, fix, said)?;
         }
-        return check_file(path, "AOF", fix, true, said);
+        return check_file(&DataFile::single(path.to_owned()), "AOF", fix, said);
     }
     said("Start checking Multi Part AOF".to_owned());
-    let text = fs::read(path).map_err(|error| cannot_open(path, &error))?;
-    let not_valid = |error: ManifestError| format!("AOF manifest {}, {error}", path.display());
-    let (manifest, is_sealed) = match Manifest::parse(&text) {
-        Err(_) if fix => (Manifest::parse_unsealed(&text).map_err(not_valid)?, false),
-        read => (read.map_err(not_valid)?, true),
-    };
-    check_tails(path, &manifest, fix, said)?;
-    let path_of = |entry: &FileEntry| folder.join(String::from_utf8_lossy(&entry.name).into_owned());
-    if let Some(base) = &manifest.base {
-        let path = path_of(base);
-        let (window, _) = Window::open(&path).map_err(|error| cannot_open(&path, &error))?;
-        said(format!("Start to check BASE AOF ({} format).", if window.has_snapshot() { "RDB" } else { "RESP" }));
-        check_file(&path, "BASE AOF", fix, manifest.increments.is_empty(), said)?;
-    }
-    let is_empty = |at: usize| {
-        let found = manifest.increments.get(at).and_then(|entry| fs::metadata(path_of(entry)).ok());
-        found.is_some_and(|file| file.len() == 0)
-    };
-    if !manifest.increments.is_empty() {
-        said("Start to check INCR files.".to_owned());
-    }
-    for (at, increment) in manifest.increments.iter().enumerate() {
-        check_file(&path_of(increment), "INCR AOF", fix, manifest.may_be_cut(at, is_empty), said)?;
-    }
-    for orphan in successors::find(folder, &manifest)?.iter().filter(|file| file.is_orphaned) {
-        let name = orphan.path.display();
-        if !fix {
-            return Err(format!(
-                "AOF {name} builds on writes that an earlier file has lost. Use the --fix option to empty it."
-            ));
-        }
-        truncate(&orphan.path, 0)?;
-        said(format!("Successfully emptied AOF {name}, which built on writes that an earlier file has lost"));
-    }
-    check_units(&TornUnits::new(folder, &appendfilename_of(path), &manifest, &[]), fix, said)?;
+    let (manifest, is_sealed) = read_manifest(path, fix)?;
+    let set = FileSet { folder, file_name, manifest: &manifest };
+    // Each repair changes what the next step finds, so each step inspects the folder again.
+    check_tails(set, fix, said)?;
+    check_files(set, fix, said)?;
+    check_orphans(set, fix, said)?;
+    check_spanning_records(set, fix, said)?;
     if !is_sealed {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        replace_manifest(folder, &name, &manifest)
+        replace_manifest(set)
             .map_err(|error| format!("Failed to write the AOF manifest {}: {}", path.display(), reason(&error)))?;
         said(format!("Successfully mended the checksum of the AOF manifest {}", path.display()));
     }
@@ -92,14 +57,12 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
     Ok(())
 }
 
-/// Looks for writes that only the tails have. With `fix`, the files get them. `path` is that of the manifest.
-fn check_tails(path: &Path, manifest: &Manifest, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    let (folder, _) = locate(path)?;
-    let file_name = appendfilename_of(path);
-    let tails = Tails::read(folder, &file_name, manifest)?;
+/// Looks for writes that only the tails have. With `fix`, the files get them.
+fn check_tails(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    let tails = Tails::read(set)?;
     if fix {
         return tails.complete_files(IfFull::Fail, said, &mut || {
-            Marker::read(folder.to_owned(), &file_name).set(Gap::LastWrites)
+            Marker::read(set.folder.to_owned(), set.file_name).set(Gap::LastWrites)
         });
     }
     if let bytes @ 1.. = tails.missing_bytes() {
@@ -110,17 +73,91 @@ fn check_tails(path: &Path, manifest: &Manifest, fix: bool, said: &mut dyn FnMut
     Ok(())
 }
 
+/// Checks each file by itself.
+fn check_files(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    let files = inspect(set).files;
+    let (base, increments) = files.split_at(usize::from(set.manifest.base.is_some()));
+    if let [base] = base {
+        let (window, _) = ScanWindow::open(&base.path).map_err(|error| cannot_open(&base.path, &error))?;
+        let format = if begins_with_snapshot(&window.bytes) { "RDB" } else { "RESP" };
+        said(format!("Start to check BASE AOF ({format} format)."));
+        check_file(base, "BASE AOF", fix, said)?;
+    }
+    if !increments.is_empty() {
+        said("Start to check INCR files.".to_owned());
+    }
+    increments.iter().try_for_each(|file| check_file(file, "INCR AOF", fix, said))
+}
+
+/// Looks for a torn end or damage. With `fix`, the file ends before it. `title` is what the output calls the file.
+fn check_file(file: &DataFile, title: &str, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    let name = file.path.display();
+    let FileSummary { size_bytes: size, usable_bytes, lines_count, flaw, .. } =
+        summarize(&file.path, i64::MAX, |_| {
+            said("RDB preamble is OK, proceeding with AOF tail...".to_owned());
+            Ok(())
+        })?;
+    let (line, diff) = (lines_count + 1, size - usable_bytes);
+    said(format!(
+        "AOF analyzed: filename={name}, size={size}, ok_up_to={usable_bytes}, ok_up_to_line={line}, diff={diff}"
+    ));
+    if usable_bytes == size {
+        said(format!("{title} {name} is valid"));
+        return Ok(());
+    }
+    match flaw {
+        Some(Flaw::TornTransaction) => said("Reached EOF before reading EXEC for MULTI".to_owned()),
+        Some(Flaw::Damaged { offset, reason }) => said(format!("At offset {offset}: {reason}")),
+        _ => {}
+    }
+    if !file.may_be_torn {
+        let outcome = if fix {
+            format!("Failed to truncate AOF {name}")
+        } else {
+            format!("AOF {name} is not valid, and cannot be fixed")
+        };
+        return Err(format!("{outcome} because it is not the last file: what was written after it counts on it"));
+    }
+    if !fix {
+        return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
+    }
+    // The unfinished command that a crash leaves was never acknowledged. The next start judges what a crash may have lost.
+    if flaw.is_some_and(|flaw| file.seems_tampered_with(flaw)) {
+        mark_as_incomplete(&file.path)?;
+    }
+    truncate(&file.path, usable_bytes)?;
+    said(format!("Successfully truncated AOF {name} from {size} to {usable_bytes} bytes"));
+    Ok(())
+}
+
+/// Looks for files that build on lost writes. With `fix`, they are emptied.
+fn check_orphans(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    let contents = inspect(set);
+    contents.unreadable.map_or(Ok(()), Err)?;
+    for orphan in contents.files.iter().filter(|file| file.is_orphaned) {
+        let name = orphan.path.display();
+        if !fix {
+            return Err(format!(
+                "AOF {name} builds on writes that an earlier file has lost. Use the --fix option to empty it."
+            ));
+        }
+        truncate(&orphan.path, 0)?;
+        said(format!("Successfully emptied AOF {name}, which built on writes that an earlier file has lost"));
+    }
+    Ok(())
+}
+
 /// Looks for a transaction that only some of its files have. With `fix`, the files end before it.
-fn check_units(units: &TornUnits, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    for (path, bytes) in units.cuts()? {
-        let name = path.display();
+fn check_spanning_records(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    for (file, End { usable_bytes: bytes, .. }) in inspect(set).spanning_records(|_| true).find_ends()? {
+        let name = file.path.display();
         if !fix {
             return Err(format!(
                 "AOF {name} has a part of a transaction at offset {bytes}, of which another file lacks its part. Use the \
                  --fix option to truncate it there."
             ));
         }
-        truncate(path, bytes)?;
+        truncate(&file.path, bytes)?;
         said(format!("Successfully truncated AOF {name} to {bytes} bytes, before a transaction that lacks a part"));
     }
     Ok(())
@@ -131,7 +168,7 @@ fn check_units(units: &TornUnits, fix: bool, said: &mut dyn FnMut(String)) -> Re
 /// # Errors
 /// The last line: the file cannot be read, or is damaged.
 pub fn check_rdb(path: &Path, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    let (mut window, size) = Window::open(path).map_err(|error| cannot_open(path, &error))?;
+    let (mut window, size) = ScanWindow::open(path).map_err(|error| cannot_open(path, &error))?;
     check_snapshot(&mut window, size).map_err(|reason| format!("RDB file {} is not sane: {reason}", path.display()))?;
     said(format!("RDB file {} is OK: size={size}", path.display()));
     Ok(())
@@ -160,8 +197,14 @@ fn is_manifest(path: &Path) -> bool {
     path.extension().is_some_and(|end| end == "manifest")
 }
 
-fn cannot_open(path: &Path, error: &std::io::Error) -> String {
-    format!("Cannot open {}: {}", path.display(), reason(error))
+/// Also returns whether the manifest matches its seal. With `mends_seal`, a mismatch is no error.
+fn read_manifest(path: &Path, mends_seal: bool) -> Result<(Manifest, bool), String> {
+    let text = fs::read(path).map_err(|error| cannot_open(path, &error))?;
+    let read = match Manifest::parse(&text) {
+        Err(_) if mends_seal => Manifest::parse_unsealed(&text).map(|manifest| (manifest, false)),
+        read => read.map(|manifest| (manifest, true)),
+    };
+    read.map_err(|error| format!("AOF manifest {}, {error}", path.display()))
 }
 
 /// Keeps a primary that starts from these files from leading if a replica has what they have lost.
@@ -171,12 +214,11 @@ fn mark_as_incomplete(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Shortens a file durably.
-fn truncate(path: &Path, bytes: u64) -> Result<(), String> {
-    let file = OpenOptions::new().write(true).open(path).map_err(|error| cannot_open(path, &error))?;
-    file.set_len(bytes)
-        .and_then(|()| file.sync_all())
-        .map_err(|error| format!("Failed to truncate AOF {}: {}", path.display(), reason(&error)))
+fn truncate(path: &Path, kept_bytes: u64) -> Result<(), String> {
+    repair::truncate(path, kept_bytes).map_err(|error| match error {
+        TruncateError::Open(error) => cannot_open(path, &error),
+        TruncateError::Write(error) => format!("Failed to truncate AOF {}: {}", path.display(), reason(&error)),
+    })
 }
 
 /// The `appendfilename` of a node that has a file of this name: `NAME`, `NAME.manifest` or `NAME.7.incr.aof`.
@@ -192,198 +234,6 @@ fn appendfilename_of(path: &Path) -> String {
         }
         _ => name,
     }
-}
-
-/// `title` is what the output calls the file.
-fn check_file(
-    path: &Path,
-    title: &str,
-    fix: bool,
-    may_be_cut: bool,
-    said: &mut dyn FnMut(String),
-) -> Result<(), String> {
-    let name = path.display();
-    let failed = |error| cannot_open(path, &error);
-    let (mut window, size) = Window::open(path).map_err(failed)?;
-    if window.has_snapshot() {
-        check_snapshot(&mut window, size)
-            .map_err(|reason| format!("RDB part of AOF file {name} is not sane: {reason}"))?;
-        said("RDB preamble is OK, proceeding with AOF tail...".to_owned());
-    }
-    let Commands { whole_bytes, lines_count, end, .. } = check_commands(&mut window, i64::MAX).map_err(failed)?;
-    let (line, diff) = (lines_count + 1, size - whole_bytes);
-    said(format!(
-        "AOF analyzed: filename={name}, size={size}, ok_up_to={whole_bytes}, ok_up_to_line={line}, diff={diff}"
-    ));
-    if whole_bytes == size {
-        said(format!("{title} {name} is valid"));
-        return Ok(());
-    }
-    let is_damaged = matches!(end, End::Damage(_));
-    match end {
-        End::InTransaction => said("Reached EOF before reading EXEC for MULTI".to_owned()),
-        End::Damage(line) => said(line),
-        End::OfFile | End::LaterTimestamp => {}
-    }
-    if !may_be_cut {
-        let outcome = if fix {
-            format!("Failed to truncate AOF {name}")
-        } else {
-            format!("AOF {name} is not valid, and cannot be fixed")
-        };
-        return Err(format!("{outcome} because it is not the last file: what was written after it counts on it"));
-    }
-    if !fix {
-        return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
-    }
-    // The unfinished command that a crash leaves was never acknowledged. The next start judges what a crash may have lost.
-    if is_damaged || std::fs::metadata(path).is_ok_and(|file| may_be_shortened(&file)) {
-        mark_as_incomplete(path)?;
-    }
-    truncate(path, whole_bytes)?;
-    said(format!("Successfully truncated AOF {name} from {size} to {whole_bytes} bytes"));
-    Ok(())
-}
-
-/// A file, its bytes from some place on.
-struct Window {
-    file: File,
-    bytes: Vec<u8>,
-    offset: u64,
-    is_at_end: bool,
-}
-
-impl Window {
-    /// Reads the first chunk of a file. Also returns the size of the file.
-    fn open(path: &Path) -> std::io::Result<(Window, u64)> {
-        let file = File::open(path)?;
-        let size = file.metadata()?.len();
-        let mut window = Window { file, bytes: Vec::new(), offset: 0, is_at_end: false };
-        window.fill()?;
-        Ok((window, size))
-    }
-
-    fn has_snapshot(&self) -> bool {
-        self.bytes.starts_with(b"REDIS") || self.bytes.starts_with(b"VALKEY")
-    }
-
-    fn fill(&mut self) -> std::io::Result<()> {
-        let read = (&self.file).take(CHUNK_BYTES).read_to_end(&mut self.bytes)?;
-        self.is_at_end = (read as u64) < CHUNK_BYTES;
-        Ok(())
-    }
-
-    fn pass(&mut self, count: usize) {
-        self.bytes.drain(..count);
-        self.offset += count as u64;
-    }
-}
-
-/// Returns when the snapshot was taken, in Unix seconds, if it says so. Also tries later versions, which a node loads
-/// with `rdb-version-check relaxed`.
-fn check_snapshot(window: &mut Window, size: u64) -> Result<Option<i64>, String> {
-    let mut created_s = None;
-    let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(size) })
-        .with_version_check(RdbVersionCheck::Relaxed);
-    let limits = LoadLimits::of(&Config::default());
-    loop {
-        let mut batch = reader.batch(&window.bytes);
-        while let Some(record) = batch.next_record().map_err(|error| error.to_string())? {
-            match record {
-                Record::Key(key) => {
-                    let value = decode_value(key.kind, &key.value, &limits);
-                    value.map_err(|error| error.shifted(key.value_offset).to_string())?;
-                }
-                Record::Aux { name, value } if *name == *b"ctime" => created_s = parse_i64(&value),
-                Record::End(ChecksumVerdict::Differs { .. }) => return Err("RDB CRC error".to_owned()),
-                _ => {}
-            }
-        }
-        let progress = batch.end();
-        window.pass(progress.consumed);
-        if reader.is_finished() {
-            return Ok(created_s);
-        }
-        if window.is_at_end {
-            return Err(reader.cut_off().to_string());
-        }
-        window.fill().map_err(|error| reason(&error))?;
-    }
-}
-
-/// What was found in the commands of a file.
-#[derive(Default)]
-struct Commands {
-    /// From the start of the file to the end of the last whole command or transaction that was read.
-    whole_bytes: u64,
-    /// The lines of the commands and annotations that were read. A value counts as one line.
-    lines_count: usize,
-    end: End,
-    /// A command precedes the first timestamp.
-    begins_without_timestamp: bool,
-    has_timestamp: bool,
-    has_command: bool,
-    /// Of what was read, so without the timestamp at which reading has stopped.
-    coverage: Coverage,
-}
-
-/// Where reading has stopped.
-#[derive(Default, PartialEq, Eq)]
-enum End {
-    /// At the end of the file, which may be within a command.
-    #[default]
-    OfFile,
-    /// At the end of the file, between `MULTI` and `EXEC`.
-    InTransaction,
-    LaterTimestamp,
-    /// With a line for the operator.
-    Damage(String),
-}
-
-/// Reads commands, at most up to the first timestamp after the Unix time `until_s`.
-fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands> {
-    let (mut reader, mut at) = (CommandReader::default(), 0);
-    let mut units = Units { whole_bytes: window.offset, is_open: false };
-    let mut found = Commands::default();
-    let end = loop {
-        let data = window.bytes.get(at..).unwrap_or_default();
-        match reader.next(data) {
-            Ok(Step::Command { bytes }) => {
-                let name = reader.args(data).get(0).unwrap_or_default().to_vec();
-                found.lines_count += 1 + 2 * reader.spans().len();
-                reader.pass();
-                at += bytes;
-                units.command(&name, window.offset + at as u64);
-                found.has_command = true;
-                found.coverage.command();
-                found.begins_without_timestamp |= !found.has_timestamp;
-            }
-            Ok(Step::Annotation { bytes }) => {
-                let time_s = timestamp_in(&data[..bytes]);
-                found.has_timestamp |= time_s.is_some();
-                if time_s.is_some_and(|time_s| time_s > until_s) {
-                    break End::LaterTimestamp;
-                }
-                found.coverage.annotation(&data[..bytes]);
-                at += bytes;
-                found.lines_count += 1;
-                units.annotation(window.offset + at as u64);
-            }
-            Ok(Step::Incomplete) if window.is_at_end => {
-                break if units.is_open { End::InTransaction } else { End::OfFile };
-            }
-            Ok(Step::Incomplete) => {
-                window.pass(at);
-                at = 0;
-                window.fill()?;
-            }
-            Err(damage) => {
-                let offset = window.offset + (at + damage.at) as u64;
-                break End::Damage(format!("At offset {offset}: {}", damage.reason));
-            }
-        }
-    };
-    Ok(Commands { whole_bytes: units.whole_bytes, end, ..found })
 }
 
 #[cfg(test)]

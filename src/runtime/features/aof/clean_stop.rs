@@ -8,52 +8,40 @@
 //!
 //! A tool that has cut the files on purpose ends the note with the line `rewound`.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::folder::{Folder, create_synced};
+use super::file_set::{FileSet, create_synced};
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
 
+const EXTENSION: &str = "synced";
 const REWOUND: &str = "rewound\n";
 
-/// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void.
+/// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void. Returns the note.
 ///
 /// # Errors
 /// A file cannot be synced or written. What is left of the note counts for nothing.
-pub fn write(files: &Folder) -> io::Result<()> {
-    write_in(files.path(), files.file_name(), &files.manifest().increments).map(drop)
+pub fn write(set: FileSet<'_>) -> io::Result<File> {
+    let text = text_of(set)?;
+    for entry in &set.manifest.increments {
+        File::open(set.path_of(entry))?.sync_all()?;
+    }
+    let file = create_synced(&set.path_with(EXTENSION), text.as_bytes())?;
+    folder::sync(set.folder)?;
+    Ok(file)
 }
 
 /// Makes the next start expect the note, which must be on the disk.
 ///
 /// # Errors
 /// The file cannot be created.
-pub fn expect(files: &Folder) -> io::Result<()> {
-    File::create(marker_of(files)).map(drop)
+pub fn expect(set: FileSet<'_>) -> io::Result<()> {
+    File::create(stopped_path(set)).map(drop)
 }
 
-fn marker_of(files: &Folder) -> PathBuf {
-    let mut path = files.path().components().as_path().as_os_str().to_owned();
-    path.push(".stopped");
-    path.into()
-}
-
-/// Like [`write`], for a tool that has no [`Folder`]. `file_name` is `appendfilename`. Returns the note.
-pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::Result<File> {
-    let text = text_of(path, increments)?;
-    for entry in increments {
-        File::open(path.join(OsStr::from_bytes(&entry.name)))?.sync_all()?;
-    }
-    let file = create_synced(&path_of(path, file_name), text.as_bytes())?;
-    folder::sync(path)?;
-    Ok(file)
-}
-
-/// Adds to the note of [`write_in`] that the files were cut on purpose.
+/// Adds to the note of [`write()`] that the files were cut on purpose.
 ///
 /// # Errors
 /// The note cannot be written.
@@ -63,10 +51,11 @@ pub fn mark_rewound(note: &mut File) -> io::Result<()> {
 }
 
 /// What the note has said about the files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Note {
+    #[default]
     Absent,
-    /// It is absent, although the node has written it.
+    /// It is absent, although the node has written it. Only [`remove`] finds that out.
     Missing,
     Right,
     /// It is right, and an operator has cut the files to go back to them.
@@ -77,24 +66,26 @@ pub enum Note {
     Void,
 }
 
-/// Deletes the note, and judges it. The caller must sync the folder before anything is appended.
-pub fn take(files: &Folder) -> Note {
-    let path = path_of(files.path(), files.file_name());
-    let was_written = fs::remove_file(marker_of(files)).is_ok();
-    let Ok(noted) = fs::read_to_string(&path) else { return if was_written { Note::Missing } else { Note::Absent } };
-    let is_removed = fs::remove_file(path).is_ok();
-    match text_of(files.path(), &files.manifest().increments) {
-        Ok(found) if found == noted && is_removed => Note::Right,
-        Ok(found) if noted.strip_prefix(&found) == Some(REWOUND) && is_removed => Note::Rewound,
+/// Compares the note with the files. The note stays.
+pub fn read(set: FileSet<'_>) -> Note {
+    let Ok(noted) = fs::read_to_string(set.path_with(EXTENSION)) else { return Note::Absent };
+    match text_of(set) {
+        Ok(found) if found == noted => Note::Right,
+        Ok(found) if noted.strip_prefix(&found) == Some(REWOUND) => Note::Rewound,
         Ok(found) if is_shortened(&noted, &found) => Note::Shortened,
         _ => Note::Void,
     }
 }
 
-/// Whether there is a note, and these incremental files in the folder `path` are as it says. The note stays.
-pub fn is_right(path: &Path, file_name: &str, increments: &[FileEntry]) -> bool {
-    let noted = fs::read_to_string(path_of(path, file_name));
-    noted.is_ok_and(|noted| text_of(path, increments).is_ok_and(|found| found == noted.trim_end_matches(REWOUND)))
+/// Deletes the note that [`read`] has found, and returns what a start may conclude from it. A note that cannot be deleted
+/// vouches for nothing. The caller must sync the folder before anything is appended.
+pub fn remove(set: FileSet<'_>, note: Note) -> Note {
+    let was_written = fs::remove_file(stopped_path(set)).is_ok();
+    if note == Note::Absent {
+        return if was_written { Note::Missing } else { Note::Absent };
+    }
+    let is_removed = fs::remove_file(set.path_with(EXTENSION)).is_ok();
+    if is_removed || note == Note::Shortened { note } else { Note::Void }
 }
 
 /// Whether a file has fewer bytes in the text `found` than in `noted`.
@@ -106,14 +97,16 @@ fn is_shortened(noted: &str, found: &str) -> bool {
     sizes(noted).any(|(name, noted_bytes)| sizes(found).any(|(other, bytes)| other == name && bytes < noted_bytes))
 }
 
-fn path_of(folder: &Path, file_name: &str) -> PathBuf {
-    folder.join(format!("{file_name}.synced"))
+fn stopped_path(set: FileSet<'_>) -> PathBuf {
+    let mut path = set.folder.components().as_path().as_os_str().to_owned();
+    path.push(".stopped");
+    path.into()
 }
 
-fn text_of(folder: &Path, increments: &[FileEntry]) -> io::Result<String> {
+fn text_of(set: FileSet<'_>) -> io::Result<String> {
     let line = |entry: &FileEntry| {
-        let bytes = fs::metadata(folder.join(OsStr::from_bytes(&entry.name)))?.len();
+        let bytes = fs::metadata(set.path_of(entry))?.len();
         Ok(format!("{} {bytes}\n", entry.name.escape_ascii()))
     };
-    increments.iter().map(line).collect()
+    set.manifest.increments.iter().map(line).collect()
 }

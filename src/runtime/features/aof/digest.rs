@@ -18,8 +18,8 @@ const TAIL_BYTES: u64 = 4096;
 /// A file cannot be read.
 pub fn of(folder: &Folder) -> io::Result<u64> {
     let mut bytes = Vec::new();
-    for entry in folder.manifest().base.iter().chain(&folder.manifest().increments) {
-        let mut file = File::open(folder.path_of(entry))?;
+    for entry in folder.files().entries() {
+        let mut file = File::open(folder.files().path_of(entry))?;
         let size_bytes = file.metadata()?.len();
         bytes.extend(entry.name.iter().chain(&size_bytes.to_le_bytes()));
         file.seek(SeekFrom::Start(size_bytes.saturating_sub(TAIL_BYTES)))?;

@@ -6,25 +6,26 @@
 
 mod durable_ends;
 mod spares;
-mod torn_ends;
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::ffi::OsStrExt;
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use self::spares::SpareFiles;
+use super::contents::Contents;
+use super::file_set::{FileSet, create_synced};
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::owner;
+use super::repair::repair;
 use super::tail::recovery::{IfFull, Tails};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
-use crate::persistence::aof::format::{self, FileEntry, LastMarks, Manifest, UnitMark};
+use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
 use crate::runtime::process::threads::Pool;
 
@@ -59,30 +60,6 @@ pub struct Folder {
     is_uncertain: bool,
     /// `aof-disable-auto-gc`: files that are no longer needed stay.
     keeps_history: bool,
-    /// `aof-timestamp-enabled` when the folder was opened.
-    writes_timestamps: bool,
-}
-
-/// What reading the files has shown.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Loaded {
-    /// For each incremental file, by its number: how many bytes of it are whole commands. What is behind is cut off.
-    pub valid_bytes: Vec<(u64, u64)>,
-    /// The same for the files that end early because another one lacks its part of a unit.
-    pub torn_bytes: Vec<(u64, u64)>,
-    /// The marks that must be appended, because units that lack a part stay.
-    pub settlements: Vec<UnitMark>,
-    /// The last marks of the replication offset.
-    pub marks: LastMarks,
-    /// What the offset file says in their place.
-    pub exact_marks: Option<LastMarks>,
-    /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
-    /// Among these files, only that of core 0 names the replication offset or `value-compression`.
-    pub may_continue: bool,
-    /// In some core's last file, a timestamp would apply to the next command.
-    pub is_stamping: bool,
-    /// Damage was dropped from the end of a file. It may have held acknowledged writes.
-    pub had_corrupt_tail: bool,
 }
 
 impl Folder {
@@ -93,7 +70,7 @@ impl Folder {
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        Tails::read(&folder.path, &folder.file_name, &folder.manifest)?.complete_files(
+        Tails::read(folder.files())?.complete_files(
             IfFull::MakeRoom,
             &mut |line| tracing::warn!("{line}"),
             &mut || Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites)),
@@ -145,7 +122,6 @@ impl Folder {
             remains_count: 0,
             is_uncertain: false,
             keeps_history: config.aof_disable_auto_gc,
-            writes_timestamps: config.aof_timestamp_enabled,
         };
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
         Ok(folder)
@@ -156,18 +132,12 @@ impl Folder {
         self.keeps_history
     }
 
-    pub fn manifest(&self) -> &Manifest {
-        &self.manifest
+    pub fn files(&self) -> FileSet<'_> {
+        FileSet { folder: &self.path, file_name: &self.file_name, manifest: &self.manifest }
     }
 
-    /// `appendfilename`, with which the names of the files begin.
-    pub fn file_name(&self) -> &str {
-        &self.file_name
-    }
-
-    /// Where one of the files is.
-    pub fn path_of(&self, entry: &FileEntry) -> PathBuf {
-        self.path.join(OsStr::from_bytes(&entry.name))
+    fn path_of(&self, entry: &FileEntry) -> PathBuf {
+        self.files().path_of(entry)
     }
 
     fn manifest_path(&self) -> PathBuf {
@@ -247,29 +217,23 @@ impl Folder {
         name.is_some_and(|name| name.split_once('.').is_none_or(|(_, file_name)| file_name == self.file_name))
     }
 
-    /// The files that `writers` cores write to, in the order of the cores: those of the last time, cut to what is whole, or
-    /// new ones. On return the manifest and the files are on the disk.
+    /// The files that `writers` cores write to, in the order of the cores: those of the last time, or new ones. Repairs the
+    /// files first, as `loaded` says. On return the manifest and the files are on the disk.
     ///
     /// # Errors
     /// One line for the operator.
-    pub fn begin(&mut self, writers: usize, loaded: &Loaded) -> Result<Vec<AppendFile>, String> {
+    pub fn begin(&mut self, writers: usize, loaded: &Contents) -> Result<Vec<AppendFile>, String> {
         self.sync_loaded().map_err(|error| {
             format!("Can't sync the append-only files in {}: {}", self.path.display(), reason(&error))
         })?;
         self.delete_history();
         remove(self.take_remains());
-        torn_ends::keep_copy(self, loaded);
-        self.trim(loaded)?;
-        torn_ends::settle(self, loaded).map_err(|error| {
-            format!("Can't append to the append-only file in {}: {}", self.path.display(), reason(&error))
-        })?;
+        repair(self.files(), loaded)?;
         // The files are consistent and durable now. Without `writers`, the cores get new files and a new manifest.
         if self.manifest.switching_from.take().is_some() {
             self.manifest.writers = Some(0);
         }
-        // Records without timestamps get new files: in the old ones they would seem as old as the last timestamp.
-        let may_continue = loaded.may_continue && (self.writes_timestamps || !loaded.is_stamping);
-        let continued = self.manifest.continuable(writers).filter(|_| may_continue).map(<[_]>::to_vec);
+        let continued = self.manifest.continuable(writers).filter(|_| !loaded.needs_new_files).map(<[_]>::to_vec);
         let files = match continued {
             Some(entries) => self.go_on_in(&entries),
             None => self.begin_anew(writers),
@@ -478,10 +442,6 @@ impl Folder {
         base.map_or(0, |file| file.len())
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
     fn base_entry(&self, sequence: u64) -> FileEntry {
         FileEntry { name: format::base_name(&self.file_name, sequence).into_bytes(), sequence }
     }
@@ -530,26 +490,6 @@ impl Folder {
 
     fn append_file(&self, file: File, sequence: u64, length_bytes: u64) -> AppendFile {
         AppendFile { file, prefix: self.path.join(&self.file_name), sequence, length_bytes, before_bytes: 0 }
-    }
-
-    /// Cuts off what is no whole command, so that a stock server reads all files, too.
-    fn trim(&self, loaded: &Loaded) -> Result<(), String> {
-        // If this is interrupted, a later file must not outlast the part of a unit that it builds on.
-        for (sequence, valid_bytes) in loaded.torn_bytes.iter().rev().chain(&loaded.valid_bytes) {
-            let Some(entry) = self.manifest.increments.iter().find(|entry| entry.sequence == *sequence) else {
-                continue;
-            };
-            let path = self.path_of(entry);
-            let failed =
-                |error: io::Error| format!("Error truncating the AOF file {}: {}", path.display(), reason(&error));
-            let length = fs::metadata(&path).map_err(failed)?.len();
-            if length > *valid_bytes {
-                tracing::warn!("Truncating the AOF {} at offset {valid_bytes}", path.display());
-                let file = OpenOptions::new().write(true).open(&path).map_err(failed)?;
-                file.set_len(*valid_bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-            }
-        }
-        Ok(())
     }
 
     /// Makes `manifest` the folder's: after a crash it has this one or the one before.
@@ -612,14 +552,15 @@ pub fn remove(paths: Vec<PathBuf>) {
     }
 }
 
-/// Writes the manifest of this name in the folder, with the owner and permissions of the one before; after a crash there is either of them.
-pub fn replace_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<()> {
-    let path = folder.join(name);
+/// Writes the manifest of `set`, with the owner and permissions of the one before; after a crash there is either of them.
+pub fn replace_manifest(set: FileSet<'_>) -> io::Result<()> {
+    let name = format::manifest_name(set.file_name);
+    let path = set.folder.join(&name);
     let before = fs::metadata(&path)?;
-    let temporary = write_manifest(folder, name, manifest)?;
+    let temporary = write_manifest(set.folder, &name, set.manifest)?;
     owner::hand_over(&File::open(&temporary)?, &before);
     fs::rename(temporary, path)?;
-    folder::sync(folder)
+    folder::sync(set.folder)
 }
 
 /// Writes what is to become the manifest of this name.
@@ -631,14 +572,6 @@ fn write_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<
 
 fn temporary_manifest(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("temp-{name}"))
-}
-
-/// Creates a file with these bytes, and syncs it. The caller must sync the folder.
-pub(super) fn create_synced(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let mut file = File::create(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    Ok(file)
 }
 
 #[cfg(test)]

@@ -105,8 +105,8 @@ impl Feature for ManagerDriver {
         let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
         if let Some(folder) = state_mut(host).folder.take().map(ManuallyDrop::new).filter(|_| is_needed) {
             host.last_stop().set_work(move || {
-                let expect = |()| if is_member { clean_stop::expect(&folder) } else { Ok(()) };
-                if let Err(error) = clean_stop::write(&folder).and_then(expect) {
+                let expect = |_| if is_member { clean_stop::expect(folder.files()) } else { Ok(()) };
+                if let Err(error) = clean_stop::write(folder.files()).and_then(expect) {
                     tracing::warn!("Can't note that the append-only files are synced: {error}");
                 }
             });
@@ -320,13 +320,13 @@ fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
 
 fn place_of_rewrite(folder: &Folder, number: u64) -> RewritePlace {
     let name = folder.temporary_name("rewriteaof", number);
-    RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() }
+    RewritePlace { folder: folder.files().folder.to_owned(), name, first: folder.next_increment() }
 }
 
 /// Keeps a folder that has just been opened.
 fn adopt(host: &mut impl Host, folder: Folder) -> FolderFacts {
     let (core, own) = host.split::<ManagerDriver>();
-    own.path = folder.path().to_owned();
+    own.path = folder.files().folder.to_owned();
     own.may_be_marked = core.view.config.has_bus();
     facts_of(own.folder.insert(folder))
 }
@@ -400,7 +400,7 @@ fn facts_of(folder: &Folder) -> FolderFacts {
     FolderFacts {
         has_unnamed: folder.has_unnamed(),
         keeps_history: folder.keeps_history(),
-        increments_count: folder.manifest().increments.len(),
-        is_switching: folder.manifest().switching_from.is_some(),
+        increments_count: folder.files().manifest.increments.len(),
+        is_switching: folder.files().manifest.switching_from.is_some(),
     }
 }

@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use super::folder::create_synced;
+use super::file_set::create_synced;
 use crate::base::folder;
 use crate::config::Config;
 

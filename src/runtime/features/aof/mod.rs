@@ -6,15 +6,18 @@
 //! and the others `relay`.
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
-//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `check_aof` is the tool that checks
-//! and repairs them. `offset_file` keeps the node's replication offset over a normal restart, and `offset_marks` a lower
-//! bound of it over a crash. `completeness`, `marker` and `clean_stop` tell a cluster node that starts whether the files
-//! may lack writes. `successors` and `torn_units` find what a crash has left in one file without its base in another.
+//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`.
+//!
+//! `contents` decides what a folder holds, and `repair` cuts off what is not usable. `start` says what a node accepts,
+//! and `check_aof` is the tool for the rest. Beside the data, a node leaves evidence for its next start: `clean_stop` and
+//! `marker` say whether the files may lack writes. `offset_file` keeps the replication offset over a normal restart, and
+//! `offset_marks` a lower bound of it over a crash.
 
 pub mod check_aof;
 mod clean_stop;
-pub mod completeness;
+pub mod contents;
 pub mod digest;
+mod file_set;
 pub mod folder;
 pub mod lock;
 pub mod manager;
@@ -23,9 +26,9 @@ pub mod offset_file;
 pub mod offset_marks;
 mod owner;
 pub mod relay;
-pub mod successors;
+mod repair;
+pub mod start;
 mod tail;
-pub mod torn_units;
 pub mod writer;
 
-pub use folder::{Folder, Loaded};
+pub use folder::Folder;

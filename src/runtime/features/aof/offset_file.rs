@@ -14,7 +14,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use super::Folder;
@@ -22,6 +21,8 @@ use crate::base::hex::HexId;
 use crate::persistence::rdb::Checksum;
 use crate::replication::history::HistoryFacts;
 
+/// The name of the file is `appendfilename` with this extension.
+pub const EXTENSION: &str = "offset";
 /// No more of the file is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -59,13 +60,16 @@ pub fn write(folder: &Folder, end: FilesEnd) -> io::Result<()> {
     if Checksum::of(text.as_bytes()) != end.checksum {
         return Err(io::Error::other("the files have changed"));
     }
-    File::create(path_of(folder))?.write_all(text.as_bytes())
+    File::create(folder.files().path_with(EXTENSION))?.write_all(text.as_bytes())
 }
 
 /// Returns the offset at which the files end. It has no id and no offset if that is not known.
 pub fn read(folder: &Folder) -> HistoryFacts {
     let mut text = String::new();
-    if File::open(path_of(folder)).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text)).is_err() {
+    if File::open(folder.files().path_with(EXTENSION))
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
+        .is_err()
+    {
         return HistoryFacts::default();
     }
     match parse(&text).filter(|at| text_of(folder, *at).is_ok_and(|expected| expected == text)) {
@@ -77,15 +81,6 @@ pub fn read(folder: &Folder) -> HistoryFacts {
             HistoryFacts::default()
         }
     }
-}
-
-/// The offset file's name for this `appendfilename`.
-pub fn name_of(file_name: &str) -> String {
-    format!("{file_name}.offset")
-}
-
-fn path_of(folder: &Folder) -> PathBuf {
-    folder.path().join(name_of(folder.file_name()))
 }
 
 fn parse(text: &str) -> Option<StreamOffset> {
@@ -100,8 +95,8 @@ fn parse(text: &str) -> Option<StreamOffset> {
 
 fn text_of(folder: &Folder, StreamOffset { id, offset, db }: StreamOffset) -> io::Result<String> {
     let mut text = format!("repl-id {id}\nrepl-offset {offset}\nrepl-stream-db {db}\n");
-    for entry in folder.manifest().base.iter().chain(&folder.manifest().increments) {
-        let file = fs::metadata(folder.path_of(entry))?;
+    for entry in folder.files().entries() {
+        let file = fs::metadata(folder.files().path_of(entry))?;
         let modified_ns = file.modified()?.duration_since(UNIX_EPOCH).map_err(io::Error::other)?.as_nanos();
         text += &format!("file {} {} {modified_ns}\n", entry.name.escape_ascii(), file.len());
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::commands::{CommandCutter, FILE_KIND, Findings};
+use super::commands::{CommandCutter, FILE_KIND};
 use super::parcel::Shared;
 use super::plan::PlannedFile;
 use super::section::{self, Section};
@@ -12,6 +12,7 @@ use super::window::Window;
 use crate::engine::replay::{Destination, Routes};
 use crate::engine::spec::Trait;
 use crate::persistence::loading::interleaving::{Reach, Subject, Track};
+use crate::runtime::features::aof::start::{Findings, ScanRules};
 
 /// What the pass has found.
 pub struct Index {
@@ -25,7 +26,7 @@ impl Index {
     /// Whether the pass pays for a file, if all incremental files have `increments_bytes`. Little could run beside a file
     /// that has most of these.
     pub fn pays(file: &PlannedFile, increments_bytes: u64, routes: &Routes) -> bool {
-        routes.owners.cores_count() > 1 && file.sequence.is_some() && file.bytes <= increments_bytes / 3 * 2
+        routes.owners.cores_count() > 1 && file.inspected().is_incremental() && file.bytes <= increments_bytes / 3 * 2
     }
 
     /// Reads the whole file, which counts as half of its loading. `None` if it begins as an RDB file.
@@ -36,13 +37,13 @@ impl Index {
         file: Arc<PlannedFile>,
         routes: &Routes,
         shared: &Shared,
-        corrupt_bytes_max: u64,
+        rules: &ScanRules,
     ) -> Result<Option<Index>, String> {
         let window = Window::open(&file, FILE_KIND)?;
         if window.has_records() {
             return Ok(None);
         }
-        let mut cutter = CommandCutter::new(window, routes, corrupt_bytes_max);
+        let mut cutter = CommandCutter::new(window, routes, rules);
         let mut reach = Reach::default();
         let mut sections = Vec::new();
         let mut buffer = Vec::new();

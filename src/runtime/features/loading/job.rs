@@ -16,8 +16,9 @@ use crate::config::Config;
 use crate::engine::replay::Routes;
 use crate::keyspace::Disposal;
 use crate::persistence::loading::Progress;
-use crate::runtime::features::aof::completeness::{Inspection, LastRun};
-use crate::runtime::features::aof::{Folder, Loaded};
+use crate::runtime::features::aof::Folder;
+use crate::runtime::features::aof::contents::LastRun;
+use crate::runtime::features::aof::start::Start;
 use crate::runtime::io::wake::Wakers;
 use crate::runtime::process;
 use crate::runtime::process::log;
@@ -36,7 +37,7 @@ pub struct Prepared {
 impl Prepared {
     /// Lays the queues out.
     pub fn new(
-        plan: Plan,
+        mut plan: Plan,
         folder: Option<(Folder, usize)>,
         config: &Config,
         owners: SlotOwners,
@@ -51,17 +52,12 @@ impl Prepared {
         let settings = ReaderSettings {
             checksum: config.rdbchecksum,
             version_check: config.rdb_version_check,
-            takes_truncated: config.aof_load_truncated,
-            corrupt_bytes_max: config.aof_load_corrupt_tail_max_size,
             defers_libraries: false,
         };
-        let source = plan.source;
-        let files = plan.files.iter().filter_map(|file| Some((file.location.path()?, file.sequence)));
-        let inspection = (source == Source::AppendOnly).then(|| Inspection::new(files, config, last_run));
+        let start = plan.contents.take().map(|contents| Start::new(contents, config, last_run, folder.is_some()));
         // A replica leaves it to its primary to say what has expired.
-        let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
+        let drops_expired = plan.source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
-        let found = Loaded { may_continue: true, ..Loaded::default() };
         let reader = FileReader {
             plan,
             routes: Arc::new(routes),
@@ -69,9 +65,9 @@ impl Prepared {
             dealer,
             folder,
             base_for: None,
-            inspection,
+            start,
             items_count: 0,
-            found,
+            has_foreign_keys: false,
         };
         Prepared { inboxes, rules, reader }
     }

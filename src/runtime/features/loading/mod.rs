@@ -4,7 +4,7 @@
 //! `plan` lists the files. A `job` starts the `reader`, a thread that cuts their `records` and `commands` into `section`s
 //! through a `window`. With an `index`, several files load at the same time. More threads sort each section into `parcel`s
 //! for the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice at a time. Until everything
-//! is there, clients get `-LOADING`.
+//! is there, clients get `-LOADING`. `aof::start` decides what becomes of append-only files that are torn or damaged.
 //!
 //! With `repl-diskless-load swapdb`, the cores load a primary's data beside their own, and swap the two when all have
 //! succeeded. Clients may use the old data meanwhile (`DiskView::serves_old_data`). If they do, the swap waits for the end
@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::aof::Folder;
-use super::aof::completeness::LastRun;
+use super::aof::contents::LastRun;
 use super::aof::manager;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Announcements, Pending};

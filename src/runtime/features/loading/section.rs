@@ -80,7 +80,8 @@ impl Section {
 impl Sorted {
     /// Whether it is of the last incremental file of a core, and has something for another core.
     pub fn strays(&self) -> bool {
-        let Some(writer) = self.file.sequence.and(self.file.writer) else { return false };
+        let increment = self.file.data_file.as_ref().filter(|file| file.is_incremental());
+        let Some(writer) = increment.and_then(|file| file.writer) else { return false };
         self.parcels.iter().enumerate().any(|(core, parcel)| core != writer && !parcel.is_empty())
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::plan::PlannedFile;
 use super::section::{Content, Section};
+use crate::persistence::aof::format::begins_with_snapshot;
 
 /// Bytes read at a time: what the places found in them take fits into a core's cache.
 pub const CHUNK_BYTES: usize = 256 << 10;
@@ -36,7 +37,7 @@ impl Window {
 
     /// Whether an RDB file begins here.
     pub fn has_records(&self) -> bool {
-        self.bytes.starts_with(b"REDIS") || self.bytes.starts_with(b"VALKEY")
+        begins_with_snapshot(&self.bytes)
     }
 
     /// Reads on until the window has at least `wanted` bytes, one chunk at the least.

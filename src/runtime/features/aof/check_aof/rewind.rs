@@ -3,29 +3,18 @@
 //! Each core has stamped its own file, so every file is cut at its first later timestamp. All files are read before the
 //! first one is changed. They are cut from the last to the first, and an interrupted run can be repeated.
 
-use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use super::summary::{FileSummary, summarize};
 use super::{
-    Commands, End, Window, appendfilename_of, cannot_open, check_commands, check_snapshot, is_manifest, locate, lock,
-    truncate,
+    appendfilename_of, check_spanning_records, check_tails, is_manifest, locate, lock, read_manifest, truncate,
 };
 use crate::base::folder::{self, reason};
-use crate::persistence::aof::format::Manifest;
-use crate::runtime::features::aof::torn_units::TornUnits;
+use crate::runtime::features::aof::contents::Flaw;
+use crate::runtime::features::aof::file_set::FileSet;
 use crate::runtime::features::aof::{clean_stop, marker, offset_file, owner};
-
-/// One file, read up to the wanted time.
-struct Surveyed {
-    path: PathBuf,
-    size_bytes: u64,
-    /// When its RDB part was taken, in Unix seconds, if it has one that says so.
-    snapshot_s: Option<i64>,
-    commands: Commands,
-}
 
 /// Removes what was written after the Unix second `time_s` from the files that `path` is or names. `said` gets the lines
 /// for the operator.
@@ -36,33 +25,34 @@ struct Surveyed {
 pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let (folder, found) = locate(path)?;
     let _lock = lock(path, folder, &found, said)?;
-    let manifest = is_manifest(path).then(|| read_manifest(path)).transpose()?;
-    manifest.iter().try_for_each(|manifest| super::check_tails(path, manifest, true, said))?;
-    let paths = manifest.as_ref().map_or_else(
-        || vec![path.to_owned()],
-        |manifest| {
-            let entries = manifest.base.iter().chain(&manifest.increments);
-            entries.map(|entry| folder.join(OsStr::from_bytes(&entry.name))).collect()
-        },
-    );
-    let files = paths.into_iter().map(|path| survey(path, time_s)).collect::<Result<Vec<_>, _>>()?;
-    let own_manifest = manifest.filter(|manifest| manifest.writers.is_some());
-    check_reach(&files, time_s, own_manifest.is_none())?;
-    check_coverage(&files, time_s, own_manifest.is_none())?;
-    for file in files.iter().rev().filter(|file| file.commands.whole_bytes < file.size_bytes) {
-        let (name, size_bytes, kept_bytes) = (file.path.display(), file.size_bytes, file.commands.whole_bytes);
-        truncate(&file.path, kept_bytes)?;
+    let file_name = &appendfilename_of(path);
+    let manifest = is_manifest(path).then(|| read_manifest(path, false)).transpose()?;
+    let set = manifest.as_ref().map(|(manifest, _)| FileSet { folder, file_name, manifest });
+    let paths = match set {
+        Some(set) => {
+            check_tails(set, true, said)?;
+            set.entries().map(|entry| set.path_of(entry)).collect()
+        }
+        None => vec![path.to_owned()],
+    };
+    let files = paths.into_iter().map(|path| summarize_until(path, time_s)).collect::<Result<Vec<_>, _>>()?;
+    let own_set = set.filter(|set| set.manifest.writers.is_some());
+    check_reach(&files, time_s, own_set.is_none())?;
+    check_coverage(&files, time_s, own_set.is_none())?;
+    for (path, file) in files.iter().rev().filter(|(_, file)| file.usable_bytes < file.size_bytes) {
+        let (name, size_bytes, kept_bytes) = (path.display(), file.size_bytes, file.usable_bytes);
+        truncate(path, kept_bytes)?;
         said(format!(
             "Successfully truncated AOF {name} to timestamp {time_s}, from {size_bytes} to {kept_bytes} bytes"
         ));
     }
-    if !files.iter().any(|file| file.commands.end == End::LaterTimestamp) {
+    if !files.iter().any(|(_, file)| file.has_later_timestamp) {
         said(format!("Nothing has a timestamp after {time_s}, so no command was removed"));
     }
-    if let Some(manifest) = own_manifest {
+    if let Some(set) = own_set {
         // The parts of a transaction can have different timestamps.
-        super::check_units(&TornUnits::new(folder, &appendfilename_of(path), &manifest, &[]), true, said)?;
-        declare_complete(folder, &appendfilename_of(path), &manifest, &found).map_err(|error| {
+        check_spanning_records(set, true, said)?;
+        declare_complete(set, &found).map_err(|error| {
             format!("Failed to mark the files in {} as complete: {}", folder.display(), reason(&error))
         })?;
     }
@@ -70,42 +60,35 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
     Ok(())
 }
 
-fn read_manifest(path: &Path) -> Result<Manifest, String> {
-    let text = fs::read(path).map_err(|error| cannot_open(path, &error))?;
-    Manifest::parse(&text).map_err(|error| format!("AOF manifest {}, {error}", path.display()))
-}
-
-fn survey(path: PathBuf, time_s: i64) -> Result<Surveyed, String> {
+/// Reads one file up to the wanted time.
+fn summarize_until(path: PathBuf, time_s: i64) -> Result<(PathBuf, FileSummary), String> {
     let name = path.display();
-    let (mut window, size_bytes) = Window::open(&path).map_err(|error| cannot_open(&path, &error))?;
-    let snapshot = window.has_snapshot().then(|| check_snapshot(&mut window, size_bytes)).transpose();
-    let snapshot_s = snapshot.map_err(|reason| format!("RDB part of AOF file {name} is not sane: {reason}"))?.flatten();
-    if let Some(snapshot_s) = snapshot_s.filter(|snapshot_s| *snapshot_s > time_s) {
-        return Err(format!(
+    let found = summarize(&path, time_s, |snapshot_s| match snapshot_s {
+        Some(snapshot_s) if snapshot_s > time_s => Err(format!(
             "AOF {name} has nothing before timestamp {time_s}: it is a snapshot of timestamp {snapshot_s}, aborting..."
-        ));
+        )),
+        _ => Ok(()),
+    })?;
+    if let Some(Flaw::Damaged { offset, reason }) = found.flaw {
+        return Err(format!("AOF {name} is not valid. At offset {offset}: {reason}. Use the --fix option first."));
     }
-    let commands = check_commands(&mut window, time_s).map_err(|error| cannot_open(&path, &error))?;
-    if let End::Damage(line) = &commands.end {
-        return Err(format!("AOF {name} is not valid. {line}. Use the --fix option first."));
-    }
-    Ok(Surveyed { path, size_bytes, snapshot_s, commands })
+    Ok((path, found))
 }
 
 /// Checks that the timestamps tell which data the node had at that time. With `is_one_sequence`, one writer has
 /// written the files one after the other.
-fn check_reach(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Result<(), String> {
-    let all = || files.iter().map(|file| &file.commands);
-    if all().any(|commands| commands.has_command) && !all().any(|commands| commands.has_timestamp) {
+fn check_reach(files: &[(PathBuf, FileSummary)], time_s: i64, is_one_sequence: bool) -> Result<(), String> {
+    let all = || files.iter().map(|(_, file)| file);
+    if all().any(|file| file.has_command) && !all().any(|file| file.has_timestamp) {
         return Err("The AOF has no timestamps: it was written without aof-timestamp-enabled, aborting...".to_owned());
     }
-    let Some(first_cut) = all().position(|commands| commands.end == End::LaterTimestamp) else { return Ok(()) };
-    let name = files[first_cut].path.display();
+    let Some(first_truncated) = all().position(|file| file.has_later_timestamp) else { return Ok(()) };
+    let name = files[first_truncated].0.display();
     // A mistyped time must not remove everything.
-    if !files.iter().any(|file| file.snapshot_s.is_some() || file.commands.has_command) {
+    if !all().any(|file| file.snapshot_s.is_some() || file.has_command) {
         return Err(format!("AOF {name} has nothing before timestamp {time_s}, aborting..."));
     }
-    if is_one_sequence && all().skip(first_cut + 1).any(|commands| commands.begins_without_timestamp) {
+    if is_one_sequence && all().skip(first_truncated + 1).any(|file| file.begins_without_timestamp) {
         return Err(format!(
             "Failed to truncate AOF {name} to timestamp {time_s} because it is not the last file, and a later one has \
              commands without a timestamp"
@@ -115,17 +98,17 @@ fn check_reach(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Result
 }
 
 /// Checks that every command that would stay is known to be of that time or older.
-fn check_coverage(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Result<(), String> {
-    for (at, file) in files.iter().enumerate().filter(|(_, file)| file.commands.coverage.has_undated) {
-        let shows_it_closed = |later: &Surveyed| match is_one_sequence {
-            true => later.commands.coverage.last_s.is_some(),
+fn check_coverage(files: &[(PathBuf, FileSummary)], time_s: i64, is_one_sequence: bool) -> Result<(), String> {
+    for (at, (path, file)) in files.iter().enumerate().filter(|(_, (_, file))| file.coverage.has_undated) {
+        let shows_it_closed = |(_, later): &(PathBuf, FileSummary)| match is_one_sequence {
+            true => later.coverage.last_s.is_some(),
             // Had the file been open when timestamps were switched on, it would have got one too.
-            false => later.commands.coverage.switched_on_s > file.commands.coverage.last_s,
+            false => later.coverage.switched_on_s > file.coverage.last_s,
         };
-        if file.commands.end == End::LaterTimestamp || !files[at + 1..].iter().any(shows_it_closed) {
+        if file.has_later_timestamp || !files[at + 1..].iter().any(shows_it_closed) {
             return Err(format!(
                 "AOF {} has commands without a timestamp, which may be later than timestamp {time_s}, aborting...",
-                file.path.display()
+                path.display()
             ));
         }
     }
@@ -134,15 +117,15 @@ fn check_coverage(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Res
 
 /// Tells the next start that these files have the wanted data. A cluster node that doubts its files would let a replica
 /// take over, which still has the mistake. And a replication offset would no longer stand for the data.
-fn declare_complete(folder: &Path, file_name: &str, manifest: &Manifest, model: &Metadata) -> io::Result<()> {
-    for name in [offset_file::name_of(file_name), marker::name_of(file_name)] {
-        match fs::remove_file(folder.join(name)) {
+fn declare_complete(set: FileSet<'_>, model: &Metadata) -> io::Result<()> {
+    for path in [set.path_with(offset_file::EXTENSION), set.folder.join(marker::name_of(set.file_name))] {
+        match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
     }
-    let mut note = clean_stop::write_in(folder, file_name, &manifest.increments)?;
+    let mut note = clean_stop::write(set)?;
     clean_stop::mark_rewound(&mut note)?;
     owner::hand_over(&note, model);
-    folder::sync(folder)
+    folder::sync(set.folder)
 }

@@ -9,7 +9,7 @@ fn folder(name: &str, writers: usize) -> Folder {
     let _ = fs::remove_dir_all(&path);
     let config = Config { appenddirname: path.display().to_string(), ..Config::default() };
     let mut folder = Folder::open(&config).unwrap();
-    folder.begin(writers, &Loaded { may_continue: true, ..Loaded::default() }).unwrap();
+    folder.begin(writers, &Contents::default()).unwrap();
     folder
 }
 
@@ -20,7 +20,7 @@ fn cores(numbers: &[usize]) -> Vec<CoreId> {
 /// The numbers of the base and the incremental files, and how many of the last may be cut. All are there, and nothing else is.
 fn state(folder: &Folder) -> (u64, Vec<u64>, Option<usize>) {
     let manifest = folder.read_manifest().unwrap().unwrap();
-    assert_eq!(&manifest, folder.manifest());
+    assert_eq!(manifest, folder.manifest);
     let entries = manifest.base.iter().chain(&manifest.increments).chain(&manifest.canary).chain(&folder.unnamed);
     let mut named: Vec<PathBuf> = entries.map(|entry| folder.path_of(entry)).collect();
     named.push(folder.manifest_path());

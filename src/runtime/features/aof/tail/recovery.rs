@@ -3,17 +3,15 @@
 //! A tail adds only the bytes that its core would have written next, and only to a file that is as that core left it. So the
 //! files are then as after a crash a moment later. This also holds for a copy of the folder, and after a restart of the machine.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::file::{SEGMENT_BYTES, is_tail};
 use super::segments::{Damaged, Excerpt};
 use crate::base::folder::{self, reason};
-use crate::persistence::aof::format::Manifest;
+use crate::runtime::features::aof::file_set::FileSet;
 
 /// What a tail means for the files.
 enum Finding {
@@ -47,18 +45,19 @@ pub struct Tails<'a> {
 }
 
 impl<'a> Tails<'a> {
-    /// Reads the tails in `folder` of the node whose `appendfilename` is `file_name`. Changes nothing.
+    /// Reads the tails of the files of `set`. Changes nothing.
     ///
     /// # Errors
     /// A line for the operator: a file cannot be read.
-    pub fn read(folder: &'a Path, file_name: &str, manifest: &Manifest) -> Result<Tails<'a>, String> {
+    pub fn read(set: FileSet<'a>) -> Result<Tails<'a>, String> {
+        let folder = set.folder;
         let unlisted = |error| format!("Can't list the append-only dir {}: {}", folder.display(), reason(&error));
         let mut found = Vec::new();
         for entry in fs::read_dir(folder).map_err(unlisted)? {
             let name = entry.map_err(unlisted)?.file_name();
-            if is_tail(&name, file_name) {
+            if is_tail(&name, set.file_name) {
                 let path = folder.join(name);
-                let finding = match examine(&path, folder, manifest) {
+                let finding = match examine(&path, set) {
                     Err(error) if error.kind() == ErrorKind::NotFound => Finding::Nothing,
                     result => result.map_err(|error| failure(&path, &error))?,
                 };
@@ -144,7 +143,7 @@ impl Addition {
         let file = File::options().write(true).open(&self.path)?;
         let modified = file.metadata()?.modified()?;
         let written = file.write_all_at(&self.bytes, self.offset);
-        // The time tells `completeness` whether the machine has restarted since.
+        // The time tells `contents` whether the machine has restarted since.
         _ = file.set_modified(modified);
         written.and_then(|()| file.sync_all())?;
         said(format!("Completed the AOF {} with {} bytes from its tail", self.path.display(), self.bytes.len()));
@@ -152,7 +151,8 @@ impl Addition {
     }
 }
 
-fn examine(tail: &Path, folder: &Path, manifest: &Manifest) -> io::Result<Finding> {
+fn examine(tail: &Path, set: FileSet<'_>) -> io::Result<Finding> {
+    let manifest = set.manifest;
     let excerpt = match Excerpt::read(&read_part(tail, 0, 3 * SEGMENT_BYTES)?) {
         Ok(Some(excerpt)) => excerpt,
         Ok(None) => return Ok(Finding::Nothing),
@@ -162,7 +162,7 @@ fn examine(tail: &Path, folder: &Path, manifest: &Manifest) -> io::Result<Findin
     let Some(entry) = manifest.increments.iter().find(|entry| entry.sequence == excerpt.sequence) else {
         return Ok(Finding::Nothing);
     };
-    let path = folder.join(OsStr::from_bytes(&entry.name));
+    let path = set.path_of(entry);
     let found = read_part(&path, excerpt.start, excerpt.bytes.len())?;
     // Another server would have removed the seal or the canary, or appended to the only file in use.
     let is_only_file = manifest.writers <= Some(1) && manifest.increments.last() == Some(entry);

@@ -1,0 +1,85 @@
+//! Changes the files so that they have only the usable data that `contents` has found. A stock server can then read them
+//! too. The caller must hold the lock.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::contents::{Contents, DataFile, End, Flaw};
+use super::file_set::FileSet;
+use crate::base::folder::reason;
+
+/// Why a file was not truncated.
+pub enum TruncateError {
+    Open(io::Error),
+    Write(io::Error),
+}
+
+/// Ends each incremental file where a start has found its usable data to end.
+///
+/// # Errors
+/// One line for the operator.
+pub fn repair(set: FileSet<'_>, contents: &Contents) -> Result<(), String> {
+    let ends = contents.ends.iter().filter(|(file, _)| file.is_incremental());
+    let (missing_parts, others): (Vec<_>, Vec<_>) = ends.partition(|(_, end)| end.flaw == Flaw::MissingPart);
+    if !missing_parts.is_empty() {
+        let path = set.path_with("dropped");
+        if let Err(error) = keep_copy(&path, &missing_parts) {
+            tracing::warn!("Can't write {}: {}", path.display(), reason(&error));
+        }
+    }
+    // If this is interrupted, a later file must not outlast the part of an atomic record that it builds on.
+    for (DataFile { path, .. }, end) in missing_parts.iter().rev().chain(&others).map(|(file, end)| (&**file, end)) {
+        let failed = |error| format!("Error truncating the AOF file {}: {}", path.display(), reason(&error));
+        if fs::metadata(path).map_err(failed)?.len() > end.usable_bytes {
+            tracing::warn!("Truncating the AOF {} at offset {}", path.display(), end.usable_bytes);
+            truncate(path, end.usable_bytes).map_err(|error| failed(error.into()))?;
+        }
+    }
+    append_settlements(contents).map_err(|error| {
+        format!("Can't append to the append-only file in {}: {}", set.folder.display(), reason(&error))
+    })
+}
+
+/// Shortens a file durably.
+///
+/// # Errors
+/// Those of the disk.
+pub fn truncate(path: &Path, kept_bytes: u64) -> Result<(), TruncateError> {
+    let file = OpenOptions::new().write(true).open(path).map_err(TruncateError::Open)?;
+    file.set_len(kept_bytes).and_then(|()| file.sync_all()).map_err(TruncateError::Write)
+}
+
+/// Copies the bytes behind these ends to `path`, in place of those of an earlier start. Another server may have appended
+/// to the files without leaving a sign of that.
+fn keep_copy(path: &Path, ends: &[&(Arc<DataFile>, End)]) -> io::Result<()> {
+    let mut copy = File::create(path)?;
+    for (file, end) in ends {
+        let mut file = File::open(&file.path)?;
+        file.seek(SeekFrom::Start(end.usable_bytes))?;
+        io::copy(&mut file, &mut copy)?;
+    }
+    copy.sync_all()
+}
+
+/// Appends the marks that let atomic records stay without a part, to the last file that has any commands.
+fn append_settlements(contents: &Contents) -> io::Result<()> {
+    if contents.settlements.is_empty() {
+        return Ok(());
+    }
+    let is_used = |file: &&Arc<DataFile>| file.is_incremental() && file.path.metadata().is_ok_and(|now| now.len() > 0);
+    let Some(last) = contents.files.iter().rfind(is_used) else { return Ok(()) };
+    tracing::warn!(
+        "A transaction lacks a part since a crash. It stays, because another program has gone on with the files."
+    );
+    let mut file = OpenOptions::new().append(true).open(&last.path)?;
+    file.write_all(contents.settlements.iter().map(ToString::to_string).collect::<String>().as_bytes())?;
+    file.sync_all()
+}
+
+impl From<TruncateError> for io::Error {
+    fn from((TruncateError::Open(error) | TruncateError::Write(error)): TruncateError) -> io::Error {
+        error
+    }
+}

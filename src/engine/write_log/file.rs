@@ -14,7 +14,7 @@ use super::journal::JournalReader;
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::view::SyncRole;
-use crate::config::AppendFsync;
+use crate::config::{AppendFsync, Config};
 use crate::engine::view::NodeView;
 use crate::persistence::aof::books::{AppendFigures, TailStatus};
 use crate::persistence::aof::budget::{Budget, transit_bytes_max};
@@ -198,6 +198,7 @@ impl WriteLog {
                 for (asker, durability) in std::mem::take(&mut file.askers.for_base) {
                     self.ask(asker, durability, inputs);
                 }
+                self.file.answer_askers();
             }
             Event::IterationEnded { spares_disk } => {
                 file.budget.taken_bytes = journal.recorded_bytes();
@@ -254,6 +255,7 @@ impl WriteLog {
     }
 
     /// Publishes how far the file has come, and returns what the driver must do. `tail` is for the statistics.
+    #[inline]
     pub fn ready(&mut self, inputs: Inputs<'_>, tail: TailStatus) -> Ready {
         let has_advanced = std::mem::take(&mut self.file.has_advanced);
         if has_advanced {
@@ -261,8 +263,12 @@ impl WriteLog {
             self.publish_pressure(inputs.view);
         }
         let file = &mut self.file;
-        file.answer_askers();
-        file.actions.extend(std::iter::from_fn(|| file.writer.next_ended_file()).map(Action::Close));
+        if !(file.askers.for_safe.is_empty() && file.askers.for_durable.is_empty()) {
+            file.answer_askers();
+        }
+        while let Some(ended) = file.writer.next_ended_file() {
+            file.actions.push(Action::Close(ended));
+        }
         Ready { has_advanced, actions: std::mem::take(&mut file.actions) }
     }
 
@@ -398,9 +404,11 @@ impl FileState {
         FilePoint { switch: self.switches.last_recoverable(), position: self.durable_position }
     }
 
+    #[inline]
     fn place_batches(&mut self, position: u64, now_ms: u64) {
         let end = self.point_at(position);
-        self.new_batches.drain(..).for_each(|(core, lsn)| self.batch_ends.add(core, lsn, end, now_ms));
+        self.new_batches.iter().for_each(|(core, lsn)| self.batch_ends.add(*core, *lsn, end, now_ms));
+        self.new_batches.clear();
     }
 
     fn answer_askers(&mut self) {
@@ -449,6 +457,15 @@ impl FileState {
         let config = &view.config;
         let budget = Budget::new(config.maxmemory.bytes, view.writers_count().min(view.owners.cores_count()));
         let conditions = Conditions { spares_disk, is_member: view.cluster.sync != SyncRole::Off, budget };
+        if !self.orders.is_empty() {
+            self.carry_out_orders(journal, conditions, clock, config);
+        }
+        let news = self.writer.turn_ends(journal, clock, config, conditions);
+        self.conclude(news, journal.position());
+    }
+
+    #[cold]
+    fn carry_out_orders(&mut self, journal: &mut impl Source, conditions: Conditions, clock: &Clock, config: &Config) {
         for order in std::mem::take(&mut self.orders) {
             match order {
                 Order::Open { file, position } => self.writer.open(*file, position),
@@ -481,8 +498,6 @@ impl FileState {
                 Order::Rebased { base_bytes, first } => self.writer.rebased(base_bytes, first),
             }
         }
-        let news = self.writer.turn_ends(journal, clock, config, conditions);
-        self.conclude(news, journal.position());
     }
 
     /// Nothing more is recorded, so nobody waits for another file, an fsync or a base.
@@ -501,7 +516,9 @@ impl FileState {
     /// Draws the conclusions from what the writer has done. `position` is the journal's.
     fn conclude(&mut self, news: News, position: u64) {
         self.has_advanced = true;
-        self.actions.extend(news.latency.map(|(event, duration_ns)| Action::Took { event, duration_ns }));
+        if let Some((event, duration_ns)) = news.latency {
+            self.actions.push(Action::Took { event, duration_ns });
+        }
         if news.failure_changed {
             self.report(FileReport::Failure(self.writer.failure().map(str::to_owned)));
         }

@@ -1,5 +1,6 @@
 //! Drives the file side of every core's write log (`engine::write_log`). It connects that with the disk, the tail and core 0.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::offset_marks::{self, OffsetMarks};
@@ -26,6 +27,8 @@ use crate::runtime::io::disk::{Disk, Ended};
 /// This core's part in the append-only files.
 #[derive(Default)]
 pub struct WriterDriver {
+    /// What the write log has made ready. An action may cause further ones, which must not overtake the rest.
+    actions: VecDeque<Action>,
     disk: Disk,
     tail: Tail,
     batching: Batching,
@@ -205,13 +208,18 @@ fn step(host: &mut impl Host, event: FileEvent) {
 
 /// Carries out what the write log has made ready.
 fn carry_out(host: &mut impl Host) {
-    let (core, WriterDriver { tail, .. }) = host.split();
+    let (core, WriterDriver { tail, actions, .. }) = host.split();
     let (log, inputs) = core.log_with_inputs();
     let ready = log.ready(inputs, tail.status());
     if ready.has_advanced {
         core.follow_disk();
     }
-    ready.actions.into_iter().for_each(|action| act(host, action));
+    if !ready.actions.is_empty() {
+        actions.extend(ready.actions);
+    }
+    while let Some(action) = state_mut(host).actions.pop_front() {
+        act(host, action);
+    }
     while let Some(job) = state_mut(host).tail.next_job() {
         disk::run_detached(host, disk::Queue::Tails, job);
     }
@@ -300,10 +308,9 @@ pub fn on_slots_left(host: &mut impl Host, relocation: u64) {
     step(host, FileEvent::SlotsLeft(relocation));
 }
 
-/// There is a base now, or none is wanted any more (core 0 only).
+/// There is a base now, or none is wanted any more (core 0 only). The answers follow at the end of the loop iteration.
 pub fn on_base_settled(host: &mut impl Host) {
     step(host, FileEvent::BaseSettled);
-    carry_out(host);
 }
 
 // ---- the disk --------------------------------------------------------------------------------------------------------

@@ -22,9 +22,9 @@ pub fn of_core(core: &Core) -> Verdict {
         verdict.add(question, core.view.migration.may_hold(writes).then_some(Reason::Migration));
     }
     verdict.add(Question::Writes, core.memory.was_full(&core.time.clock).then_some(Reason::OutOfMemory));
-    verdict.add(Question::Writes, core.log.file_stats().is_stalled.then_some(Reason::SlowDisk));
+    verdict.add(Question::Writes, core.log.file().stats().is_stalled.then_some(Reason::SlowDisk));
     // With `always`, a read of a changed key waits for the fsync too.
-    let holds_reads = core.log.file_stats().is_stalled && core.view.config.appendfsync == AppendFsync::Always;
+    let holds_reads = core.log.file().stats().is_stalled && core.view.config.appendfsync == AppendFsync::Always;
     verdict.add(Question::Reads, holds_reads.then_some(Reason::SlowDisk));
     verdict.add(Question::Writes, core.stalls.is_commit_overdue().then_some(Reason::AwaitsSet));
     if let Some(node) = &core.node {

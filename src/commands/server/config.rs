@@ -345,7 +345,7 @@ fn rewrite_job(
 /// CONFIG RESETSTAT, one core's share.
 fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.stats.reset();
-    cx.core.stats.syncs_delayed_before_reset = cx.core.log.file_stats().syncs_delayed;
+    cx.core.stats.syncs_delayed_before_reset = cx.core.log.file().stats().syncs_delayed;
     cx.core.observed.slot_usage.reset();
     if let Some(node) = &mut cx.core.node {
         node.cluster.iter_mut().for_each(|cluster| cluster.reset_stats());

@@ -11,6 +11,7 @@ use std::fs::File;
 use super::WriteLog;
 use super::batch_ends::{BatchEnds, FilePoint};
 use super::journal::JournalReader;
+use super::positions::SharedPositions;
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::view::SyncRole;
@@ -19,7 +20,7 @@ use crate::engine::view::NodeView;
 use crate::persistence::aof::books::{AppendFigures, TailStatus};
 use crate::persistence::aof::budget::{Budget, transit_bytes_max};
 use crate::persistence::aof::orders::{
-    AppendFile, Asker, Boundary, Durability, FileReport, Order, Succession, SwitchKind,
+    AppendFile, Asker, Boundary, Durability, FileOrder, FileReport, Succession, SwitchKind,
 };
 use crate::persistence::aof::writer::{Conditions, News, Operation, Source, Unwritten, Writer};
 
@@ -39,7 +40,7 @@ pub enum Event {
     /// The core has given slots away in the relocation of this number. The takers' next files build on its records so far.
     SlotsLeft(u64),
     /// Core 0 orders something for the recording that began at this snapshot point.
-    Ordered { begun_at: u64, order: Order },
+    Ordered { begun_at: u64, order: FileOrder },
     /// Somebody waits until all that this core has recorded so far has this durability.
     Asked(Asker, Durability),
     /// The files have their base now, or none is wanted any more (core 0).
@@ -119,10 +120,10 @@ struct Askers {
 
 /// The state of one core's file.
 #[derive(Default)]
-pub(super) struct FileState {
+pub struct FileState {
     writer: Writer<File>,
     /// They are carried out at the end of the loop iteration.
-    orders: Vec<Order>,
+    orders: Vec<FileOrder>,
     actions: Vec<Action>,
     /// The snapshot point at which this core began to record, 0 for the start of the node. `None` while it does not, or is
     /// to end.
@@ -140,7 +141,7 @@ pub(super) struct FileState {
     /// What core 0 was last told about the buffer.
     is_full: bool,
     budget: RecordingBudget,
-    pub demand: Demand,
+    pub(super) demand: Demand,
     /// As of the last publication.
     stats: AppendFigures,
 }
@@ -170,13 +171,13 @@ impl WriteLog {
         match event {
             Event::Opened(opened) => {
                 file.begun_at = Some(0);
-                file.orders.push(Order::Open { file: opened, position: journal.position() });
+                file.orders.push(FileOrder::Open { file: opened, position: journal.position() });
                 file.report(FileReport::Opened);
             }
             Event::Begun(snapshot_point) => {
                 file.begun_at = Some(snapshot_point);
                 file.switches = Switches { count: 1, ..Switches::default() };
-                file.orders.push(Order::Begin { position: journal.position() });
+                file.orders.push(FileOrder::Begin { position: journal.position() });
                 file.report(FileReport::Switched { kind: SwitchKind::Cut, number: 1 });
                 // There was nothing before.
                 file.report(FileReport::IsDurable(Boundary::Switch(1)));
@@ -260,7 +261,9 @@ impl WriteLog {
         let has_advanced = std::mem::take(&mut self.file.has_advanced);
         if has_advanced {
             self.publish_positions(inputs, tail);
-            self.publish_pressure(inputs.view);
+            if self.file.publish_pressure(&*self.positions) {
+                self.outbox.to_wake.extend(CoreSet::first(inputs.view.active_cores));
+            }
         }
         let file = &mut self.file;
         if !(file.askers.for_safe.is_empty() && file.askers.for_durable.is_empty()) {
@@ -272,36 +275,10 @@ impl WriteLog {
         Ready { has_advanced, actions: std::mem::take(&mut file.actions) }
     }
 
-    /// Whether events wait for the end of a loop iteration.
+    /// The state of the file, to read. Only the steps change it.
     #[inline]
-    pub fn has_file_work(&self) -> bool {
-        !(self.file.orders.is_empty() && self.file.actions.is_empty() && self.file.new_batches.is_empty())
-    }
-
-    /// Whether the core records for its own file, and has not been told to end.
-    pub fn is_recording(&self) -> bool {
-        self.file.begun_at.is_some()
-    }
-
-    /// The state of the writes and fsyncs.
-    pub fn writer(&self) -> &Writer<File> {
-        &self.file.writer
-    }
-
-    /// The statistics of the file, as of the last published positions.
-    #[inline]
-    pub fn file_stats(&self) -> &AppendFigures {
-        &self.file.stats
-    }
-
-    /// Since when a batch or an operation waits for the disk, in monotonic milliseconds.
-    pub fn waiting_since_ms(&self) -> Option<u64> {
-        self.file.writer.blocked_since_ms().into_iter().chain(self.file.batch_ends.waiting_since_ms()).min()
-    }
-
-    /// Counts how often a client has begun to wait for an open batch.
-    pub fn waits_count(&self) -> u64 {
-        self.file.demand.waits_count
+    pub fn file(&self) -> &FileState {
+        &self.file
     }
 
     /// Whether the journal has recorded all that may wait for the disk.
@@ -334,7 +311,8 @@ impl WriteLog {
             }
             Durability::Safe => file.askers.for_safe.push_back((point, asker)),
             Durability::Durable | Durability::DurableNow => {
-                file.orders.extend((durability == Durability::DurableNow).then_some(Order::SyncUntil(point.position)));
+                file.orders
+                    .extend((durability == Durability::DurableNow).then_some(FileOrder::SyncUntil(point.position)));
                 file.askers.for_durable.push_back((point, asker));
             }
         }
@@ -364,19 +342,41 @@ impl WriteLog {
             self.positions.publish_has_files(has_base && file.begun_at.is_some());
         }
     }
-
-    /// Lets the gates of all cores know whether writes must wait for this core's file.
-    fn publish_pressure(&mut self, view: &NodeView) {
-        let file = &mut self.file;
-        let free_bytes = file.begun_at.map(|_| file.writer.free_bytes());
-        file.budget.max_bytes = free_bytes.map(|free_bytes| file.budget.taken_bytes + free_bytes);
-        if self.positions.publish_behind(free_bytes.is_some_and(|bytes| bytes == 0 || file.stats.is_stalled)) {
-            self.outbox.to_wake.extend(CoreSet::first(view.active_cores));
-        }
-    }
 }
 
 impl FileState {
+    /// Whether events wait for the end of a loop iteration.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !(self.orders.is_empty() && self.actions.is_empty() && self.new_batches.is_empty())
+    }
+
+    /// Whether the core records for its own file, and has not been told to end.
+    pub fn is_recording(&self) -> bool {
+        self.begun_at.is_some()
+    }
+
+    /// The state of the writes and fsyncs.
+    pub fn writer(&self) -> &Writer<File> {
+        &self.writer
+    }
+
+    /// The statistics of the file, as of the last published positions.
+    #[inline]
+    pub fn stats(&self) -> &AppendFigures {
+        &self.stats
+    }
+
+    /// Since when a batch or an operation waits for the disk, in monotonic milliseconds.
+    pub fn waiting_since_ms(&self) -> Option<u64> {
+        self.writer.blocked_since_ms().into_iter().chain(self.batch_ends.waiting_since_ms()).min()
+    }
+
+    /// Counts how often a client has begun to wait for an open batch.
+    pub fn waits_count(&self) -> u64 {
+        self.demand.waits_count
+    }
+
     /// Notes that the journal has the whole batch of `core` with this file LSN.
     pub(super) fn add_batch(&mut self, core: CoreId, lsn: u64) {
         self.new_batches.push((core, lsn));
@@ -411,6 +411,13 @@ impl FileState {
         self.new_batches.clear();
     }
 
+    /// Lets the gates of all cores know whether writes must wait for this core's file. Returns true if it has caught up.
+    fn publish_pressure(&mut self, positions: &dyn SharedPositions) -> bool {
+        let free_bytes = self.begun_at.map(|_| self.writer.free_bytes());
+        self.budget.max_bytes = free_bytes.map(|free_bytes| self.budget.taken_bytes + free_bytes);
+        positions.publish_behind(free_bytes.is_some_and(|bytes| bytes == 0 || self.stats.is_stalled))
+    }
+
     fn answer_askers(&mut self) {
         let (durable, safe) = (self.durable_point(), self.safe_point());
         for (askers, reached) in [(&mut self.askers.for_durable, durable), (&mut self.askers.for_safe, safe)] {
@@ -425,12 +432,14 @@ impl FileState {
     }
 
     /// An order comes too late if it is for a recording that began at another snapshot point.
-    fn take_order(&mut self, begun_at: u64, order: Order) {
+    fn take_order(&mut self, begun_at: u64, order: FileOrder) {
         match order {
-            Order::File { file, .. } if self.begun_at != Some(begun_at) => self.actions.push(Action::Close(file.file)),
+            FileOrder::File { file, .. } if self.begun_at != Some(begun_at) => {
+                self.actions.push(Action::Close(file.file))
+            }
             _ if self.begun_at != Some(begun_at) => {}
             order => {
-                self.begun_at.take_if(|_| matches!(order, Order::End));
+                self.begun_at.take_if(|_| matches!(order, FileOrder::End));
                 self.orders.push(order);
             }
         }
@@ -449,7 +458,7 @@ impl FileState {
     /// Lets core 0 be told when the records that the journal has now are written, and when they are durable.
     fn add_boundary(&mut self, boundary: Boundary, journal: &mut impl Source) {
         let last = journal.take_slices().collect();
-        self.orders.push(Order::Boundary { boundary, last, position: journal.position() });
+        self.orders.push(FileOrder::Boundary { boundary, last, position: journal.position() });
     }
 
     /// Carries out the orders, and gives the writer what the journal has recorded.
@@ -468,34 +477,34 @@ impl FileState {
     fn carry_out_orders(&mut self, journal: &mut impl Source, conditions: Conditions, clock: &Clock, config: &Config) {
         for order in std::mem::take(&mut self.orders) {
             match order {
-                Order::Open { file, position } => self.writer.open(*file, position),
-                Order::Begin { position } => self.writer.begin(position),
-                Order::File { file, succession } => {
+                FileOrder::Open { file, position } => self.writer.open(*file, position),
+                FileOrder::Begin { position } => self.writer.begin(position),
+                FileOrder::File { file, succession } => {
                     if let Succession::Overlaps { awaits_givers: true, .. } = succession {
                         self.switches.awaits_givers.get_or_insert(self.switches.files_count + 1);
                     }
                     self.writer.take_file(*file, succession);
                     self.switches.files_count += 1;
                 }
-                Order::GoBack => {
+                FileOrder::GoBack => {
                     self.writer.go_back();
                     self.switches.files_count += 1;
                 }
-                Order::End => {
+                FileOrder::End => {
                     let news =
                         self.writer.turn_ends(journal, clock, config, Conditions { spares_disk: false, ..conditions });
                     self.conclude(news, journal.position());
                     self.close();
                 }
-                Order::GiversAreDurable => {
+                FileOrder::GiversAreDurable => {
                     self.writer.on_givers_durable();
                     self.switches.awaits_givers = None;
                 }
-                Order::Boundary { boundary, last, position } => {
+                FileOrder::Boundary { boundary, last, position } => {
                     self.writer.add_boundary(boundary, last, position, clock, config);
                 }
-                Order::SyncUntil(position) => self.writer.sync_until(position),
-                Order::Rebased { base_bytes, first } => self.writer.rebased(base_bytes, first),
+                FileOrder::SyncUntil(position) => self.writer.sync_until(position),
+                FileOrder::Rebased { base_bytes, first } => self.writer.rebased(base_bytes, first),
             }
         }
     }

@@ -17,7 +17,7 @@
 //! | A reply, without append-only files | It does not wait | |
 //! | A reply, with `appendfsync always` | Durable. Only written while `no-appendfsync-on-rewrite` stops the fsyncs | `Writer::safe_position` |
 //! | A reply, with `everysec` or `no` | Written. Durable while `everysec` is behind by over `aof-max-unsynced-ms`. If the disk fails, the reply leaves and later writes are refused, except in an in-sync set | `Writer::safe_position` |
-//! | A reply, with `replication-mode sync` | *Committed* as well: safe here and on each member of the in-sync set. The primary must hold its lease | [`WriteLog::committed`] |
+//! | A reply, with `replication-mode sync` | *Committed* as well: safe here and on each member of the in-sync set. The primary must hold its lease | [`CommitPoint::committed`] |
 //! | `WAIT` | Applied on so many replicas | [`WriteLog::copies_of`] |
 //! | `WAITAOF` | Durable here, and on so many replicas | [`WriteLog::copies_of`] |
 //!
@@ -41,11 +41,10 @@ mod tests;
 
 pub use self::client_writes::{ClientLsn, ClientWrites, NewOutput};
 pub use self::dependencies::{Dependencies, KeyScope, ReplyScope, keys_of};
-pub use self::file::{Action, Event, Inputs, Ready};
+pub use self::file::{Action, Event, FileState, Inputs, Ready};
 pub use self::positions::{Positions, SharedPositions};
 
 use self::changed_slots::ChangedSlots;
-use self::file::FileState;
 use self::journal::{Journal, JournalReader, Route};
 use self::spanning::LastSpanning;
 use super::call::Caller;
@@ -230,7 +229,7 @@ impl WriteLog {
 
     /// The memory of the journal and of the records on their way to the file. `backlog_bytes` of it count for the backlog.
     pub fn memory_bytes(&self, backlog_bytes: u64) -> u64 {
-        let stats = self.file_stats();
+        let stats = self.file.stats();
         // Large values are not copied into the journal's buffers, but the writer keeps them allocated.
         self.journal.buffer_bytes().max(stats.journal_bytes).saturating_sub(backlog_bytes)
             + (stats.memory_bytes - stats.journal_bytes)
@@ -306,13 +305,6 @@ impl WriteLog {
     #[inline]
     pub fn positions(&self) -> &dyn Positions {
         &*self.positions
-    }
-
-    /// The replication LSN up to which output may leave in sync mode, or 0 without a lease. `now_us` is monotonic, and must
-    /// have been read after the requests had arrived. Then they took effect within the lease.
-    #[inline]
-    pub fn committed(point: CommitPoint, now_us: u64) -> u64 {
-        if now_us / 1000 < point.lease_until_ms { point.number } else { 0 }
     }
 
     /// The LSN of all that the caller has written, up to the running command of its script or transaction.

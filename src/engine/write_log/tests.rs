@@ -9,7 +9,7 @@ use crate::base::lsn::FileLsn;
 use crate::config::{AppendFsync, Config};
 use crate::engine::core::Core;
 use crate::persistence::aof::books::TailStatus;
-use crate::persistence::aof::orders::{AppendFile, Asker, Durability, Order, Succession, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, Asker, Durability, FileOrder, Succession, SwitchKind};
 use crate::persistence::aof::writer::Operation;
 use crate::runtime::detached_core;
 
@@ -134,7 +134,7 @@ fn askers_are_answered_when_their_durability_is_reached() {
 #[test]
 fn a_flush_is_durable_only_if_its_file_has_come() {
     for (order, has_files) in
-        [(Order::File { file: file(), succession: Succession::Replaces }, true), (Order::End, false)]
+        [(FileOrder::File { file: file(), succession: Succession::Replaces }, true), (FileOrder::End, false)]
     {
         let mut rig = Rig::new(AppendFsync::EverySecond);
         rig.step(Event::Switched(SwitchKind::Flush));
@@ -147,5 +147,5 @@ fn a_flush_is_durable_only_if_its_file_has_come() {
 #[test]
 fn nothing_is_committed_without_a_lease() {
     let point = CommitPoint { number: 9, lease_until_ms: 5, lacks_copies: false };
-    assert_eq!([4999, 5000].map(|now_us| WriteLog::committed(point, now_us)), [9, 0]);
+    assert_eq!([4999, 5000].map(|now_us| point.committed(now_us)), [9, 0]);
 }

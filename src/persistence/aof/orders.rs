@@ -68,12 +68,12 @@ pub enum Succession {
     /// A new base has everything that was recorded before it.
     Replaces,
     /// Its predecessors are written, but not durable. With `awaits_givers`, some of them belong to other cores, so the file
-    /// gets no fsync before [`Order::GiversAreDurable`].
+    /// gets no fsync before [`FileOrder::GiversAreDurable`].
     Overlaps { predecessors: Vec<FileEnd>, awaits_givers: bool },
 }
 
 /// What a core's write log is told to do at the end of a turn.
-pub enum Order<F = File> {
+pub enum FileOrder<F = File> {
     /// Go on with this file: what is recorded from this position of the journal on belongs there.
     Open { file: Box<AppendFile<F>>, position: u64 },
     /// What is recorded from this position of the journal on belongs to a file that comes later.
@@ -102,7 +102,7 @@ pub enum FileMessage {
     /// It counts only if the receiver began to record at the snapshot point with this number.
     Order {
         begun_at: u64,
-        order: Order,
+        order: FileOrder,
     },
     /// The receiver answers when everything that it has recorded so far has this durability.
     Ask(Asker, Durability),

@@ -20,6 +20,15 @@ pub struct CommitPoint {
     pub lacks_copies: bool,
 }
 
+impl CommitPoint {
+    /// The replication LSN up to which output may leave in sync mode, or 0 without a lease. `now_us` is monotonic, and must
+    /// have been read after the requests had arrived. Then they took effect within the lease.
+    #[inline]
+    pub fn committed(self, now_us: u64) -> u64 {
+        if now_us / 1000 < self.lease_until_ms { self.number } else { 0 }
+    }
+}
+
 /// Tells one time as the primary of a set from another.
 pub type CommitTerm = (u64, u64);
 

@@ -20,7 +20,7 @@ use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
-use crate::engine::write_log::{NewOutput, WriteLog};
+use crate::engine::write_log::NewOutput;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
 use crate::runtime::net::connection::Connection;
@@ -152,8 +152,8 @@ impl HeldOutput<'_> {
             }
         }
         let file = condition.files.first_awaited(|lsn| log.positions().is_safe(lsn));
-        let awaits_commit = condition.commit > 0
-            && (condition.commit > WriteLog::committed(point, now_us) || connection.has_held_output());
+        let awaits_commit =
+            condition.commit > 0 && (condition.commit > point.committed(now_us) || connection.has_held_output());
         if file.is_some() || awaits_commit {
             connection.hold_output(Mark { condition, since_us: now_us, received_bytes: client.traffic.received_bytes });
         } else {
@@ -190,7 +190,7 @@ impl HeldOutput<'_> {
     /// Returns whether output of the connection still waits.
     fn release_output_of(&mut self, index: u32, point: CommitPoint) -> bool {
         let now_us = self.core.time.clock.monotonic_us();
-        let committed = WriteLog::committed(point, now_us);
+        let committed = point.committed(now_us);
         let connection = self.connections.get_mut(index).filter(|connection| !connection.is_shut);
         let Some(held) = connection.and_then(|connection| connection.held.as_mut()) else { return false };
         let client = &mut self.core.clients[index as usize];
@@ -239,9 +239,7 @@ impl HeldOutput<'_> {
     pub(super) fn on_set_left(&mut self) {
         let positions = self.core.log.positions();
         let point = positions.commit_point();
-        if self.core.view.cluster.sync == SyncRole::Off
-            && WriteLog::committed(point, self.core.time.clock.monotonic_us()) > 0
-        {
+        if self.core.view.cluster.sync == SyncRole::Off && point.committed(self.core.time.clock.monotonic_us()) > 0 {
             return;
         }
         // After a handover, all that has run is committed, and later requests wait at the gate.

@@ -288,10 +288,11 @@ impl Share {
             append: AppendFigures {
                 syncs_delayed: core
                     .log
-                    .file_stats()
+                    .file()
+                    .stats()
                     .syncs_delayed
                     .saturating_sub(core.stats.syncs_delayed_before_reset),
-                ..*core.log.file_stats()
+                ..*core.log.file().stats()
             },
             scripts: core.scripting.figures(),
             databases: (0..core.keyspace.databases())

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::{Action, Context, Files, RETRY_AFTER_MS, Stage, Switch};
 use crate::base::core_id::CoreId;
-use crate::persistence::aof::orders::{AppendFile, Order, Succession, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, FileOrder, Succession, SwitchKind};
 
 /// A folder may have two incremental files for each core, and so many more, before they are rewritten.
 const SPARE_FILES_COUNT: usize = 4;
@@ -145,7 +145,7 @@ impl Files {
         }
         for core in cores {
             self.switched[core.index()].pop_front();
-            self.order(cx, core, Order::GoBack);
+            self.order(cx, core, FileOrder::GoBack);
         }
         // What could not be made is not needed.
         cx.books.folder_reports(None);
@@ -213,7 +213,7 @@ impl Files {
         self.hand_out(cx, cores, made.files, &Succession::Replaces);
         for core in (0..cx.facts.writers_count).map(CoreId::new) {
             let base_bytes = if core == CoreId::FIRST { made.base_bytes } else { 0 };
-            self.order(cx, core, Order::Rebased { base_bytes, first });
+            self.order(cx, core, FileOrder::Rebased { base_bytes, first });
         }
     }
 
@@ -221,7 +221,7 @@ impl Files {
     fn hand_out<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], files: Vec<AppendFile<F>>, how: &Succession) {
         for (core, file) in cores.iter().zip(files) {
             self.switched[core.index()].pop_front();
-            self.order(cx, *core, Order::File { file: Box::new(file), succession: how.clone() });
+            self.order(cx, *core, FileOrder::File { file: Box::new(file), succession: how.clone() });
         }
     }
 }

@@ -46,7 +46,7 @@ pub use rewrite::{Rewrite, RewritePlace};
 
 use super::books::AppendOnly;
 use super::format::FileEnd;
-use super::orders::{FileReport, Order, Succession, SwitchKind};
+use super::orders::{FileOrder, FileReport, Succession, SwitchKind};
 use crate::base::core_id::CoreId;
 use crate::config::Config;
 
@@ -81,9 +81,9 @@ pub enum Action<F = File> {
     Order {
         core: CoreId,
         begun_at: u64,
-        order: Order<F>,
+        order: FileOrder<F>,
     },
-    /// Take the spare file of this core from the folder, and send it as an [`Order::File`].
+    /// Take the spare file of this core from the folder, and send it as an [`FileOrder::File`].
     GiveSpareFile {
         core: CoreId,
         begun_at: u64,
@@ -363,7 +363,7 @@ impl Files {
         (self.overlap, self.givers) = (None, Givers::default());
         self.flushed_bases.clear();
         self.give_up_rewrite(cx);
-        (0..count).for_each(|core| self.order(cx, CoreId::new(core), Order::End));
+        (0..count).for_each(|core| self.order(cx, CoreId::new(core), FileOrder::End));
         cx.books.forget_files();
         if cx.wants_records() {
             cx.books.schedule();
@@ -397,7 +397,7 @@ impl Files {
         self.advance(cx);
     }
 
-    fn order<F>(&self, cx: &mut Context<'_, F>, core: CoreId, order: Order<F>) {
+    fn order<F>(&self, cx: &mut Context<'_, F>, core: CoreId, order: FileOrder<F>) {
         cx.actions.push(Action::Order { core, begun_at: self.begun_at, order });
     }
 }

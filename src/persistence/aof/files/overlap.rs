@@ -12,7 +12,7 @@
 use super::{Action, Context, Files, FolderJob, Stage};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::persistence::aof::format::FileEnd;
-use crate::persistence::aof::orders::{Boundary, Order, Succession, SwitchKind};
+use crate::persistence::aof::orders::{Boundary, FileOrder, Succession, SwitchKind};
 
 /// The time from the making of spare files until their predecessors are durable.
 pub(super) struct Overlap {
@@ -119,7 +119,7 @@ impl Files {
                 self.givers.unsynced.retain(|(giver, _)| *giver != core);
                 if self.givers.unsynced.is_empty() {
                     for taker in std::mem::take(&mut self.givers.takers) {
-                        self.order(cx, taker, Order::GiversAreDurable);
+                        self.order(cx, taker, FileOrder::GiversAreDurable);
                     }
                 }
             }

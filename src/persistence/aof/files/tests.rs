@@ -99,7 +99,7 @@ fn cores_go_back_to_their_files_when_the_rewrite_fails() {
         files.base_is_written(cx, Some(false));
         files.advance(cx);
     });
-    let backs = actions.iter().filter(|action| matches!(action, Action::Order { order: Order::GoBack, .. }));
+    let backs = actions.iter().filter(|action| matches!(action, Action::Order { order: FileOrder::GoBack, .. }));
     assert_eq!(backs.count(), 2);
     assert!(actions.iter().any(|action| matches!(action, Action::Delete(path) if path.ends_with("temp"))));
     assert!(!bench.files.are_pending());
@@ -191,6 +191,6 @@ fn a_taker_gets_its_spare_file_when_the_givers_have_written() {
     let actions = bench.step(|files, cx| files.reported(cx, giver, FileReport::IsDurable(Boundary::SlotsLeft(7))));
     assert!(matches!(
         actions[..],
-        [Action::Order { order: Order::GiversAreDurable, .. }, Action::Work(FolderJob::Settle)]
+        [Action::Order { order: FileOrder::GiversAreDurable, .. }, Action::Work(FolderJob::Settle)]
     ));
 }

@@ -11,7 +11,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
 };
-use crate::persistence::aof::orders::{AppendFile, FileMessage, FileReport, Order, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, FileMessage, FileOrder, FileReport, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::disk::{self, Queue, Task};
@@ -66,7 +66,7 @@ impl Feature for ManagerDriver {
             }
             return;
         }
-        let figures = *host.core().log.file_stats();
+        let figures = *host.core().log.file().stats();
         report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
         if retired::have_all_ended(host) {
             let needless = std::mem::take(&mut state_mut(host).needless);
@@ -111,7 +111,7 @@ impl Feature for ManagerDriver {
                 }
             });
         }
-        if host.core().log.writer().is_all_durable() {
+        if host.core().log.file().writer().is_all_durable() {
             host.last_stop().report_clean_stop();
         }
     }
@@ -282,7 +282,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::GiveSpareFile { core, begun_at, succession } => {
             let file = state_mut(host).folder.as_mut().and_then(|folder| folder.take_spare_file(core));
             let file = Box::new(file.expect("spare files are handed out before the next job"));
-            writer::tell(host, core, FileMessage::Order { begun_at, order: Order::File { file, succession } });
+            writer::tell(host, core, FileMessage::Order { begun_at, order: FileOrder::File { file, succession } });
         }
         Action::OpenFolder(number) => open_for_rewrite(host, number),
         Action::Work(job) => begin_job(host, job),

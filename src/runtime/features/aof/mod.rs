@@ -1,9 +1,8 @@
 //! The append-only files at work. `persistence::aof` has their machines and formats.
 //!
-//! A handler changes keys, and `execute` records the change in its core's `Journal`. At the end of a turn, that core's
-//! `writer` writes the bytes to its own incremental file. An fsync follows as `appendfsync` says. The reply leaves
-//! after the write or a copy to the `tail`, or with `always` after the fsync. Without cluster mode only core 0 has a file,
-//! and the others `relay`.
+//! Each core's write log (`engine::write_log`) decides what is written and when replies may leave. `writer` drives it: it
+//! writes to the core's incremental file, and copies unwritten bytes to the `tail`. Without cluster mode only core 0 has a
+//! file, and the others `relay`.
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
 //! runs rewrites. `folder` has the files and the manifest, and holds their `lock`.

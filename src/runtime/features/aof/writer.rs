@@ -79,7 +79,7 @@ impl Feature for WriterDriver {
             tail.remove_if_written();
         }
         host.first().iter_mut().for_each(offset_marks::tick);
-        let stats = *host.core().log.file_stats();
+        let stats = *host.core().log.file().stats();
         let (size_bytes, base_bytes) = (stats.size_bytes, stats.base_bytes);
         let has_changed = stats.is_open && state(host).told_bytes != (size_bytes, base_bytes);
         if has_changed && host.core().view.id != CoreId::FIRST {
@@ -90,9 +90,9 @@ impl Feature for WriterDriver {
 
     fn needs_ticks(host: &impl Host) -> bool {
         let (log, config) = (&host.core().log, &host.core().view.config);
-        let owes_fsync = !log.writer().is_all_durable() && config.appendfsync != AppendFsync::No;
-        let is_held_up = log.waiting_since_ms().is_some() || log.writer().failure().is_some();
-        log.is_recording() && (owes_fsync || is_held_up || state(host).tail.needs_ticks())
+        let owes_fsync = !log.file().writer().is_all_durable() && config.appendfsync != AppendFsync::No;
+        let is_held_up = log.file().waiting_since_ms().is_some() || log.file().writer().failure().is_some();
+        log.file().is_recording() && (owes_fsync || is_held_up || state(host).tail.needs_ticks())
     }
 
     #[inline]
@@ -116,7 +116,7 @@ impl Feature for WriterDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
-        host.core().log.has_file_work()
+        host.core().log.file().has_work()
             || !own.faults.is_empty()
             || !own.own_answers.is_empty()
             || own.tail.needs_poll()
@@ -162,7 +162,7 @@ impl Feature for WriterDriver {
     }
 
     fn delays_stop(host: &impl Host) -> bool {
-        state(host).is_stopping && host.core().log.writer().has_more_to_do()
+        state(host).is_stopping && host.core().log.file().writer().has_more_to_do()
     }
 
     fn poll_stop(host: &mut impl Host, backend: &mut dyn Backend) {
@@ -171,7 +171,7 @@ impl Feature for WriterDriver {
 
     fn stop(host: &mut impl Host) {
         let (core, WriterDriver { tail, is_stopping, .. }) = host.split();
-        let writer = core.log.writer();
+        let writer = core.log.file().writer();
         if let Some(reason) = writer.failure().filter(|_| *is_stopping) {
             tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
         }
@@ -320,8 +320,8 @@ pub fn on_base_settled(host: &mut impl Host) {
 fn is_active(host: &impl Host) -> bool {
     let (log, view) = (&host.core().log, &host.core().view);
     log.journal.is_for(JournalReader::File) && !view.relays_records()
-        || log.file_stats().is_open
-        || log.has_file_work()
+        || log.file().stats().is_open
+        || log.file().has_work()
         || !state(host).faults.is_empty()
 }
 
@@ -366,7 +366,7 @@ fn write_records(host: &mut impl Host, backend: &mut dyn Backend) {
 #[inline]
 fn begin_operation(host: &mut impl Host, backend: &mut dyn Backend, is_awaited: bool) -> bool {
     let (core, WriterDriver { disk, tail, sync_begun_ns, batching, due, .. }) = host.split();
-    let (now_us, waits_count) = (core.time.clock.monotonic_us(), core.log.waits_count());
+    let (now_us, waits_count) = (core.time.clock.monotonic_us(), core.log.file().waits_count());
     let may_write = |unwritten_bytes, is_asked| {
         *due = batching.decide(Facts { now_us, unwritten_bytes, waits_count, is_awaited: is_awaited || is_asked });
         *due == Due::Now
@@ -392,7 +392,7 @@ fn on_ended(host: &mut impl Host, ended: Ended) {
     if let Ended::Sync(0) = ended {
         core.stats.fsyncs.record(core.time.nanos.now_ns().saturating_sub(*sync_begun_ns));
         if core.view.config.appendfsync == AppendFsync::Always {
-            batching.on_group_synced(core.time.clock.monotonic_us(), core.log.waits_count());
+            batching.on_group_synced(core.time.clock.monotonic_us(), core.log.file().waits_count());
         }
     }
     let event = match ended {
@@ -412,7 +412,7 @@ fn on_ended(host: &mut impl Host, ended: Ended) {
 fn detect_hang(host: &mut impl Host) {
     let now_ms = host.now_ms();
     let (core, WriterDriver { hang, .. }) = host.split();
-    let since_ms = core.log.waiting_since_ms().filter(|_| core.log.is_recording());
+    let since_ms = core.log.file().waiting_since_ms().filter(|_| core.log.file().is_recording());
     let Some(is_hung) = hang.on_tick(now_ms, since_ms, core.view.config.cluster_node_timeout) else { return };
     match is_hung {
         true => tracing::warn!("The disk of the AOF file makes no progress. Writes are refused until it does."),
@@ -423,7 +423,7 @@ fn detect_hang(host: &mut impl Host) {
 
 /// Whether replies wait for an operation on this core's file.
 pub fn awaits_disk(host: &impl Host) -> bool {
-    host.core().log.writer().blocked_since_ms().is_some()
+    host.core().log.file().writer().blocked_since_ms().is_some()
 }
 
 /// Whether replies wait for an fsync of this core's file.

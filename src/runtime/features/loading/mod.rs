@@ -300,7 +300,7 @@ fn tell_of_journal(host: &mut impl Host, number: u64) {
     }
     host.abort_script();
     let is_flushing = host.has_pending(Pending::Flush);
-    let figures = *host.core().log.file_stats();
+    let figures = *host.core().log.file().stats();
     let is_written = !is_flushing && host.core().log.journal.is_drained() && figures.buffer_bytes == 0;
     if is_written || figures.is_failing {
         state_mut(host).awaits_journal = None;

@@ -111,7 +111,7 @@ fn begin_round(host: &mut impl FirstHost, end: FilesEnd) -> Round {
 #[cold]
 pub(super) fn report_if_written(host: &mut impl Host, round: u64) {
     let core = host.core();
-    let figures = *core.log.file_stats();
+    let figures = *core.log.file().stats();
     let is_written = core.log.journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
     // A replica may have got such changes with a snapshot, and the files may lack them.
     let is_whole =

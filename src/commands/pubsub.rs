@@ -21,8 +21,7 @@ use crate::resp::{Args, write_request};
 /// what a primary's stream or a file has of them was told by whoever wrote it.
 fn tell_others(cx: &mut Context<'_>, args: &Args<'_>, is_sharded: bool) {
     if cx.core.view.cluster.enabled {
-        // A node that loads its data keeps a message to itself.
-        if cx.caller.origin.applies(Check::Consequences) && !cx.core.view.hides_data() {
+        if cx.caller.origin.applies(Check::Consequences) {
             let (channel, message) = (Bytes::copy_from_slice(&args[1]), Bytes::copy_from_slice(&args[2]));
             cx.core.effects.push(Effect::Broadcast { channel, message, is_sharded });
         }

@@ -217,6 +217,25 @@ fn a_failover_redirects_waiting_writers_and_keeps_readers_and_subscribers() {
 }
 
 #[test]
+fn a_message_reaches_other_nodes_while_its_node_loads() {
+    simulate(2, |seed| {
+        let [loading, other, ..] = two_shards(seed);
+        (0..50).for_each(|number| write(&loading, &format!("SET {{b}}{number} 1")));
+        let mut subscriber = other.client();
+        subscriber.check(&[("SUBSCRIBE news", "['subscribe', 'news', :1]")]);
+        loading.must("CONFIG SET key-load-delay 100000");
+        let mut loader = loading.client();
+        loader.send(&["DEBUG RELOAD"]).unwrap();
+        wait_until("the node loads", || loading.info("loading") == "1");
+        loading.must("PUBLISH news first");
+        assert_eq!(loading.info("loading"), "1");
+        wait_until("the node has loaded", || loading.info("loading") == "0");
+        loading.must("PUBLISH news second");
+        assert_eq!(subscriber.receive().unwrap(), "['message', 'news', 'first']");
+    });
+}
+
+#[test]
 fn a_writer_that_waits_on_an_importing_node_leaves_when_that_becomes_a_replica() {
     simulate(3, |seed| {
         let [source, target, _, target_replica] = two_shards(seed);

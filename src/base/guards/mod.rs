@@ -1,7 +1,9 @@
 //! Guards: everything by which the node delays, refuses, closes or discards where Redis would serve.
 //!
 //! A guard acts on a real shortage and on its cause, never blocks the remedy, ends by itself, and is silent in ordinary life.
-//! A new one needs a row in `table`, one line that counts it, and two tests, which `tests/structure` looks for.
+//! Its condition stays with the code that sees the shortage. If it holds writers, that code reports it to `engine::stalls`.
+//! A new one needs a row in `table` and in the manual, one line that counts it, and two tests that `tests/structure` looks
+//! for: it acts on its disaster (`assert_acted`), and is silent under the nearest ordinary load (`assert_silent`).
 //!
 //! | It | Is counted by |
 //! |---|---|

@@ -10,7 +10,8 @@
 //!
 //! All that a core records for clients in one loop iteration is a *batch*, and has one [`Lsn`]. Three [`Positions`] say
 //! which batches are *written* (in the kernel, so they survive a kill), *durable* (covered by an fsync) and *replicated*.
-//! Every wait is a condition on them:
+//! A copy in a mapped file, the *tail*, counts as written too ([`WriteLog::copy_unwritten`]). Every wait is a condition on
+//! these positions:
 //!
 //! | Who waits | Until its LSN is | Decided by |
 //! |---|---|---|

@@ -1,7 +1,7 @@
 //! Where a command comes from, and which checks apply to it. [`TABLE`] is the one place that says so.
 //!
-//! The origin travels with each call, in its `Caller`. Code that implements a check asks [`Origin::applies`]. Where an
-//! origin never reaches that code, an assertion at the origin's entry ties the table to this fact.
+//! The origin travels with each call, in its `Caller`. Code that all origins reach asks [`Origin::applies`].
+//! The entry of each origin has its own checks, and asserts that their list is the one in the table.
 
 /// Who has sent a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,9 +17,9 @@ pub enum Origin {
     /// An append-only file that the node loads. It enters through `execute::replay`.
     File,
     FileScript,
-    /// The other node of a slot migration. It enters through `commands::cluster::migration::judge`.
+    /// The other node of a slot migration. It enters through `commands::cluster::migration::judge`, which admits only
+    /// commands about keys of the slots that move, and no script.
     Migration,
-    MigrationScript,
 }
 
 /// Something that the node checks or does for the commands of some origins only.
@@ -29,7 +29,7 @@ pub enum Check {
     Authentication,
     /// The ACL allows the command, its keys and its channels.
     Rights,
-    /// The cluster is up, and this node serves the slot. A migration may write only to the slots that it moves.
+    /// The cluster is up, and this node serves the slot.
     SlotOwnership,
     /// A replica refuses writes.
     ReadOnly,
@@ -37,7 +37,8 @@ pub enum Check {
     Loading,
     /// A stale replica, a fenced member of a group, a failed disk or too few replicas refuse the command.
     Health,
-    /// The command waits for CLIENT PAUSE or a disk that is behind, and gets BUSY while a script is slow.
+    /// The command waits for CLIENT PAUSE or a disk that is behind, and gets BUSY while a script is slow. A migration waits
+    /// only for compression that is behind.
     Pauses,
     /// Above `maxmemory`, a command that needs memory is refused.
     MaxMemory,
@@ -60,33 +61,34 @@ pub enum Check {
     FileWait,
 }
 
+const ORIGINS_COUNT: usize = Origin::Migration as usize + 1;
 const YES: bool = true;
 const NO: bool = false;
 
-/// Whether a check applies. Each sender has two columns: its own commands, and those that its scripts call.
+/// Whether a check applies. A sender that may run scripts has two columns: its own commands, and those that its scripts call.
 ///
 /// The primary and a file skip every check, because their commands have run before and must have the same effect here.
 /// An unknown command or a wrong number of arguments is an error for every origin.
 #[rustfmt::skip]
-const TABLE: [(Check, [bool; 8]); 16] = [
+const TABLE: [(Check, [bool; ORIGINS_COUNT]); 16] = [
     //                        client       primary      file         migration
-    //                        own  script  own  script  own  script  own  script
-    (Check::Authentication,  [YES, NO,     NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::Rights,          [YES, YES,    NO,  NO,     NO,  NO,     YES, YES]),
-    (Check::SlotOwnership,   [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::ReadOnly,        [YES, YES,    NO,  NO,     NO,  NO,     YES, NO ]),
-    (Check::Loading,         [YES, NO,     NO,  NO,     NO,  NO,     YES, NO ]),
-    (Check::Health,          [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::Pauses,          [YES, NO,     NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::MaxMemory,       [YES, YES,    NO,  NO,     NO,  NO,     YES, NO ]),
-    (Check::StrictArguments, [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::SizeLimits,      [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::WorkLimits,      [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::ScriptReach,     [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::Expiry,          [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::Consequences,    [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::ReplicaWait,     [YES, YES,    NO,  NO,     NO,  NO,     NO,  NO ]),
-    (Check::FileWait,        [YES, NO,     NO,  NO,     NO,  NO,     YES, NO ]),
+    //                        own  script  own  script  own  script  own
+    (Check::Authentication,  [YES, NO,     NO,  NO,     NO,  NO,     NO ]),
+    (Check::Rights,          [YES, YES,    NO,  NO,     NO,  NO,     YES]),
+    (Check::SlotOwnership,   [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::ReadOnly,        [YES, YES,    NO,  NO,     NO,  NO,     YES]),
+    (Check::Loading,         [YES, NO,     NO,  NO,     NO,  NO,     YES]),
+    (Check::Health,          [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::Pauses,          [YES, NO,     NO,  NO,     NO,  NO,     NO ]),
+    (Check::MaxMemory,       [YES, YES,    NO,  NO,     NO,  NO,     YES]),
+    (Check::StrictArguments, [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::SizeLimits,      [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::WorkLimits,      [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::ScriptReach,     [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::Expiry,          [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::Consequences,    [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::ReplicaWait,     [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
+    (Check::FileWait,        [YES, NO,     NO,  NO,     NO,  NO,     YES]),
 ];
 
 /// The checks that come before the handler, at the entry of an origin, are the first rows of the table.
@@ -96,10 +98,10 @@ const ENTRY_CHECKS_COUNT: usize = Check::MaxMemory as usize + 1;
 const MASKS: [u8; TABLE.len()] = {
     let mut masks = [0; TABLE.len()];
     let mut cell = 0;
-    while cell < TABLE.len() * 8 {
-        let (check, origins) = TABLE[cell / 8];
-        assert!(check as usize == cell / 8, "the rows have the order of the checks");
-        masks[cell / 8] |= (origins[cell % 8] as u8) << (cell % 8);
+    while cell < TABLE.len() * ORIGINS_COUNT {
+        let (check, origins) = TABLE[cell / ORIGINS_COUNT];
+        assert!(check as usize == cell / ORIGINS_COUNT, "the rows have the order of the checks");
+        masks[cell / ORIGINS_COUNT] |= (origins[cell % ORIGINS_COUNT] as u8) << (cell % ORIGINS_COUNT);
         cell += 1;
     }
     masks
@@ -131,23 +133,22 @@ impl Origin {
     /// The origin of the commands that a script from this origin calls.
     pub const fn of_script(self) -> Origin {
         match self {
-            Origin::Client | Origin::ClientScript => Origin::ClientScript,
+            Origin::Client | Origin::ClientScript | Origin::Migration => Origin::ClientScript,
             Origin::Primary | Origin::PrimaryScript => Origin::PrimaryScript,
             Origin::File | Origin::FileScript => Origin::FileScript,
-            Origin::Migration | Origin::MigrationScript => Origin::MigrationScript,
         }
     }
 
     /// Whether a script has called the command.
     #[inline]
     pub const fn is_script(self) -> bool {
-        matches!(self, Origin::ClientScript | Origin::PrimaryScript | Origin::FileScript | Origin::MigrationScript)
+        matches!(self, Origin::ClientScript | Origin::PrimaryScript | Origin::FileScript)
     }
 
-    /// Whether the command comes from the other node of a slot migration, directly or through a script.
+    /// Whether the command comes from the other node of a slot migration.
     #[inline]
     pub const fn is_migration(self) -> bool {
-        matches!(self, Origin::Migration | Origin::MigrationScript)
+        matches!(self, Origin::Migration)
     }
 }
 
@@ -168,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_script_gets_no_check_that_its_sender_skips() {
-        for sender in [Origin::Client, Origin::Primary, Origin::File, Origin::Migration] {
+        for sender in [Origin::Client, Origin::Primary, Origin::File] {
             assert!(sender.of_script().is_script() && !sender.is_script());
             assert!(checks_of(sender.of_script()).into_iter().all(|check| sender.applies(check)), "{sender:?}");
         }
@@ -176,8 +177,7 @@ mod tests {
 
     #[test]
     fn an_entry_must_name_exactly_its_checks() {
-        assert!(Origin::MigrationScript.enters_with(&[Check::Rights]));
-        assert!(!Origin::MigrationScript.enters_with(&[]));
-        assert!(!Origin::MigrationScript.enters_with(&[Check::Rights, Check::Pauses]));
+        let checks = [Check::Rights, Check::ReadOnly, Check::Loading, Check::MaxMemory, Check::Pauses];
+        assert_eq!([3, 4, 5].map(|count| Origin::Migration.enters_with(&checks[..count])), [false, true, false]);
     }
 }

@@ -500,7 +500,8 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
-    if !spec.run.is_for_owner() || spec.is_publish() {
+    // A source sends the effects of its scripts. A script could write to any slot.
+    if !spec.run.is_for_owner() || spec.is_publish() || spec.runs_script() {
         return refusal(refused("ERR not a command about a key"));
     }
     let slot = match if is_bundle { slot_of_bundle(spec, args) } else { slot_of_keys(spec, args) } {

@@ -25,10 +25,10 @@ use super::execute;
 use crate::engine::core::Core;
 use crate::resp::ReplyBuffer;
 
-/// Runs a request that runs a script. A slow script may be suspended, unless the steps of a migration count on its end.
+/// Runs a request that runs a script. A slow script may be suspended.
 #[inline]
 pub fn run_request(core: &mut Core, call: &Call<'_>, reply: &mut ReplyBuffer) {
-    core.scripting.may_park = !call.caller.origin.is_migration();
+    core.scripting.may_park = true;
     // Only a command of a transaction finds a unit open.
     core.scripting.follows_writes = core.log.journal.has_open_unit();
     execute::run(core, call, reply);

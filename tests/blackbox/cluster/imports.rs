@@ -59,7 +59,7 @@ fn the_commands_of_a_bundle_run_in_order_and_are_recorded_singly() {
 }
 
 #[test]
-fn a_wrong_bundle_ends_the_import() {
+fn a_wrong_bundle_or_a_script_ends_the_import() {
     let good = commands(&["SET {foo}a 1"]);
     for wrong in [
         bundle(SLOT, &commands(&["SET {foo}a 1", "SET bar 1"])),
@@ -70,6 +70,7 @@ fn a_wrong_bundle_ends_the_import() {
         bundle(SLOT, &good[..good.len() - 1]),
         bundle(SLOT, b"\r\n"),
         commands(&["CLUSTER SYNCSLOTS BUNDLE 12182"]),
+        commands(&["EVAL \"redis.pcall('SET', 'bar', 1)\" 1 foo"]),
     ] {
         let target = known::start(Kind::Slotcore, HALF, &[], &[]);
         target.connect().must("ACL SETUSER default resetkeys ~foo ~bar ~{foo}a");

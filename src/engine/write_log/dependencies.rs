@@ -3,10 +3,13 @@
 //!
 //! | The reply is to | With append-only files it depends on | In sync mode it also depends on |
 //! |---|---|---|
-//! | A write that has changed something | Its own batch | Its own batch |
+//! | A command that has recorded something | Its own batch | Its own batch |
 //! | A write without effect | All that this core has recorded. With `always`, the last change of its slot | The open batch |
-//! | A read | The last change of its slot. Without `always` it gives up on a slow disk | The last change of its slot |
-//! | A command that shows no keys | Nothing | Nothing |
+//! | A read | The last change of its slot. Without `always` it gives up on a slow disk, and on a replica it does not wait | The last change of its slot |
+//! | A command that shows no data | Nothing | Nothing |
+//!
+//! A command that may use keys of any slot, such as a script, SORT or a scan, depends on the last change of all. Any reply about
+//! a slot that is open for a migration waits for the file like a write.
 
 use slab::Slab;
 

@@ -275,7 +275,7 @@ impl WriteLog {
         Ready { has_advanced, actions: std::mem::take(&mut file.actions) }
     }
 
-    /// The state of the file, to read. Only the steps change it.
+    /// The state of the file, to read.
     #[inline]
     pub fn file(&self) -> &FileState {
         &self.file

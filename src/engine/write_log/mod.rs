@@ -15,7 +15,7 @@
 //!
 //! | Who waits | Until its LSN is | Decided by |
 //! |---|---|---|
-//! | A reply, without append-only files | It does not wait | |
+//! | A reply, without append-only files | It waits for no file | |
 //! | A reply, with `appendfsync always` | Durable. Only written while `no-appendfsync-on-rewrite` stops the fsyncs | `Writer::safe_position` |
 //! | A reply, with `everysec` or `no` | Written. Durable while `everysec` is behind by over `aof-max-unsynced-ms`. If the disk fails, the reply leaves and later writes are refused, except in an in-sync set | `Writer::safe_position` |
 //! | A reply, with `replication-mode sync` | *Committed* as well: safe here and on each member of the in-sync set. The primary must hold its lease | [`CommitPoint::committed`] |

@@ -5,13 +5,13 @@
 //!
 //! | Flaw | The node starts if | The rest of the file |
 //! |---|---|---|
-//! | The file ends within a command or a transaction | `aof-load-truncated` is on, and the file was in use at the crash | is cut off |
+//! | The file ends within a command or a transaction | `aof-load-truncated` is on, and the file may have been in use at the crash | is cut off |
 //! | The file builds on writes that an earlier file has lost | `aof-load-truncated` is on | is cut off, which empties the file |
 //! | Another file lacks its part of a transaction | `aof-load-truncated` is on | moves to `<appendfilename>.dropped` |
-//! | Damage | the rest is within `aof-load-corrupt-tail-max-size`, and the file was in use at the crash | is cut off |
+//! | Damage | the rest is within `aof-load-corrupt-tail-max-size`, and the file may have been in use at the crash | is cut off |
 //!
-//! The node does not start if a later file builds on bytes that would be cut off. A transaction with a missing part stays
-//! if another program has gone on with the files since the crash.
+//! The node does not start if a later file builds on a torn or damaged end. A transaction with a missing part stays if
+//! another program has gone on with the files since the crash.
 //!
 //! The incremental files are repaired only after all files have been loaded. `DEBUG LOADAOF` repairs nothing, so there
 //! every flaw is an error.

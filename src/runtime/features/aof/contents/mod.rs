@@ -1,7 +1,7 @@
 //! Decides what a folder of append-only files holds: where the usable data of each file end, and why.
 //!
-//! The start of a node (`start`) and `check-aof` both call [`inspect`], once the tails have completed the files
-//! (`tail::recovery`). Nothing here changes a file. `repair` does.
+//! The start of a node (`start`) and `check-aof` both call [`inspect`]. Before that, the start and `check-aof --fix` complete
+//! the files from their tails (`tail::recovery`). Nothing here changes a file. `repair` does.
 //!
 //! `inspect` reads no commands, because a start must read them only once. Whoever reads them passes them through a
 //! [`Scanner`], which finds the flaws among them. `completeness` then judges the folder as a whole, for the comparison

@@ -193,7 +193,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
     let part = with_expired_keys(core, &call.caller, |core| {
         part(&mut Context::new(core, call.caller, call.slot, reply), &call.args)
     });
-    // A scan meets expired keys by chance. They are unrelated, so `core.settle` below records each one separately.
+    // A scan meets expired keys by chance. They are unrelated, so `settle_background` below records each one separately.
     if !call.command.spec().flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
         attention::settle(core);
     }

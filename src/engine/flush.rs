@@ -1,4 +1,5 @@
-//! Removes many keys at once: the keys of slots that have left this node, and what FLUSHALL shares with that.
+//! Removes many keys at once: the keys of slots that have left this node, and what FLUSHALL shares with that. Also the
+//! expired keys whose expiry a replica's own clients have set.
 
 use super::attention;
 use super::core::{Core, Effect};

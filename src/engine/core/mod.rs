@@ -55,7 +55,7 @@ pub use first::FirstCore;
 pub use time::{Clocks, CoreTime};
 
 /// Everything that one core owns. The parts are public, so that a function can borrow several at once. Their own fields are
-/// private, or are again such types.
+/// private, except for those that `tests/structure/ownership.rs` lists.
 pub struct Core {
     /// The node's state as this core knows it.
     pub view: NodeView,
@@ -277,7 +277,7 @@ impl Core {
         self.stats.guards.note(guard, count, self.time.clock.monotonic_us());
     }
 
-    /// Adds an entry to a command log, on the core of its client. Its id, `added * cores_count + core`, is unique in the node's log.
+    /// Adds an entry to a command log, on the core of its client.
     pub fn log_command(&mut self, client: ClientRef, mut entry: LogEntry) {
         if let Some(client) = self.own_client(client) {
             entry.client_address = client.peer.to_string();

@@ -19,7 +19,7 @@ pub struct Footprint {
     pub databases: OfRequest<Vec<usize>>,
     /// How the replies are joined, if the keys of a request do not depend on each other (`split`).
     pub join: OfRequest<Option<Join>>,
-    /// See `time::takes_brief_lock`.
+    /// See `call::takes_brief_lock`.
     pub takes_brief_lock: OfRequest<bool>,
     /// Without it, the command's group decides (`emptied_documents`).
     pub vacant: OfRequest<Vacant>,

@@ -1,6 +1,6 @@
 //! What the cores share about memory: the sum of what they have allocated, what each could evict and is asked to free.
 //!
-//! One per node, with a handle for each core ([`CoreLedger`]), through which `engine::memory_limit` reads and writes it. A core
+//! One per node, with a handle for each core ([`CoreLedger`]), through which `engine::memory` reads and writes it. A core
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
 use std::cell::Cell;

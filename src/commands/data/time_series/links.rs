@@ -125,7 +125,7 @@ pub fn source_in_force(cx: &mut DataContext<'_>, destination: Key<'_>) -> Option
 }
 
 /// Refuses a RENAME within one slot of a series whose rule has a key of another slot. Such a request runs without the keys of
-/// other cores. One between two slots gets a loan, which covers the linked keys (`engine::loans::linked_owners`).
+/// other cores. One between two slots gets a loan, which covers the linked keys (`engine::span::linked_owners`).
 ///
 /// # Errors
 /// The rule could not follow.

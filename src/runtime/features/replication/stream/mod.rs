@@ -139,7 +139,7 @@ pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
 
 /// Slots have changed their core. Everything that has not gone to a core yet goes to the new owners.
 ///
-/// Call this on core 0 at the barrier, when no batch is in flight, right after `Core::owners` has changed.
+/// Call this on core 0 at the barrier, when no batch is in flight, right after `core.view.owners` has changed.
 pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     dealer.queue.forget_indexes();

@@ -72,9 +72,10 @@ impl BatchEnds {
     }
 
     /// Publishes the batches whose ends are safe. Returns the cores that must be woken.
+    #[inline]
     pub fn publish_safe(&mut self, positions: &dyn SharedPositions, is_safe: impl Fn(FilePoint) -> bool) -> CoreSet {
         let mut woken = CoreSet::default();
-        for source in &mut self.sources {
+        for source in self.sources.iter_mut().filter(|source| !source.pending.is_empty()) {
             let ended = std::iter::from_fn(|| source.pending.pop_front_if(|batches| is_safe(batches.end))).last();
             let before_next = source.pending.front().map(|next| next.lsns.start() - 1);
             if let Some(safe) = before_next.or(ended.map(|last| *last.lsns.end())).filter(|safe| *safe > source.safe) {
@@ -86,10 +87,14 @@ impl BatchEnds {
     }
 
     /// Publishes the batches that end at or before `durable_position` as durable.
+    #[inline]
     pub fn publish_durable(&mut self, positions: &dyn SharedPositions, durable_position: u64) {
-        if self.published_position.replace(durable_position) == Some(durable_position) {
-            return;
+        if self.published_position.replace(durable_position) != Some(durable_position) {
+            self.publish_checkpoints(positions, durable_position);
         }
+    }
+
+    fn publish_checkpoints(&mut self, positions: &dyn SharedPositions, durable_position: u64) {
         for Source { core, checkpoints, .. } in &mut self.sources {
             positions.publish_durable(*core, checkpoints.number_at(durable_position));
             checkpoints.forget_before(durable_position);

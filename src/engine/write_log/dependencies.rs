@@ -77,7 +77,7 @@ pub struct Dependencies<'a> {
 impl Dependencies<'_> {
     /// Appends what a call has just recorded in the journal, and makes its reply wait for the file as far as it must. A call
     /// that `blocks` has shown nothing yet, and runs again.
-    #[inline]
+    #[inline(always)]
     pub(in crate::engine) fn end_call(&mut self, call: &Call<'_>, blocks: bool) {
         let has_recorded = self.log.journal.take_has_recorded();
         if has_recorded {
@@ -170,7 +170,7 @@ impl Dependencies<'_> {
     }
 
     /// Notes that a request of this client has recorded something for replicas or files, so that it gets the batch's LSN.
-    #[inline]
+    #[inline(always)]
     pub fn note_writer(&mut self, client: ClientRef) {
         if self.log.batch.last_writer != Some(client.id) {
             self.give_batch_to(client);

@@ -165,7 +165,8 @@ pub(super) struct Demand {
 }
 
 impl WriteLog {
-    /// Takes one event.
+    /// Takes one event. Each caller knows its event, so only that arm remains of the match.
+    #[inline(always)]
     pub fn step(&mut self, event: Event, inputs: Inputs<'_>) {
         let (file, journal, now_ms) = (&mut self.file, &mut self.journal, inputs.clock.monotonic_us() / 1000);
         match event {
@@ -219,6 +220,7 @@ impl WriteLog {
     }
 
     /// Whether any output waits for records that are not written.
+    #[inline]
     pub fn is_write_awaited(&self, view: &NodeView) -> bool {
         // Core 0 of a read-only replica knows better, because it sends the acknowledgements.
         let has_no_waiting_clients = self.core == CoreId::FIRST
@@ -243,20 +245,24 @@ impl WriteLog {
     ///
     /// `can_link`: the disk can do a write and an fsync as one operation. `may_write` can put a write off. It gets the bytes
     /// that wait, and whether anybody waits for their fsync.
+    #[inline]
     pub fn next_operation(
         &mut self,
         can_link: bool,
         may_write: impl FnOnce(u64, bool) -> bool,
     ) -> Option<Operation<'_, File>> {
         let FileState { writer, askers, switches, .. } = &mut self.file;
-        let with_file = askers.for_durable.partition_point(|(point, _)| point.switch <= switches.last_recoverable());
-        // Otherwise the next fsync could leave out what an asker waits for.
-        let is_asked = with_file > 0 && askers.for_durable[with_file - 1].0.position > writer.written_position();
-        writer.next_operation(can_link, |unwritten_bytes| may_write(unwritten_bytes, is_asked))
+        let written_position = writer.written_position();
+        writer.next_operation(can_link, |unwritten_bytes| {
+            let askers = &askers.for_durable;
+            let with_file = askers.partition_point(|(point, _)| point.switch <= switches.last_recoverable());
+            // Otherwise the next fsync could leave out what an asker waits for.
+            may_write(unwritten_bytes, with_file > 0 && askers[with_file - 1].0.position > written_position)
+        })
     }
 
     /// Publishes how far the file has come, and returns what the driver must do. `tail` is for the statistics.
-    #[inline]
+    #[inline(always)]
     pub fn ready(&mut self, inputs: Inputs<'_>, tail: TailStatus) -> Ready {
         let has_advanced = std::mem::take(&mut self.file.has_advanced);
         if has_advanced {
@@ -319,6 +325,7 @@ impl WriteLog {
     }
 
     /// Lets all cores know which batches are safe in this core's file, and which are durable.
+    #[inline(always)]
     fn publish_positions(&mut self, Inputs { view, clock, awaits_base }: Inputs<'_>, tail: TailStatus) {
         let safe = self.file.safe_point();
         let woken = self.file.batch_ends.publish_safe(&*self.positions, |point| point.is_within(safe));
@@ -412,6 +419,7 @@ impl FileState {
     }
 
     /// Lets the gates of all cores know whether writes must wait for this core's file. Returns true if it has caught up.
+    #[inline]
     fn publish_pressure(&mut self, positions: &dyn SharedPositions) -> bool {
         let free_bytes = self.begun_at.map(|_| self.writer.free_bytes());
         self.budget.max_bytes = free_bytes.map(|free_bytes| self.budget.taken_bytes + free_bytes);
@@ -462,6 +470,7 @@ impl FileState {
     }
 
     /// Carries out the orders, and gives the writer what the journal has recorded.
+    #[inline(always)]
     fn end_iteration(&mut self, journal: &mut impl Source, spares_disk: bool, Inputs { view, clock, .. }: Inputs<'_>) {
         let config = &view.config;
         let budget = Budget::new(config.maxmemory.bytes, view.writers_count().min(view.owners.cores_count()));

@@ -200,7 +200,7 @@ pub(super) fn offset_marks(host: &mut impl Host) -> &mut OffsetMarks {
 
 // ---- the write log's steps -------------------------------------------------------------------------------------------
 
-#[inline]
+#[inline(always)]
 fn step(host: &mut impl Host, event: FileEvent) {
     let (log, inputs) = host.core_mut().log_with_inputs();
     log.step(event, inputs);
@@ -214,17 +214,22 @@ fn carry_out(host: &mut impl Host) {
     if ready.has_advanced {
         core.follow_disk();
     }
-    if !ready.actions.is_empty() {
-        actions.extend(ready.actions);
-    }
-    while let Some(action) = state_mut(host).actions.pop_front() {
-        act(host, action);
+    if !(ready.actions.is_empty() && actions.is_empty()) {
+        act_in_order(host, ready.actions);
     }
     while let Some(job) = state_mut(host).tail.next_job() {
         disk::run_detached(host, disk::Queue::Tails, job);
     }
     if ready.has_advanced {
         host.carry_out_effects();
+    }
+}
+
+#[inline(never)]
+fn act_in_order(host: &mut impl Host, actions: Vec<Action>) {
+    state_mut(host).actions.extend(actions);
+    while let Some(action) = state_mut(host).actions.pop_front() {
+        act(host, action);
     }
 }
 

@@ -55,6 +55,9 @@ use session::{ProcessKey, Session};
 /// A link is closed if more than this waits for the end of its handshake.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
+/// A handshake may take the node timeout, and at least so long.
+const HANDSHAKE_MIN_MS: u64 = 1000;
+
 /// The state of authentication on all links of one node.
 pub struct Authenticator {
     process: ProcessKey,
@@ -238,14 +241,19 @@ impl Authenticator {
         self.links.get(&link).map_or(!self.asks_for_proof(state), |stage| matches!(stage, Stage::Admitted(_)))
     }
 
-    /// Periodic work: closes the links that have ended or no longer hold, and hands the group's key on.
+    /// Periodic work: closes the links that have ended, no longer hold or take too long, and hands the group's key on.
     pub fn tick(&mut self, machine: &mut Machine, now: Now) {
         self.refusals.tick(now.ms);
-        let has_ended = |stage: &Stage| match stage {
+        let limit_ms = machine.state().timeout_ms().max(HANDSHAKE_MIN_MS);
+        let has_ended = |(id, stage): &(&LinkId, &Stage)| match stage {
             Stage::Admitted(admission) => !self.holds(machine.state(), admission),
-            stage => matches!(stage, Stage::Ended),
+            // Nothing is sent while this end waits, so TCP would not notice that the peer has gone.
+            Stage::Greeted(..) | Stage::Proving(..) => {
+                machine.peers().link(**id).is_some_and(|link| now.ms.saturating_sub(link.created_ms) > limit_ms)
+            }
+            Stage::Ended => true,
         };
-        let ended: Vec<LinkId> = self.links.iter().filter(|(_, stage)| has_ended(stage)).map(|(id, _)| *id).collect();
+        let ended: Vec<LinkId> = self.links.iter().filter(has_ended).map(|(id, _)| *id).collect();
         ended.into_iter().for_each(|link| machine.handle(now, Event::LinkUnwanted(link)));
         self.links.retain(|id, _| machine.peers().link(*id).is_some());
         let is_linked =

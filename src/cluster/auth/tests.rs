@@ -114,8 +114,8 @@ impl Member {
         member
     }
 
-    /// Dials `ip`, where `answer` comes in place of a hello. Returns whether the link is admitted.
-    fn dial(&mut self, ip: &str, answer: Message) -> bool {
+    /// Dials `ip`, and sends the hello.
+    fn greet(&mut self, ip: &str) -> LinkId {
         let is_dialled = |action: &Action| match action {
             Action::Connect { link, ip: dialled, .. } if dialled == ip => Some(*link),
             _ => None,
@@ -124,6 +124,12 @@ impl Member {
         let ends = Ends { peer_ip: ip.to_owned(), own_ip: String::new() };
         let ready = self.machine.step(NOW, Event::LinkUp { link, ends });
         assert_eq!(self.auth.filter(&self.machine, ready.actions).len(), 1, "only the hello leaves");
+        link
+    }
+
+    /// Dials `ip`, where `answer` comes in place of a hello. Returns whether the link is admitted.
+    fn dial(&mut self, ip: &str, answer: Message) -> bool {
+        let link = self.greet(ip);
         self.auth.receive(&mut self.machine, NOW, link, answer);
         self.auth.may_send(self.machine.state(), link)
     }
@@ -184,5 +190,16 @@ fn a_new_node_of_an_earlier_release_needs_a_listed_address_and_the_same_users_or
     assert!(!Member::new().dial("10.0.0.3", earlier(STRANGER)));
     for answer in [witness, with_same_users] {
         assert!(Member::new().dial("10.0.0.3", answer.clone()) && !Member::new().dial("10.0.0.2", answer));
+    }
+}
+
+#[test]
+fn a_link_whose_hello_gets_no_answer_is_closed_after_the_node_timeout() {
+    let mut member = Member::new();
+    let link = member.greet("10.0.0.2");
+    let limit_ms = member.machine.state().timeout_ms().max(HANDSHAKE_MIN_MS);
+    for (waited_ms, is_open) in [(limit_ms, true), (limit_ms + 1, false)] {
+        member.auth.tick(&mut member.machine, Now { ms: NOW.ms + waited_ms, ..NOW });
+        assert_eq!(member.machine.peers().link(link).is_some(), is_open, "after {waited_ms} ms");
     }
 }

@@ -100,7 +100,7 @@ impl Departures<'_> {
             }
             Departure::Reset | Departure::Gone => {
                 self.busy_script.on_client_gone(client);
-                updates::client_left(&mut self.core, client);
+                updates::client_left(self.core, client);
                 if departure == Departure::Gone || !self.core.clients.caching.redirects.has_receiver(client.id) {
                     self.core.clients.caching.moved_clients.remove(&client.id);
                     self.core.clients.caching.moved_clients.shrink_if_sparse();

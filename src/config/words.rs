@@ -140,14 +140,16 @@ pub struct OutputLimit {
 impl OutputLimit {
     /// Whether `waiting` bytes are above the hard limit, or have been above the soft limit for too long. `soft_since`
     /// keeps the time since which they are above the soft limit.
+    #[inline]
     pub fn is_exceeded(&self, waiting: u64, now: MonotonicMillis, soft_since: &mut Option<MonotonicMillis>) -> bool {
-        let above_soft = self.soft_bytes > 0 && waiting > self.soft_bytes;
-        let since = *soft_since.get_or_insert(now);
-        if !above_soft {
+        let above_hard = self.hard_bytes > 0 && waiting > self.hard_bytes;
+        if self.soft_bytes == 0 || waiting <= self.soft_bytes {
             *soft_since = None;
+            return above_hard;
         }
+        let since = *soft_since.get_or_insert(now);
         let soft_ms = i64::try_from(self.soft_seconds).unwrap_or(i64::MAX).saturating_mul(1000);
-        self.hard_bytes > 0 && waiting > self.hard_bytes || above_soft && now.since(since) > soft_ms
+        above_hard || now.since(since) > soft_ms
     }
 }
 

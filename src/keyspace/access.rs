@@ -77,6 +77,16 @@ impl AccessClock {
         }
     }
 
+    /// Whether [`AccessClock::touched`] would leave this word as it is, whatever its random number.
+    #[inline]
+    pub fn is_current(&self, word: u32) -> bool {
+        match self.policy {
+            AccessPolicy::Lru => word == self.seconds,
+            AccessPolicy::Lrm => true,
+            AccessPolicy::Lfu { .. } => false,
+        }
+    }
+
     /// The word after the value was replaced: a fresh clock under LRU and LRM; under LFU the access has counted already.
     #[inline]
     pub fn rewritten(&self, word: u32) -> u32 {

@@ -376,8 +376,18 @@ impl Keyspace {
             return None;
         };
         holder.stats.hits += 1;
+        // Without a store in between, the compiler finds the entry only once.
+        if holder.is_unchanged_by_read(holder.databases[db].table(key.slot.index())?.entry(place)) {
+            return holder.databases[db].table(key.slot.index())?.entry(place).plain();
+        }
         holder.touch(db, key, place);
         holder.value_at(db, key.slot, place, true)
+    }
+
+    /// Whether a read neither changes this entry nor unpacks its value.
+    #[inline(always)]
+    fn is_unchanged_by_read(&self, entry: EntryRef<'_>) -> bool {
+        entry.is_plain() && self.access.is_current(entry.access()) && !self.packing.has_compression()
     }
 
     /// The value at a place. If the read `is_use` of the key, a packed value that is read often becomes plain.

@@ -58,6 +58,9 @@ impl Lookahead {
                     *at += bytes;
                     continue;
                 }
+                if *at == data.len() {
+                    return Stopped::Other(Parse::Incomplete { keep: 0 });
+                }
                 self.spans.truncate(before);
             }
             match parser.parse(&data[*at..], limits) {

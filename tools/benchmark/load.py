@@ -157,7 +157,10 @@ class Sample(NamedTuple):
 
 
 class Generator:
-    """The generator's process. It sends its load to `nodes` until the end of its `with` block."""
+    """The generator's process. It sends its load to `nodes` until the end of its `with` block.
+
+    With `takes_turns`, it sends only during `turn`, and has no samples.
+    """
 
     def __init__(
         self,
@@ -167,6 +170,7 @@ class Generator:
         threads: int = 1,
         pin: str | None = None,
         pause_us: int | None = None,
+        takes_turns: bool = False,
     ) -> None:
         self.title, self.nodes = f"{load} on {nodes[0].name}", nodes
         command: list[object] = [] if pin is None else ["taskset", "-c", pin]
@@ -174,6 +178,7 @@ class Generator:
         command += ["--threads", threads, "--limit-s", int(planned_s) + GRACE_S]
         command += [word for node in nodes for word in ("--port", node.port)]
         command += [] if pause_us is None else ["--pause-us", pause_us]
+        command += ["--turns", 1] if takes_turns else []
         command += ["--", load_file(load)]
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(list(map(str, command)), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
@@ -187,12 +192,21 @@ class Generator:
             raise Failure(f"{self.title}: {reason}{self.nodes[0].log()}")
         return line
 
-    def sample(self) -> Sample:
+    def ask(self, line: str) -> tuple[int, int]:
         """Raises Failure if the generator has ended, as it does after an error reply."""
         assert self.process.stdin
         with contextlib.suppress(BrokenPipeError):  # `read_line` reports the reason.
-            self.process.stdin.write(b"\n")
-        replies, longest_us = map(int, self.read_line().split())
+            self.process.stdin.write(f"{line}\n".encode())
+        replies, time_us = map(int, self.read_line().split())
+        return replies, time_us
+
+    def turn(self, seconds: float) -> tuple[int, float]:
+        """Sends for so long. Returns the number of replies, and the seconds until the last one."""
+        replies, took_us = self.ask(str(round(seconds * 1e6)))
+        return replies, took_us / 1e6
+
+    def sample(self) -> Sample:
+        replies, longest_us = self.ask("")
         return Sample(time.monotonic(), replies, longest_us / 1000)
 
     def sample_at_next_reply(self) -> Sample:

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! load --port N [--port N ...] [--connections N] [--threads N] [--pause-us N] [--limit-s N] [--protocol 3]
-//!      [--subscribers N] [--pipelines-per-connection N] -- FILE
+//!      [--subscribers N] [--pipelines-per-connection N] [--turns 1] -- FILE
 //! ```
 //!
 //! The file has pipelines: each is the number of its replies and its length, as 32 bits with the lowest byte first, and then
@@ -12,6 +12,10 @@
 //!
 //! The program prints `ready` when all connections are open. It answers each line on its standard input with two
 //! numbers: all replies so far, and the longest time in microseconds that a pipeline took since the line before.
+//!
+//! With `--turns 1`, it has one thread, and sends nothing until a line gives it a number of microseconds. It sends for so
+//! long, and waits for the last replies. Then it answers with the replies of this turn, and the microseconds until the last.
+//!
 //! It ends with status 0 when its input ends. It ends with status 1 after an error reply or a closed connection,
 //! and after `--limit-s` seconds.
 
@@ -37,6 +41,7 @@ struct Options {
     pipelines_per_connection: u64,
     is_resp3: bool,
     threads_count: usize,
+    takes_turns: bool,
     /// A thread sleeps this long after each pipeline. With one connection, this makes a probe for latency.
     pause: Duration,
     limit: Duration,
@@ -52,6 +57,7 @@ impl Options {
             pipelines_per_connection: u64::MAX,
             is_resp3: false,
             threads_count: 1,
+            takes_turns: false,
             pause: Duration::ZERO,
             limit: Duration::from_secs(60),
             file: String::new(),
@@ -66,10 +72,14 @@ impl Options {
                 "--pipelines-per-connection" => options.pipelines_per_connection = value.into(),
                 "--protocol" => options.is_resp3 = value == 3,
                 "--threads" => options.threads_count = value as usize,
+                "--turns" => options.takes_turns = true,
                 "--pause-us" => options.pause = Duration::from_micros(value.into()),
                 "--limit-s" => options.limit = Duration::from_secs(value.into()),
                 _ => return Err(format!("unknown option {name}").into()),
             }
+        }
+        if options.takes_turns && options.threads_count > 1 {
+            return Err("--turns goes with one thread".into());
         }
         let file = arguments.next().filter(|_| !options.ports.is_empty());
         options.file = file.ok_or("usage: load --port N [OPTION N]... -- FILE")?;
@@ -280,46 +290,102 @@ struct Counters {
     longest_us: AtomicU64,
 }
 
-/// Keeps one pipeline in flight on each connection. Returns only with an error.
-fn generate<'a>(
-    mut connections: Vec<Connection<'a>>,
-    mut pipelines: impl Iterator<Item = Pipeline<'a>>,
-    options: &Options,
-    counters: &Counters,
-) -> Result<()> {
-    let epoll = epoll::Epoll::new()?;
-    let mut send_pipeline = |connection: &mut Connection<'a>, token| {
-        if connection.pipelines_count == options.pipelines_per_connection {
+/// The connections of one thread, and the pipelines that they send.
+struct Sender<'a, Pipelines> {
+    epoll: epoll::Epoll,
+    connections: Vec<Connection<'a>>,
+    pipelines: Pipelines,
+    replies: ReplyCounter,
+    options: &'a Options,
+    counters: &'a Counters,
+}
+
+impl<'a, Pipelines: Iterator<Item = Pipeline<'a>>> Sender<'a, Pipelines> {
+    fn new(
+        connections: Vec<Connection<'a>>,
+        pipelines: Pipelines,
+        options: &'a Options,
+        counters: &'a Counters,
+    ) -> Result<Self> {
+        Ok(Sender {
+            epoll: epoll::Epoll::new()?,
+            connections,
+            pipelines,
+            replies: ReplyCounter::default(),
+            options,
+            counters,
+        })
+    }
+
+    fn send_pipeline(&mut self, token: u64) -> Result<()> {
+        let connection = &mut self.connections[token as usize];
+        if connection.pipelines_count == self.options.pipelines_per_connection {
             *connection = Connection::open(connection.port, b"")?;
         }
         if connection.pipelines_count == 0 {
-            epoll.control(epoll::ADD, connection.socket.as_raw_fd(), epoll::Event { flags: epoll::READABLE, token })?;
+            let event = epoll::Event { flags: epoll::READABLE, token };
+            self.epoll.control(epoll::ADD, connection.socket.as_raw_fd(), event)?;
         }
-        let Pipeline { replies_count, bytes } = pipelines.next().ok_or("there are no pipelines")?;
+        let Pipeline { replies_count, bytes } = self.pipelines.next().ok_or("there are no pipelines")?;
         (connection.output, connection.missing_replies_count) = (bytes, replies_count);
         connection.pipelines_count += 1;
         connection.sent_at = Instant::now();
-        connection.send(&epoll, token)
-    };
-    (0..).zip(&mut connections).try_for_each(|(token, connection)| send_pipeline(connection, token))?;
-    let (mut events, mut replies) = ([epoll::Event::default(); EVENTS_MAX], ReplyCounter::default());
-    loop {
-        for &epoll::Event { flags, token } in epoll.wait(&mut events)? {
-            let connection = &mut connections[token as usize];
-            if flags & epoll::WRITABLE != 0 {
-                connection.send(&epoll, token)?;
-            }
-            if flags == epoll::WRITABLE {
-                continue;
-            }
-            counters.replies.fetch_add(connection.receive(&mut replies)? as u64, Relaxed);
-            if connection.missing_replies_count == 0 {
-                counters.longest_us.fetch_max(connection.sent_at.elapsed().as_micros() as u64, Relaxed);
-                thread::sleep(options.pause);
-                send_pipeline(connection, token)?;
+        connection.send(&self.epoll, token)
+    }
+
+    /// Keeps one pipeline in flight on each connection until `end`, or for ever. Returns when all are answered.
+    fn send_until(&mut self, end: Option<Instant>) -> Result<()> {
+        let mut busy_count = self.connections.len();
+        (0..busy_count as u64).try_for_each(|token| self.send_pipeline(token))?;
+        let mut events = [epoll::Event::default(); EVENTS_MAX];
+        while busy_count > 0 {
+            for &epoll::Event { flags, token } in self.epoll.wait(&mut events)? {
+                let connection = &mut self.connections[token as usize];
+                if flags & epoll::WRITABLE != 0 {
+                    connection.send(&self.epoll, token)?;
+                }
+                if flags == epoll::WRITABLE {
+                    continue;
+                }
+                let count = connection.receive(&mut self.replies)?;
+                self.counters.replies.fetch_add(count as u64, Relaxed);
+                if count == 0 || connection.missing_replies_count > 0 {
+                    continue;
+                }
+                let now = Instant::now();
+                self.counters.longest_us.fetch_max((now - connection.sent_at).as_micros() as u64, Relaxed);
+                if end.is_some_and(|end| now >= end) {
+                    busy_count -= 1;
+                } else {
+                    thread::sleep(self.options.pause);
+                    self.send_pipeline(token)?;
+                }
             }
         }
+        Ok(())
     }
+}
+
+/// Sends for ever, or takes a turn for each line of the input.
+fn generate<'a>(
+    connections: Vec<Connection<'a>>,
+    pipelines: impl Iterator<Item = Pipeline<'a>>,
+    options: &'a Options,
+    counters: &'a Counters,
+) -> Result<()> {
+    let mut sender = Sender::new(connections, pipelines, options, counters)?;
+    if !options.takes_turns {
+        return sender.send_until(None);
+    }
+    writeln!(io::stdout(), "ready")?;
+    for line in io::stdin().lock().lines() {
+        let length = Duration::from_micros(line?.parse()?);
+        let start = Instant::now();
+        sender.send_until(Some(start + length))?;
+        let took_us = start.elapsed().as_micros();
+        writeln!(io::stdout(), "{} {took_us}", counters.replies.swap(0, Relaxed))?;
+    }
+    Ok(())
 }
 
 /// Reads and drops what subscribers get. Returns only with an error.
@@ -377,11 +443,11 @@ fn run() -> Result<()> {
             scope.spawn(move || exit(generate(connections, own, options, counters)));
         }
         scope.spawn(|| exit(drain(subscribers)));
-        scope.spawn(|| {
-            thread::sleep(options.limit);
-            exit(Err("the time of --limit-s is over".into()))
-        });
-        exit(report(&counters))
+        if !options.takes_turns {
+            scope.spawn(|| exit(report(&counters)));
+        }
+        thread::sleep(options.limit);
+        exit(Err("the time of --limit-s is over".into()))
     })
 }
 
@@ -430,6 +496,29 @@ mod tests {
             assert_eq!(counter.count(equal.as_bytes()).unwrap(), (1000, equal.len()));
         }
         assert!(counter.count(format!("{equal}-NO\r\n{equal}").as_bytes()).is_err());
+    }
+
+    #[test]
+    fn a_turn_ends_when_all_its_requests_are_answered() {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let options = Options::parse(format!("--port {port} --turns 1 -- file").split(' ').map(String::from)).unwrap();
+        let connections = (0..3).map(|_| Connection::open(port, b"").unwrap()).collect();
+        for socket in listener.incoming().take(3) {
+            let socket = socket.unwrap();
+            thread::spawn(move || io::copy(&mut &socket, &mut &socket));
+        }
+        let pipelines = std::iter::repeat(Pipeline { replies_count: 2, bytes: b"+a\r\n+b\r\n" });
+        let counters = Counters::default();
+        let mut sender = Sender::new(connections, pipelines, &options, &counters).unwrap();
+        for length in [Duration::ZERO, Duration::from_millis(5), Duration::ZERO] {
+            let start = Instant::now();
+            sender.send_until(Some(start + length)).unwrap();
+            assert!(start.elapsed() >= length);
+            let sent_count: u64 = sender.connections.iter().map(|connection| connection.pipelines_count).sum();
+            assert!(sent_count >= 3);
+            assert_eq!(counters.replies.load(Relaxed), 2 * sent_count);
+        }
     }
 
     #[test]

@@ -2,12 +2,13 @@
 
 With --tls the servers have no plain port, and demand a client certificate. With --acl redis-benchmark logs in as a user with ten key patterns.
 With --tls, CPU per request leaves the handshakes of redis-benchmark out; its throughput and p99 include them.
-Each flag adds a table. Both tables are measured as in paired.py: the servers run at the same time, and one client goes from one to the other.
+Each flag adds a table. For both tables the servers run at the same time, and one client goes from one to the other, so a slow moment hits all of them.
 Use --pin for them: processes on different CPUs do not compare.
 """
 
 import collections
 import contextlib
+import os
 import random
 import secrets
 import statistics
@@ -15,8 +16,7 @@ import subprocess
 import time
 
 from lib import certificates
-from benchmark.resp import request
-from benchmark.speed import paired
+from benchmark.resp import PING, PONG, request
 
 TESTS = ("get", "set")
 PIPELINES = [1, 16]
@@ -34,6 +34,8 @@ USER = "bench"
 # Only the last one matches.
 PATTERNS = [*(f"~other{number}:*" for number in range(9)), "~key:*"]
 HANDSHAKES_S = 2
+USER_COST_S = 0.4
+BATCHES_COUNT = 50
 RUN_LIMIT_S = 600
 # After so many batches for each of its connections, redis-benchmark has made all its handshakes.
 WARM_BATCHES_COUNT = 10
@@ -97,9 +99,24 @@ def run_past_handshakes(server, command, in_flight):
         return subprocess.CompletedProcess(command, process.returncode, *output), used, commands_count() - first
 
 
+def exchange(connection, batch):
+    """Sends the requests, and reads their replies."""
+    connection.must(batch, PING, PONG)
+
+
+@contextlib.contextmanager
+def on_last_cpu():
+    allowed = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {max(allowed)})
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, allowed)
+
+
 def side_by_side(running, turn, limit_s, options):
     """Calls `turn(index of a server, number of the turn)` for each server, again and again. The CPU time of each, in ns per turn."""
-    with paired.on_last_cpu() if options.pin else contextlib.nullcontext():
+    with on_last_cpu() if options.pin else contextlib.nullcontext():
         before, end, count = [server.cpu_ns() for server in running], time.monotonic() + limit_s, 0
         while time.monotonic() < end:
             for index in range(len(running)):
@@ -114,7 +131,7 @@ def handshakes(start, servers, options):
 
     def turn(index, _):
         with running[index].connect() as connection:
-            paired.exchange(connection, b"")
+            exchange(connection, b"")
             assert not connection.socket.session_reused
             agreed[kind, running[index].name] = f"{connection.socket.version()} {connection.socket.cipher()[0]}"
 
@@ -143,14 +160,14 @@ def user_ratios(start, server, user_index, options, batches):
         for one in running:
             one.load(options.keyspace)
         connections = [stack.enter_context(one.connect()) for one in running]
-        paired.exchange(connections[user_index], request("AUTH", USER, options.access.password))
+        exchange(connections[user_index], request("AUTH", USER, options.access.password))
 
         def turn(index, number):
-            paired.exchange(connections[index], its_batches[number % len(its_batches)])
+            exchange(connections[index], its_batches[number % len(its_batches)])
 
         ratios = {}
         for row, its_batches in batches.items():
-            spent = side_by_side(running, turn, paired.LIMIT_S, options)
+            spent = side_by_side(running, turn, USER_COST_S, options)
             ratios[row] = spent[user_index] / spent[1 - user_index]
         return ratios
 
@@ -164,7 +181,7 @@ def user_cost(start, servers, options, key, value):
         return b"".join(request("SET", name, value) if test == "set" else request("GET", name) for name in names)
 
     wanted = [(test, pipeline) for test in TESTS if test in options.only for pipeline in options.pipelines]
-    batches = {row: [batch(*row) for _ in range(paired.BATCHES_COUNT)] for row in wanted}
+    batches = {row: [batch(*row) for _ in range(BATCHES_COUNT)] for row in wanted}
     for number in range(options.rounds):
         for server in servers:
             # No user is always the first to get a batch.

@@ -10,7 +10,9 @@ from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
 from benchmark.memory import container, hit_rates, records
+from benchmark.pairs import turns
 from benchmark.replicas import compressed_link, new_replica
+from benchmark.rounds import ROUNDS_DEFAULT
 from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
@@ -19,6 +21,7 @@ DEFAULT = "get,set,latency,memory"
 WITH_OPTIONS = (
     tls_and_users,
     programs,
+    turns,
     load,
     scaling,
     steps,
@@ -34,26 +37,27 @@ WITH_OPTIONS = (
     search,
     page,
 )
-# The measurements that have a column for `--before`.
-WITH_BEFORE = "redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica".split()
+# The measurements that compare with `--before`.
+WITH_BEFORE = "paired redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica".split()
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
 POSITIVE += "record_pipeline replica_mb link_rate replica_seconds replicated_mb".split()
 DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
 
-All servers (see --peers and --server) run on loopback of this machine in turn, round after round in one run, so that
-what else the machine does hits all of them. A ratio is taken within a round, against redis-server in that round; the
-table shows medians over the rounds. Ratios matter, absolute values belong to the machine.
+All servers (see --peers and --server) run on loopback of this machine and take turns, so that what else the machine
+does hits all of them. Ratios matter, absolute values belong to the machine. In the summary and in the tables in pairs,
+a ratio has its 95 percent interval in brackets. docs/internals/benchmarks.md has the method.
 
     tools/bench                               the whole run, about ten minutes with --peers redis
+    tools/bench --only paired                 the main loads in pairs, under ten minutes
+    tools/bench --only paired,commands --before HEAD~10    marks the rows that are better or worse
     tools/bench --quick                       a look, about two minutes
     tools/bench --page docs/reference/performance.md    rewrites the page's tables and charts
     tools/bench --only curve --chart curve.svg
     tools/bench --only get --pipelines 16 --rounds 5 --json out.json
     tools/bench --only get,set --cores 1 --epoll --rounds 5
     tools/bench --only get,set --tls --acl
-    tools/bench --only redis-benchmark,shards --before HEAD~10
     tools/bench --server 'other=other-server --port {port} --dir {dir} --save ""'
 
 slotcore is built with the profile local, as in the README. Its two-core run is a one-node cluster with all slots, so
@@ -79,11 +83,19 @@ def make_parser() -> argparse.ArgumentParser:
         description=DESCRIPTION + listing, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="fewer requests, shorter pacing, one memory round")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", help=f"the measurements above, with commas between them (default: {DEFAULT})")
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        dest="asked_rounds",
+        metavar="ROUNDS",
+        help=f"more give narrower intervals (default: 6 to 10 for the tables in pairs, else {ROUNDS_DEFAULT})",
+    )
+    parser.add_argument(
+        "--only", help=f"the measurements above, with commas between them (default: {DEFAULT}; with --before: paired)"
+    )
     parser.add_argument(
         "--command",
-        help="only rows that contain this: of commands, shards, mixes, projection, scaling, defaults, "
+        help="only rows that contain this: of paired, commands, shards, mixes, projection, scaling, defaults, "
         "redis-benchmark, complexity, growth, pauses, shapes, compression, compressed-cache and compression-latency",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
@@ -131,13 +143,14 @@ def parse() -> argparse.Namespace:
     """Ends the program if the command line is wrong. `only` becomes the set of all measurements to run."""
     parser = make_parser()
     options = parser.parse_args()
+    options.rounds = ROUNDS_DEFAULT if options.asked_rounds is None else options.asked_rounds
     if options.seconds is None:
         options.seconds = 0.5 if options.quick else 2
     for name in POSITIVE:
         if not 0 < getattr(options, name) < math.inf:
             parser.error(f"--{name.replace('_', '-')} needs a number above 0")
     is_secured = options.tls or options.acl
-    default = "page" if options.page else "get,set" if is_secured else DEFAULT
+    default = "page" if options.page else "get,set" if is_secured else "paired" if options.before else DEFAULT
     options.only = (options.only or default).split(",")
     options.pipelines = options.pipelines or (tls_and_users.PIPELINES if options.tls else [1, 16, 64])
     if is_secured and not set(options.only) <= set(tls_and_users.TESTS):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from benchmark import arguments, page, programs, summary
 from benchmark.measurements import AFTER_ROUNDS, EACH_ROUND, FIRST_ROUND, PEERS, REDIS, TABLE, Measurement
-from benchmark.rounds import Report
+from benchmark.rounds import Report, print_table
 from benchmark.run import Run
 from benchmark.server import Failure, Server
 from benchmark.speed import get_set, tls_and_users
@@ -31,7 +31,7 @@ def exit_on_signals() -> None:
 
 
 def print_versions(run: Run, chosen: list[Measurement]) -> None:
-    programs.print_versions({"slotcore": run.slotcore, **run.peers})
+    programs.print_versions({programs.SUBJECT: run.slotcore, **programs.earlier_slotcore(run.options), **run.peers})
     beside_redis = sorted(one.name for one in chosen if one.beside == REDIS)
     if beside_redis and run.peers[programs.BASELINE] != run.redis:
         programs.print_versions({f"{programs.BASELINE} of {', '.join(beside_redis)}": run.redis})
@@ -52,7 +52,7 @@ def after_rounds(run: Run, chosen: list[Measurement]) -> Iterator[Report]:
         if one.when == AFTER_ROUNDS and (report := one.function(run)):
             if run.options.page and one.page:
                 page.rewrite(run.options.page, one.page, report, list(run.options.projected_cores))
-            summary.print_table(report[0])
+            print_table(report[0])
             yield [], report[1]
 
 
@@ -86,7 +86,7 @@ def main() -> None:
                 server.stop()
     rows = summary.show(run)
     for table, its_rows in reports:
-        summary.print_table(table)
+        print_table(table)
         rows += its_rows
     if options.json:
         write_json(options.json, run, rows)

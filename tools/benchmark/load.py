@@ -122,8 +122,15 @@ def collection_requests(kind: str) -> list[bytes]:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("the load of --only scaling, curve, steps, floor, commands and mixes")
-    group.add_argument("--seconds", type=float, help="of one measurement, after its warm-up (default 2; --quick 0.5)")
+    group = parser.add_argument_group(
+        "the load of --only paired, commands, mixes, shards, scaling, curve, steps and floor"
+    )
+    group.add_argument(
+        "--seconds",
+        type=float,
+        help="of one server in a round, after its warm-up (default 2; --quick 0.5). paired takes a fifth of it, "
+        "and commands a tenth",
+    )
     group.add_argument(
         "--load-threads",
         type=int,
@@ -228,6 +235,11 @@ class Generator:
         self.process.communicate()
 
 
+def warm_up_seconds(node: Server) -> float:
+    has_cores = any(name == "core-1" for name, _ in node.threads_cpu_ns())
+    return SPREAD_S if has_cores and b"auto" in node.ask("CONFIG", "GET", "active-cores") else WARM_UP_S
+
+
 def measure(
     nodes: Sequence[Server],
     load: Load,
@@ -243,10 +255,7 @@ def measure(
     """
     load.fill(nodes)
     first_node = nodes[0]
-    may_spread = b"auto" in first_node.ask("CONFIG", "GET", "active-cores") and any(
-        name == "core-1" for name, _ in first_node.threads_cpu_ns()
-    )
-    warm_up_s = SPREAD_S if may_spread else WARM_UP_S
+    warm_up_s = warm_up_seconds(first_node)
     roles = {"primary": first_node, "replica": replica} if replica else {"primary": first_node}
     # Other servers have no core 0.
     roles = {role: node for role, node in roles.items() if "core-0" in dict(node.threads_cpu_ns())}

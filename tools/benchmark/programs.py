@@ -17,6 +17,7 @@ from benchmark.server import Failure, Server
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 CPUS = sorted(os.sched_getaffinity(0))
+SUBJECT = "slotcore"
 BASELINE = "redis"
 BEFORE = "before"
 WITH_IO_THREADS = "+io"
@@ -30,8 +31,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     group.add_argument(
         "--before",
         metavar="COMMIT|BINARY",
-        help="an earlier slotcore, for one more column of redis-benchmark, file-cost, six-nodes, "
-        "slow-disks, shards, mixes, commands and scaling, or rows of new-replica",
+        help="an earlier slotcore, to compare with in paired, commands, mixes, shards, redis-benchmark, file-cost, "
+        "six-nodes, slow-disks, scaling and new-replica",
     )
     group.add_argument("--redis", help="another command line for the baseline, with {port} and {dir}")
     group.add_argument(
@@ -122,6 +123,19 @@ def earlier_slotcore(options: argparse.Namespace) -> dict[str, str]:
     if not options.before:
         return {}
     return {BEFORE: command_line(shutil.which(options.before) or build_commit(options.before))}
+
+
+def other_servers(options: argparse.Namespace) -> dict[str, str]:
+    """The command lines of `--server`, by name."""
+    templates: dict[str, str] = {}
+    for given in options.server:
+        name, _, template = given.partition("=")
+        if not template:
+            raise Failure(f"--server {given!r} is not NAME=COMMAND")
+        if name in (SUBJECT, *([BEFORE] if options.before else []), *templates):
+            raise Failure(f"--server: another server has the name {name}")
+        templates[name] = on_loopback(template)
+    return templates
 
 
 def with_all_cores_active(template: str) -> str:

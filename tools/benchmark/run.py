@@ -8,7 +8,7 @@ from typing import NamedTuple
 from benchmark import programs
 from benchmark.cores import projection
 from benchmark.rounds import in_order
-from benchmark.server import Failure, Server, cpu_list
+from benchmark.server import Server, cpu_list
 from benchmark.speed.tls_and_users import Access
 
 # The name of a test and its parameter, such as the depth of the pipeline.
@@ -35,12 +35,7 @@ def contestants(options: argparse.Namespace, peers: dict[str, str], slotcore: st
         servers.append(Contestant(name, template, cluster))
         if options.epoll:
             servers.append(Contestant(f"{name}+epoll", f"{template} --io-backend epoll", cluster))
-    for given in options.server:
-        name, _, template = given.partition("=")
-        if not template:
-            raise Failure(f"--server {given!r} is not NAME=COMMAND")
-        servers.append(Contestant(name, programs.on_loopback(template)))
-    return servers
+    return servers + [Contestant(name, template) for name, template in programs.other_servers(options).items()]
 
 
 class Run:

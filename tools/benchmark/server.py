@@ -1,6 +1,8 @@
 """Starts, fills and stops the server processes of tools/bench, and reads their CPU time and memory from /proc."""
 
+import collections
 import contextlib
+import ctypes
 import os
 import pathlib
 import shlex
@@ -20,6 +22,9 @@ VALUE = b"v" * 16
 START_LIMIT_S = 20
 START_ATTEMPTS = 5
 PLAIN_ACCESS = tls_and_users.Access(server=None, client=None, context=None, password=None)
+LIBC = ctypes.CDLL(None)
+# Servers that start at the same time have not bound their ports yet, so the kernel could offer one of them again.
+recent_ports: collections.deque[int] = collections.deque(maxlen=100)
 
 
 class Failure(Exception):
@@ -37,8 +42,9 @@ def free_port() -> int:
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             port: int = probe.getsockname()[1]
-        if port <= 55_000:
-            return port
+            if port <= 55_000 and port not in recent_ports:
+                recent_ports.append(port)
+                return port
 
 
 def cpu_list(cpus: Iterable[int]) -> str:
@@ -182,10 +188,11 @@ class Server:
         return self.process_cpu_ns()
 
     def process_cpu_ns(self) -> int:
-        """Like `cpu_ns`, with the threads that have ended, such as those of io_uring. It has steps of 10 ms."""
-        with open(f"/proc/{self.process.pid}/stat") as file:
-            fields = file.read().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+        """Like `cpu_ns`, with the threads that have ended, such as those of io_uring."""
+        clock = ctypes.c_int()
+        if LIBC.clock_getcpuclockid(self.process.pid, ctypes.byref(clock)) != 0:
+            raise Failure(f"{self.name} has ended\n{self.log()}")
+        return time.clock_gettime_ns(clock.value)
 
     def resident_bytes(self, field: str = "VmRSS") -> int:
         with open(f"/proc/{self.process.pid}/status") as file:
@@ -243,7 +250,7 @@ class Server:
 
 
 @contextlib.contextmanager
-def replica_of(primary: Server, template: str) -> Iterator[Server]:
+def replica_of(primary: Server, template: str, pin: str | None = None) -> Iterator[Server]:
     """Starts a replica of a cluster of one node. Raises Failure at the end if the replica has lost its link."""
 
     def is_linked() -> bool:
@@ -257,7 +264,7 @@ def replica_of(primary: Server, template: str) -> Iterator[Server]:
             request("CONFIG", "SET", "client-output-buffer-limit", "replica 2gb 0 0"),
         ]
     )
-    with Server(f"replica of {primary.name}", f"{template} --cluster-enabled yes") as replica:
+    with Server(f"replica of {primary.name}", f"{template} --cluster-enabled yes", pin=pin) as replica:
         primary_id = primary.call("CLUSTER", "MYID")
         replica.send_all([request("CLUSTER", "MEET", "127.0.0.1", primary.port)])
         wait_until(lambda: replica.ask("CLUSTER", "REPLICATE", primary_id) == b"+OK\r\n", f"no {replica.name}")

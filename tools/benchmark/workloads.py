@@ -1,4 +1,7 @@
-"""The loads by which slotcore is tuned and trained: what applications send (MIXES), and single commands (COMMANDS)."""
+"""The loads by which slotcore is tuned and trained.
+
+MIXES has what applications send, and COMMANDS has single commands. HEADLINE_* are the rows of `--only paired`.
+"""
 
 import dataclasses
 import functools
@@ -155,6 +158,50 @@ SHARD_MIXES = (
     mix("SET", strings(), 16, (1, lambda: [["SET", key("k"), VALUE]])),
     mix("SET 1 KB", strings(1024), 8, (1, lambda: [["SET", key("k"), "v" * 1024]])),
     mix("Writes to collections", tuple, 4, (1, write_collections)),
+)
+
+
+HEADLINE_KEYS_COUNT, MANY_KEYS_COUNT = 50_000, 2_000_000
+headline_strings = strings(count=HEADLINE_KEYS_COUNT)
+
+
+def many_strings() -> Iterable[Command]:
+    """More than the CPU's caches hold. MSET makes them faster than SET does."""
+    for first in range(0, MANY_KEYS_COUNT, 50):
+        yield ["MSET", *(word for number in range(first, first + 50) for word in (f"k:{number}", VALUE))]
+
+
+def gets_and_sets(sets_share: float, value: str = VALUE, keys_count: int = HEADLINE_KEYS_COUNT) -> Operation:
+    return lambda: [["SET", key("k", keys_count), value] if random() < sets_share else ["GET", key("k", keys_count)]]
+
+
+def headline(name: str, operation: Operation, pipeline: int, connections: int = 50) -> Workload:
+    return Workload(name, operation, headline_strings, pipeline, connections, requests_count=20_000)
+
+
+HEADLINE_ALONE = (
+    headline("GET, 1 client", gets_and_sets(0), 1, connections=1),
+    headline("GET, 50 clients", gets_and_sets(0), 1),
+    headline("GET, pipeline 16", gets_and_sets(0), 16),
+    headline("GET, pipeline 128", gets_and_sets(0), 128, connections=8),
+    headline("SET, pipeline 16", gets_and_sets(1), 16),
+    dataclasses.replace(headline("Queues by transaction", add_and_take_job, 8), data=tuple),
+    # It is the last, so that no other load meets the memory that it leaves.
+    Workload(
+        "Cache of 2 million keys, pipeline 64",
+        gets_and_sets(0.2, keys_count=MANY_KEYS_COUNT),
+        many_strings,
+        pipeline=64,
+        requests_count=400_000,
+    ),
+)
+HEADLINE_SHARD = (
+    headline("Files and replica: SET, 1 client", gets_and_sets(1), 1, connections=1),
+    headline("Files and replica: SET, 4 clients", gets_and_sets(1), 1, connections=4),
+    headline("Files and replica: SET, 50 clients", gets_and_sets(1), 1),
+    headline("Files and replica: cache, pipeline 16", gets_and_sets(0.2), 16),
+    headline("Files and replica: rate limits by script", lambda: [["EVAL", RATE_LIMIT, 1, key("rate")]], 8),
+    headline("Files and replica: SET 1 KB, pipeline 8", gets_and_sets(1, "v" * 1000), 8),
 )
 
 

@@ -17,8 +17,8 @@ import time
 
 from benchmark import load, programs
 from benchmark.cluster.six_nodes import Cluster
+from benchmark.programs import SUBJECT
 from benchmark.rounds import Report
-from benchmark.speed.comparison import SUBJECT
 
 FSYNCS_MS = (1, 200, 1000, 2000)
 CRASH, PLANNED = "Crash", "Planned"

@@ -3,8 +3,8 @@
 import argparse
 import pathlib
 
-from benchmark import programs, summary
-from benchmark.rounds import Report
+from benchmark import programs
+from benchmark.rounds import Report, print_table
 from benchmark.run import Run
 from benchmark.search import cores, documents, images, vectors, waits
 from benchmark.search.servers import REFERENCE, templates
@@ -65,7 +65,7 @@ def tables(run: Run) -> Report:
     rows: list[dict[str, object]] = []
     for name in run.options.search_parts:
         lines, its_rows = PARTS[name](run)
-        summary.print_table(lines)
+        print_table(lines)
         print(flush=True)
         rows += its_rows
     if different := [str(row["parameter"]) for row in rows if row.get("same_totals") is False]:

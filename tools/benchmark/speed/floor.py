@@ -5,21 +5,22 @@ time is almost all the kernel's. The other servers get the same GET, and give th
 """
 
 import argparse
-import contextlib
 import os
 import shlex
 import shutil
-import statistics
 
 from benchmark import programs
-from benchmark.load import WARM_UP_S
+from benchmark.pairs import generated
+from benchmark.pairs.intervals import interval
+from benchmark.pairs.table import CPU, medians, ratios_to_best
+from benchmark.pairs.turns import Schedule
 from benchmark.resp import request
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.server import Failure, Server
-from benchmark.speed import comparison
 from benchmark.workload import Workload
 
+ROUNDS_COUNT = 6
 FLOOR = "floor"
 # The fixed reply of the floor is this value.
 KEY, VALUE = "key", "abc"
@@ -49,30 +50,29 @@ def command_line(options: argparse.Namespace) -> str:
 
 
 def table(run: Run) -> Report:
-    """Ratios are taken within a round. All servers stay up, so that their turns are close in time."""
     load = Workload("GET P=1", lambda: [["GET", KEY]], pipeline=1, connections=run.options.clients, requests_count=1)
-    results: dict[str, list[comparison.Figures]] = {}
-    with contextlib.ExitStack() as stack:
-        servers: list[Server] = [
-            stack.enter_context(EchoServer(FLOOR, command_line(run.options), pin=run.cpus_of(FLOOR)))
-        ]
-        for name, template in {"slotcore": f"{run.slotcore} --cores 1", **run.peers}.items():
-            servers.append(stack.enter_context(run.start(name, template)))
-            servers[-1].send_all([request("SET", KEY, VALUE)])
-        for number in range(run.rounds):
-            for server in in_order(servers, number):
-                figures = comparison.measure(server, load, run.options.seconds, WARM_UP_S, run.client_cpu())
-                results.setdefault(server.name, []).append(figures)
-                print(f"floor: round {number + 1}  {server.name}  CPU us {figures.cpu_ns / 1000:.3f}", flush=True)
+    templates = {FLOOR: command_line(run.options), programs.SUBJECT: f"{run.slotcore} --cores 1", **run.peers}
 
-    cpu_us = {name: [figures.cpu_ns / 1000 for figures in rounds] for name, rounds in results.items()}
+    def start(name: str, template: str) -> Server:
+        if name == FLOOR:
+            return EchoServer(name, template, pin=run.cpus_of(name))
+        server = run.start(name, template)
+        server.send_all([request("SET", KEY, VALUE)])
+        return server
+
+    schedule, pace = Schedule("floor", run.options, ROUNDS_COUNT), generated.Pace.short(run.options.seconds)
+    rounds = []
+    for _ in schedule.rounds():
+        with schedule.started(templates, start) as servers:
+            rounds.append(generated.measure_round(schedule, servers, load, pace, run.client_cpu()))
+
     title = f"{load}, {load.connections} connections"
-    lines: list[tuple[str, ...]] = [(title, "requests/s", "CPU us/request (range)", "to the floor (range)")]
+    lines: list[tuple[str, ...]] = [(title, "requests/s", "CPU us/request", "to the floor")]
     rows: list[dict[str, object]] = []
-    for name, times in cpu_us.items():
-        to_floor = ratios(times, cpu_us[FLOOR])
-        rate = statistics.median(figures.requests_per_s for figures in results[name])
-        lines.append((name, f"{rate:,.0f}", median_and_range(times), median_and_range(to_floor)))
-        medians = {"throughput": rate, "cpu": statistics.median(times), "cpu_ratio": statistics.median(to_floor)}
-        rows.append({"test": "floor", "server": name, **medians, "rounds": times})
+    for name in templates:
+        rate, cpu_ns, _longest_ms = medians(rounds, name)
+        ratio = interval(ratios_to_best(rounds, CPU, name, [FLOOR]))
+        lines.append((name, f"{rate:,.0f}", f"{cpu_ns / 1000:.2f}", "" if name == FLOOR else ratio.text()))
+        figures = {"throughput": rate, "cpu": cpu_ns / 1000, "cpu_ratio": ratio.value, "cpu_bounds": ratio.bounds}
+        rows.append({"test": "floor", "server": name, **figures, "rounds": [one[name] for one in rounds]})
     return lines, rows

@@ -5,15 +5,17 @@ A peer takes part if it has the commands. `--redis` can name a command line that
 
 import argparse
 import json
-import statistics
 from collections.abc import Iterable
 from random import randrange
 
-from benchmark.programs import WITH_IO_THREADS
+from benchmark.pairs import generated
+from benchmark.pairs.table import CPU, Comparison, medians
+from benchmark.pairs.turns import Schedule
+from benchmark.programs import SUBJECT
 from benchmark.resp import request
 from benchmark.rounds import Report
 from benchmark.server import Server
-from benchmark.speed import comparison
+from benchmark.speed import comparison, paired
 from benchmark.workload import Command, Workload
 from benchmark.workloads import key, keys_of, one
 
@@ -114,21 +116,29 @@ def has_modules(server: Server) -> bool:
 
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """CPU time per request of one core in microseconds, memory per key, and the longest change of a large document."""
-    templates = {name: template for name, template in peers.items() if not name.endswith(WITH_IO_THREADS)}
+    sides = paired.one_core_sides(options, slotcore, peers)
+    groups = [generated.Group(comparison.chosen((*LOADS, *SERIES_LOADS), options), generated.ONE_CPU)]
     figures: dict[str, list[float]] = {}
-    with comparison.running({comparison.SUBJECT: f"{slotcore} --cores 1", **templates}) as all_servers:
+    with comparison.running(sides.templates()) as all_servers:
         servers = [server for server in all_servers if has_modules(server)]
         for text in (SMALL, LARGE):
             figures[f"Bytes per key, {len(text):,} bytes"] = [bytes_per_document(server, text) for server in servers]
         for count in (1, SAMPLES_COUNT, 10 * SAMPLES_COUNT):
             figures[f"Bytes per series, {count:,} samples"] = [bytes_per_series(server, count) for server in servers]
-        for load in comparison.chosen((*LOADS, *SERIES_LOADS), options):
-            results = comparison.compare(servers, load, options.rounds, options.seconds * comparison.COMMANDS_SHARE)
-            times_ns = [[figure.cpu_ns for figure in results[server.name]] for server in servers]
-            figures[f"{load.name}, µs"] = [statistics.median(times) / 1000 for times in times_ns]
         figures["Longest change of a field in 10 MB, µs"] = [longest_change_us(server) for server in servers]
     names = [server.name for server in servers]
-    lines = [("", *names), *((title, *(f"{figure:,.2f}" for figure in row)) for title, row in figures.items())]
+    schedule = Schedule("modules", options, paired.ROUNDS_COUNT)
+    pace = generated.Pace.short(options.seconds * paired.COMMANDS_SHARE)
+    results = generated.compare(schedule, {name: sides.templates()[name] for name in names}, groups, pace)
+    compared = Comparison(schedule, sides, results)
+    able_peers = [name for name in names if name in sides.peers]
+    ratios = {}
+    for load, rounds in results.items():
+        figures[f"{load}, µs"] = [medians(rounds, name).cpu_ns / 1000 for name in names]
+        if able_peers:
+            ratios[f"{load}, µs"] = compared.ratio(load, CPU, SUBJECT, able_peers).text()
+    lines = [("", *names, "To the better peer" if able_peers else "")]
+    lines += [(title, *(f"{one:,.2f}" for one in row), ratios.get(title, "")) for title, row in figures.items()]
     return lines, [
         {"test": "modules", "parameter": title, **dict(zip(names, row, strict=True))} for title, row in figures.items()
     ]

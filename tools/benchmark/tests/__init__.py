@@ -1,0 +1,1 @@
+"""Unit tests of tools/bench. They start no server. tools/check runs them."""

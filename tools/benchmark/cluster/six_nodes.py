@@ -5,28 +5,24 @@
 
 import argparse
 import contextlib
-import statistics
+import functools
 import subprocess
 import time
-from typing import NamedTuple
+from collections.abc import Iterator
 
 from benchmark import programs
-from benchmark.rounds import Report, in_order, ratios
+from benchmark.pairs.table import Comparison
+from benchmark.pairs.turns import Figures, Round, Schedule, Sides
+from benchmark.rounds import Report
 from benchmark.server import Failure, Server, wait_until
-from benchmark.speed.comparison import SUBJECT
 
+ROUNDS_COUNT, PASSES_COUNT = 8, 2
 SHARDS_COUNT = 3
 CLIENTS_COUNTS = (6, 50)
 SETTINGS = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0"
 LOAD = "--cluster -t set -r 100000 -n 100000000 -q"
 WARM_UP_REQUESTS = 5000
 CREATE_LIMIT_S = 120
-
-
-class Figures(NamedTuple):
-    requests_per_s: float
-    # Of all six nodes, per request.
-    cpu_us: float
 
 
 class Cluster:
@@ -73,36 +69,23 @@ class Cluster:
             finally:
                 load.kill()
         wait_until(self.is_at_rest, f"the cluster of {self.name} does not come to rest")
-        return Figures(count / passed_s, cpu_ns / count / 1000)
+        return Figures(count / passed_s, cpu_ns / count)
 
 
-def to_peers(values: dict[str, list[float]], peers: dict[str, str]) -> list[float]:
-    """For each peer, the median of slotcore's ratios to it within a round."""
-    return [statistics.median(ratios(values[SUBJECT], values[peer])) for peer in peers]
+@contextlib.contextmanager
+def running(name: str, template: str) -> Iterator[Cluster]:
+    with contextlib.ExitStack() as stack:
+        yield Cluster(name, template, stack)
 
 
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
-    """Thousands of requests a second, and in brackets the microseconds of CPU time for each. Both are medians."""
-    peers = programs.without_io_threads(peers)
-    templates = {SUBJECT: slotcore, **programs.earlier_slotcore(options), **peers}
-    lines = [("Clients", *templates, "Requests, to the better peer", "CPU time, to the better peer")]
-    rows: list[dict[str, object]] = []
-    with contextlib.ExitStack() as stack:
-        clusters = [Cluster(name, template, stack) for name, template in templates.items()]
-        for clients_count in CLIENTS_COUNTS:
-            rates: dict[str, list[float]] = {name: [] for name in templates}
-            times: dict[str, list[float]] = {name: [] for name in templates}
-            for number in range(options.rounds):
-                for cluster in in_order(clusters, number):
-                    figures = cluster.measure(clients_count, options.seconds)
-                    rates[cluster.name].append(figures.requests_per_s)
-                    times[cluster.name].append(figures.cpu_us)
-            cells = [
-                f"{statistics.median(rates[name]) / 1000:,.1f} ({statistics.median(times[name]):.1f})"
-                for name in templates
-            ]
-            cells += [f"{min(to_peers(rates, peers)):.2f}", f"{max(to_peers(times, peers)):.2f}"]
-            lines.append((str(clients_count), *cells))
-            rows.append({"test": "six-nodes", "parameter": clients_count, "requests_per_s": rates, "cpu_us": times})
-            print("six-nodes:", "  ".join(lines[-1]), flush=True)
-    return lines, rows
+    """The CPU time is that of all six nodes."""
+    schedule = Schedule("six-nodes", options, ROUNDS_COUNT)
+    sides = Sides.of(options, slotcore, programs.without_io_threads(peers))
+    results: dict[str, list[Round]] = {}
+    for _ in schedule.rounds():
+        with schedule.started(sides.templates(), running) as clusters:
+            for count in CLIENTS_COUNTS:
+                turn = functools.partial(Cluster.measure, clients_count=count, seconds=options.seconds / PASSES_COUNT)
+                results.setdefault(f"{count} clients", []).append(schedule.take_turns(clusters, turn, PASSES_COUNT))
+    return Comparison(schedule, sides, results).report()

@@ -4,17 +4,21 @@ The servers have their default settings, so they rewrite their append-only files
 """
 
 import argparse
-import statistics
+import functools
 import subprocess
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from benchmark import programs
-from benchmark.rounds import Report, in_order
+from benchmark.pairs.table import RATE, Comparison
+from benchmark.pairs.turns import Figures, Round, Schedule, Sides
+from benchmark.rounds import Report
 from benchmark.server import Failure, Server, wait_until
 from benchmark.speed import comparison
-from benchmark.speed.comparison import SUBJECT
 from benchmark.speed.get_set import benchmark_rows
 
+# A turn is one whole run of redis-benchmark, and a round has one pass.
+ROUNDS_COUNT = 8
 LIMIT_S = 600
 
 
@@ -25,6 +29,13 @@ class Load(NamedTuple):
 
     def settings(self) -> str:
         return f"--appendonly yes --appendfsync {self.fsync}" if self.fsync else ""
+
+    def requests_count(self) -> int:
+        words = self.arguments.split()
+        return int(words[words.index("-n") + 1])
+
+    def title(self) -> str:
+        return f"`{self.arguments}`, {self.fsync or 'no files'}"
 
     def __str__(self) -> str:
         return f"{self.arguments} {self.settings()}"
@@ -43,14 +54,10 @@ LOADS = (
 )
 
 
-class Figures(NamedTuple):
-    requests_per_s: float
-    longest_ms: float
-
-
 def measure(server: Server, load: Load) -> Figures:
     """Returns when the server has ended its rewrite, which would slow the next server."""
     command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "--csv", *load.arguments.split()]
+    before_ns = server.process_cpu_ns()
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S)
     rows = benchmark_rows(done.stdout)
     if done.returncode != 0 or not rows:
@@ -59,31 +66,28 @@ def measure(server: Server, load: Load) -> Figures:
         lambda: server.info_section("persistence")["aof_rewrite_in_progress"] == "0",
         f"{server.name} does not end its rewrite",
     )
-    return Figures(float(rows[-1]["rps"]), float(rows[-1]["max_latency_ms"]))
+    cpu_ns = (server.process_cpu_ns() - before_ns) / load.requests_count()
+    return Figures(float(rows[-1]["rps"]), cpu_ns, float(rows[-1]["max_latency_ms"]))
 
 
-def compare(templates: dict[str, str], load: Load, rounds: int) -> dict[str, list[Figures]]:
-    """The figures of each round, by server."""
-    results: dict[str, list[Figures]] = {name: [] for name in templates}
-    with comparison.running({name: f"{line} {load.settings()}" for name, line in templates.items()}) as servers:
-        for number in range(rounds):
-            for server in in_order(servers, number):
-                results[server.name].append(measure(server, load))
+def compare(schedule: Schedule, templates: Mapping[str, str], loads: Mapping[str, Load]) -> dict[str, list[Round]]:
+    """The rounds of each load, by its title."""
+    results: dict[str, list[Round]] = {title: [] for title in loads}
+    for _ in schedule.rounds():
+        for title, load in loads.items():
+            lines = {name: f"{template} {load.settings()}" for name, template in templates.items()}
+            with schedule.started(lines, Server) as servers:
+                results[title].append(schedule.take_turns(servers, functools.partial(measure, load=load), 1))
     return results
 
 
+def rate_and_wait(figures: Figures) -> str:
+    """Thousands of requests a second, and in brackets the longest wait in milliseconds."""
+    return f"{figures.requests_per_s / 1000:,.1f} ({figures.longest_ms:.0f})"
+
+
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
-    """Thousands of requests a second, and in brackets the longest wait in milliseconds. Both are medians."""
-    peers = {name: line for name, line in peers.items() if not name.endswith(programs.WITH_IO_THREADS)}
-    templates = {SUBJECT: slotcore, **programs.earlier_slotcore(options), **peers}
-    lines = [("`redis-benchmark`", "Files", *templates, "To the better peer")]
-    rows: list[dict[str, object]] = []
-    for load in comparison.chosen(LOADS, options):
-        results = compare(templates, load, options.rounds)
-        medians = {name: Figures(*map(statistics.median, zip(*runs, strict=True))) for name, runs in results.items()}
-        ratio = medians[SUBJECT].requests_per_s / max(medians[name].requests_per_s for name in peers)
-        cells = [f"{one.requests_per_s / 1000:,.1f} ({one.longest_ms:.0f})" for one in medians.values()]
-        lines.append((f"`{load.arguments}`", load.fsync or "none", *cells, f"{ratio:.2f}"))
-        rows.append({"test": "redis-benchmark", "parameter": str(load), "ratio": ratio, "rounds": results})
-        print("redis-benchmark:", "  ".join(lines[-1]), flush=True)
-    return lines, rows
+    schedule = Schedule("redis-benchmark", options, ROUNDS_COUNT)
+    sides = Sides.of(options, slotcore, programs.without_io_threads(peers))
+    results = compare(schedule, sides.templates(), {load.title(): load for load in comparison.chosen(LOADS, options)})
+    return Comparison(schedule, sides, results).report(rate_and_wait, [RATE])

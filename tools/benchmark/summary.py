@@ -1,11 +1,13 @@
 """The summary of the figures that the rounds have recorded, beside the limits that the project promises."""
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 from benchmark import programs
+from benchmark.pairs.intervals import Interval, interval
 from benchmark.programs import BASELINE
+from benchmark.rounds import print_table
 from benchmark.run import Run
 from benchmark.speed import tls_and_users
 
@@ -26,8 +28,15 @@ LIMITS = {
 MEMORY_LIMIT_BYTES = 52
 
 
+def ratio_of(ratios: list[float]) -> tuple[float | None, tuple[float, float] | None]:
+    """Memory may not have grown at all. Such a ratio has no logarithm, and so no interval."""
+    if not ratios:
+        return None, None
+    return interval(ratios) if min(ratios) > 0 else (statistics.median(ratios), None)
+
+
 def medians(run: Run) -> list[Row]:
-    """Medians and median ratios, one row per measurement and server."""
+    """Medians, and ratios with their intervals. One row per measurement and server."""
     rows = []
     for measurement, by_name in run.results.items():
         for name, _, _ in run.compared:
@@ -40,7 +49,7 @@ def medians(run: Run) -> list[Row]:
                 if name != BASELINE:
                     pairs = zip(rounds, by_name[BASELINE], strict=False)
                     ratios = [ours[what] / theirs[what] for ours, theirs in pairs if theirs[what]]
-                    row[what + "_ratio"] = statistics.median(ratios) if ratios else None
+                    row[what + "_ratio"], row[what + "_bounds"] = ratio_of(ratios)
             rows.append(row)
     return rows
 
@@ -48,7 +57,7 @@ def medians(run: Run) -> list[Row]:
 def cell(row: Row, what: str, digits: int) -> str:
     text = f"{row[what]:,.{digits}f}"
     ratio = row.get(what + "_ratio")
-    return f"{text} ({ratio:.2f}x)" if ratio is not None else text
+    return text if ratio is None else f"{text}, ratio {Interval(ratio, row[what + '_bounds']).text()}"
 
 
 def verdict(held: bool) -> str:
@@ -104,12 +113,3 @@ def show(run: Run) -> list[Row]:
     for table in (requests_table(rows, limits), keys_table(rows), elements_table(rows)):
         print_table(list(table))
     return rows
-
-
-def print_table(table: Sequence[Sequence[str]]) -> None:
-    if len(table) < 2:
-        return
-    widths = [max(len(row[column]) for row in table) for column in range(len(table[0]))]
-    print()
-    for row in table:
-        print("  ".join(text.ljust(width) for text, width in zip(row, widths, strict=False)).rstrip())

@@ -12,11 +12,13 @@ from collections.abc import Iterator
 
 from benchmark import programs
 from benchmark.load import Load, measure
+from benchmark.pairs.intervals import interval
 from benchmark.programs import BASELINE
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.rounds import Report, in_order, ratios, rounds_count
 from benchmark.server import Failure, Server, replica_of
 
 GROUPS = ("default", "two-cores", "standalone", "many-cores", "all-active", "core-0", "one-core")
+ROUNDS_COUNT = 6
 THROUGHPUT, CPU = "requests/s", "CPU us"
 NOW, BEFORE, SYSTEM_REDIS = "slotcore", programs.BEFORE, "redis on PATH"
 
@@ -171,13 +173,14 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
     templates = {NOW: slotcore, **peers}
     if any(setup.program == SYSTEM_REDIS for _, setup in runs):
         templates[SYSTEM_REDIS] = programs.system_redis(options)
+        programs.print_versions({SYSTEM_REDIS: templates[SYSTEM_REDIS]})
     templates |= programs.earlier_slotcore(options)
-    programs.print_versions({name: templates[name] for name in (SYSTEM_REDIS, BEFORE) if name in templates})
     all_active = {name: programs.with_all_cores_active(templates[name]) for name in (NOW, BEFORE) if name in templates}
 
     results: dict[tuple[Load, Setup], list[dict[str, float]]] = {one: [] for one in runs}
-    print(f"scaling: {options.rounds} rounds of {len(runs)} measurements", flush=True)
-    for number in range(options.rounds):
+    count = rounds_count(options, ROUNDS_COUNT)
+    print(f"scaling: {count} rounds of {len(runs)} measurements", flush=True)
+    for number in range(count):
         for load, setup in in_order(runs, number):
             figures = run(setup, load, (all_active if setup.all_active else templates)[setup.program], options)
             results[load, setup].append(figures)
@@ -191,12 +194,16 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
         own = values(row, row.setup)
         return ratios(own, values(row, row.reference)) if row.reference else own
 
-    lines = [("load", "server", "figure", *([BEFORE] if options.before else []), "median (range)", "goal", "value")]
+    lines = [
+        ("load", "server", "figure", *([BEFORE, f"to {BEFORE}"] if options.before else []), "ratio", "goal", "value")
+    ]
     json_rows: list[dict[str, object]] = []
     for row in rows:
         now, before = row_ratios(row), row_ratios(older[row]) if row in older else None
-        cells = [median_and_range(before) if before else ""] if options.before else []
-        cells += [median_and_range(now), row.verdict(statistics.median(now))]
+        cells = ["", ""] if options.before else []
+        if before:
+            cells = [interval(before).text(), interval(ratios(now, before)).marked_text(row.figure != CPU)]
+        cells += [interval(now).text(), row.verdict(interval(now).value)]
         value = statistics.median(values(row, row.setup))
         cells.append({THROUGHPUT: f"{value:,.0f}/s", CPU: f"{value:,.3f} us"}.get(row.figure, ""))
         lines.append((*row.title(), *cells))

@@ -313,7 +313,7 @@ fn acts_as_write(call: &Call<'_>) -> bool {
 }
 
 /// The keys that the reply to a call tells about.
-#[inline]
+#[inline(always)]
 pub fn keys_of(call: &Call<'_>) -> KeyScope {
     let spec = call.command.spec();
     match () {

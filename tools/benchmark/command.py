@@ -3,8 +3,6 @@
 import json
 import os
 import shutil
-import signal
-import sys
 import tempfile
 from collections.abc import Iterator
 
@@ -13,21 +11,8 @@ from benchmark.measurements import AFTER_ROUNDS, EACH_ROUND, FIRST_ROUND, PEERS,
 from benchmark.rounds import Report, print_table
 from benchmark.run import Run
 from benchmark.server import Failure, Server
+from benchmark.signals import exit_on_signals
 from benchmark.speed import get_set, tls_and_users
-
-
-def exit_on_signals() -> None:
-    """Makes SIGINT, SIGTERM and SIGHUP unwind the stack, which stops the servers and removes their folders."""
-    numbers = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
-
-    def leave(received: int, _: object) -> None:
-        for number in numbers:
-            signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the cleanup
-        sys.exit(128 + received)
-
-    for number in numbers:
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            signal.signal(number, leave)
 
 
 def print_versions(run: Run, chosen: list[Measurement]) -> None:

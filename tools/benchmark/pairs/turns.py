@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar
 
 from benchmark import programs
 from benchmark.rounds import rounds_count
+from benchmark.signals import signals_held
 
 Side = TypeVar("Side")
 
@@ -88,7 +89,8 @@ class Schedule:
             def enter(name: str, template: str) -> Side:
                 return stack.enter_context(start(name, template))
 
-            with concurrent.futures.ThreadPoolExecutor(len(templates)) as pool:
+            # A signal interrupts only this thread. The others would start more servers after the cleanup.
+            with signals_held(), concurrent.futures.ThreadPoolExecutor(len(templates)) as pool:
                 starts = {name: pool.submit(enter, name, line) for name, line in self.shuffled(templates).items()}
             yield {name: starts[name].result() for name in templates}
 

@@ -4,6 +4,8 @@ import argparse
 import contextlib
 import math
 import random
+import signal
+import threading
 import unittest
 from collections.abc import Iterator
 
@@ -113,6 +115,28 @@ class Schedules(unittest.TestCase):
         with self.assertRaises(OSError), schedule().started({"a": "a", "b": "", "c": "c"}, start):
             pass
         self.assertEqual(stopped, {"a", "c"})
+
+    def test_a_signal_waits_until_all_sides_have_started_and_then_stops_them(self) -> None:
+        events = []
+
+        def leave(*_: object) -> None:
+            events.append("signal")
+            raise SystemExit
+
+        @contextlib.contextmanager
+        def start(name: str, template: str) -> Iterator[None]:
+            signal.pthread_kill(main_thread, signal.SIGTERM)
+            events.append("start")
+            try:
+                yield
+            finally:
+                events.append("stop")
+
+        main_thread = threading.get_ident()
+        self.addCleanup(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, leave))
+        with self.assertRaises(SystemExit), schedule().started({"a": "a", "b": "b"}, start):
+            events.append("turns")
+        self.assertEqual(events, ["start", "start", "signal", "stop", "stop"])
 
 
 class Tables(unittest.TestCase):

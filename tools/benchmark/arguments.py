@@ -96,7 +96,8 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--command",
         help="only rows that contain this: of paired, commands, shards, mixes, projection, scaling, defaults, "
-        "redis-benchmark, complexity, growth, pauses, shapes, compression, compressed-cache and compression-latency",
+        "redis-benchmark, six-nodes, complexity, growth, pauses, shapes, compression, compressed-cache and "
+        "compression-latency",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(
@@ -157,8 +158,8 @@ def parse() -> argparse.Namespace:
         parser.error("--tls and --acl go with --only get,set")
     if options.rows and "scaling" not in options.only:
         parser.error("--rows goes with --only scaling")
-    if options.before and not set(WITH_BEFORE) & set(options.only):
-        parser.error(f"--before goes with --only {','.join(WITH_BEFORE)}")
+    if options.page and options.command:
+        parser.error("--page rewrites whole tables, so it does not go with --command")
     if options.chart and not {"scaling", "curve"} & set(options.only):
         parser.error("--chart goes with --only curve or --only scaling")
     for path in filter(None, (options.chart, options.json)):
@@ -170,4 +171,6 @@ def parse() -> argparse.Namespace:
     options.only = implied(options)
     if options.only == {"page"}:
         parser.error(f"{options.page} has no line <!-- NAME --> for a table")
+    if options.before and not set(WITH_BEFORE) & options.only:
+        parser.error(f"--before goes with --only {','.join(WITH_BEFORE)}")
     return options

@@ -42,8 +42,13 @@ def rewrite(page: pathlib.Path, name: str, report: Report, core_counts: list[int
     table = f"<!-- {name} -->\n\n{markdown(report[0])}"
     page.write_text(re.sub(rf"<!-- {name} -->\n(?:\n(?:\|.*\n)+)?", lambda _: table, page.read_text()))
     if name == "mixes":
-        bars = chart.draw_bars("Requests a second, measured", by_load(report, "requests_per_s"))
-        page.with_name("mixes.svg").write_text(bars)
+        # The rows also have the figures of `--before` and `--server`.
+        header = report[0][0]
+        rates = {
+            load: {server: rate for server, rate in by_server.items() if server in header}
+            for load, by_server in by_load(report, "requests_per_s").items()
+        }
+        page.with_name("mixes.svg").write_text(chart.draw_bars("Requests a second, measured", rates))
     if name == "projection":
         title = "Projected throughput, as a multiple of one core's"
         page.with_name("projection.svg").write_text(chart.draw_gains(title, by_load(report, "gains"), core_counts))

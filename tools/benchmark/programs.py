@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable
 
 from benchmark.server import Failure, Server
 
@@ -109,7 +110,9 @@ def build_commit(name: str) -> pathlib.Path:
         with tempfile.TemporaryDirectory(prefix="slotcore-before-") as source:
             subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source], check=True)
             subprocess.run(["git", "checkout", "--quiet", "--detach", commit], cwd=source, check=True)
-            shutil.copy(build_local(pathlib.Path(source), TARGET / BEFORE), program)
+            unfinished = program.with_suffix(".part")
+            shutil.copy(build_local(pathlib.Path(source), TARGET / BEFORE), unfinished)
+            unfinished.replace(program)
     return program
 
 
@@ -125,14 +128,14 @@ def earlier_slotcore(options: argparse.Namespace) -> dict[str, str]:
     return {BEFORE: command_line(shutil.which(options.before) or build_commit(options.before))}
 
 
-def other_servers(options: argparse.Namespace) -> dict[str, str]:
+def other_servers(options: argparse.Namespace, taken_names: Iterable[str]) -> dict[str, str]:
     """The command lines of `--server`, by name."""
     templates: dict[str, str] = {}
     for given in options.server:
         name, _, template = given.partition("=")
         if not template:
             raise Failure(f"--server {given!r} is not NAME=COMMAND")
-        if name in (SUBJECT, *([BEFORE] if options.before else []), *templates):
+        if name in (SUBJECT, *([BEFORE] if options.before else []), *taken_names, *templates):
             raise Failure(f"--server: another server has the name {name}")
         templates[name] = on_loopback(template)
     return templates

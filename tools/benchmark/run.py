@@ -35,7 +35,8 @@ def contestants(options: argparse.Namespace, peers: dict[str, str], slotcore: st
         servers.append(Contestant(name, template, cluster))
         if options.epoll:
             servers.append(Contestant(f"{name}+epoll", f"{template} --io-backend epoll", cluster))
-    return servers + [Contestant(name, template) for name, template in programs.other_servers(options).items()]
+    others = programs.other_servers(options, [server.name for server in servers])
+    return servers + [Contestant(name, template) for name, template in others.items()]
 
 
 class Run:

@@ -15,10 +15,11 @@ from benchmark.pairs.table import Comparison
 from benchmark.pairs.turns import Figures, Round, Schedule, Sides
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, wait_until
+from benchmark.speed import comparison
 
 ROUNDS_COUNT, PASSES_COUNT = 8, 2
 SHARDS_COUNT = 3
-CLIENTS_COUNTS = (6, 50)
+LOADS = {"6 clients": 6, "50 clients": 50}
 SETTINGS = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0"
 LOAD = "--cluster -t set -r 100000 -n 100000000 -q"
 WARM_UP_REQUESTS = 5000
@@ -82,10 +83,11 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
     """The CPU time is that of all six nodes."""
     schedule = Schedule("six-nodes", options, ROUNDS_COUNT)
     sides = Sides.of(options, slotcore, programs.without_io_threads(peers))
-    results: dict[str, list[Round]] = {}
+    results: dict[str, list[Round]] = {title: [] for title in comparison.chosen(list(LOADS), options)}
+    seconds = options.seconds / PASSES_COUNT
     for _ in schedule.rounds():
         with schedule.started(sides.templates(), running) as clusters:
-            for count in CLIENTS_COUNTS:
-                turn = functools.partial(Cluster.measure, clients_count=count, seconds=options.seconds / PASSES_COUNT)
-                results.setdefault(f"{count} clients", []).append(schedule.take_turns(clusters, turn, PASSES_COUNT))
+            for title, rounds in results.items():
+                turn = functools.partial(Cluster.measure, clients_count=LOADS[title], seconds=seconds)
+                rounds.append(schedule.take_turns(clusters, turn, PASSES_COUNT))
     return Comparison(schedule, sides, results).report()

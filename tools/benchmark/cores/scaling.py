@@ -15,7 +15,8 @@ from benchmark.load import Load, measure
 from benchmark.pairs.intervals import interval
 from benchmark.programs import BASELINE
 from benchmark.rounds import Report, in_order, ratios, rounds_count
-from benchmark.server import Failure, Server, replica_of
+from benchmark.server import Server, replica_of
+from benchmark.speed import comparison
 
 GROUPS = ("default", "two-cores", "standalone", "many-cores", "all-active", "core-0", "one-core")
 ROUNDS_COUNT = 6
@@ -62,6 +63,9 @@ class Row:
     def title(self) -> tuple[str, str, str]:
         figure = f"{self.figure} to {self.reference}" if self.reference else f"{self.figure}: all CPU / core 0"
         return str(self.load), str(self.setup), figure.replace(CPU, "CPU")
+
+    def __str__(self) -> str:
+        return " ".join(self.title())
 
     def setups(self) -> list[Setup]:
         return [self.reference, self.setup] if self.reference else [self.setup]
@@ -152,15 +156,14 @@ def run(setup: Setup, load: Load, template: str, options: argparse.Namespace) ->
         return measure(nodes, load, options.seconds, options.load_threads, replica=replica)
 
 
+def chosen_rows(options: argparse.Namespace, peers: list[str]) -> list[Row]:
+    """Those of `--rows` and `--command`."""
+    rows = all_rows(peers, Load("GET", connections=options.clients, keys=options.keyspace))
+    return comparison.chosen([row for row in rows if row.group in (options.rows or GROUPS)], options)
+
+
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
-    """Measures the rows of `--rows` whose title contains `--command`."""
-    rows = [
-        row
-        for row in all_rows(list(peers), Load("GET", connections=options.clients, keys=options.keyspace))
-        if row.group in (options.rows or GROUPS) and (options.command or "").lower() in " ".join(row.title()).lower()
-    ]
-    if not rows:
-        raise Failure(f"no row of --only scaling contains {options.command!r}")
+    rows = chosen_rows(options, list(peers))
     # Rows of peers, and the limit of separate nodes, are not measured again for the older build.
     older = {row: row.of_older_build() for row in rows if options.before and row.goal}
 

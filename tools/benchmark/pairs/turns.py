@@ -49,7 +49,7 @@ class Sides:
         """`settings` are for the builds of slotcore alone."""
         builds = {programs.SUBJECT: slotcore, **programs.earlier_slotcore(options)}
         builds = {name: f"{template} {settings}" for name, template in builds.items()}
-        return cls(builds, peers, programs.other_servers(options))
+        return cls(builds, peers, programs.other_servers(options, peers))
 
     def templates(self) -> dict[str, str]:
         return self.builds | self.peers | self.others

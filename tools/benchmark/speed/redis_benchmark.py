@@ -34,11 +34,8 @@ class Load(NamedTuple):
         words = self.arguments.split()
         return int(words[words.index("-n") + 1])
 
-    def title(self) -> str:
-        return f"`{self.arguments}`, {self.fsync or 'no files'}"
-
     def __str__(self) -> str:
-        return f"{self.arguments} {self.settings()}"
+        return f"`{self.arguments}`, {self.fsync or 'no files'}"
 
 
 LOADS = (
@@ -89,5 +86,5 @@ def rate_and_wait(figures: Figures) -> str:
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     schedule = Schedule("redis-benchmark", options, ROUNDS_COUNT)
     sides = Sides.of(options, slotcore, programs.without_io_threads(peers))
-    results = compare(schedule, sides.templates(), {load.title(): load for load in comparison.chosen(LOADS, options)})
+    results = compare(schedule, sides.templates(), {str(load): load for load in comparison.chosen(LOADS, options)})
     return Comparison(schedule, sides, results).report(rate_and_wait, [RATE])

@@ -96,8 +96,8 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--command",
         help="only rows that contain this: of paired, commands, shards, mixes, projection, scaling, defaults, "
-        "redis-benchmark, six-nodes, complexity, growth, pauses, shapes, compression, compressed-cache and "
-        "compression-latency",
+        "redis-benchmark, six-nodes, active-cores, complexity, growth, pauses, shapes, compression, "
+        "compressed-cache and compression-latency",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(

@@ -123,7 +123,7 @@ def collection_requests(kind: str) -> list[bytes]:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group(
-        "the load of --only paired, commands, mixes, shards, scaling, curve, steps and floor"
+        "the load of --only paired, commands, mixes, shards, scaling, active-cores, curve, steps and floor"
     )
     group.add_argument(
         "--seconds",

@@ -5,7 +5,7 @@ import enum
 from collections.abc import Callable
 
 from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migration, slow_disks
-from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
+from benchmark.cores import active_cores, core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, cost, everysec, persistence
 from benchmark.memory import compressed_cache, compression, container, hit_rates, policy_model, resident, shapes, sizes
@@ -151,6 +151,8 @@ TABLE = (
                 search.tables),
     Measurement("scaling", "what more cores cost and gain (--rows, --before OLDER_BUILD)", PEERS,
                 lambda run: scaling.table(run.options, run.slotcore, run.peers)),
+    Measurement("active-cores", "active-cores auto beside 1, in bursts, with the generator on the same CPUs", NOTHING,
+                lambda run: active_cores.table(run.options, run.slotcore), page="active-cores"),
     Measurement("curve", "throughput on 1, 2, 4, ... CPUs (--chart FILE.svg); short for scaling --rows curve", PEERS,
                 lambda run: curve.table(run.options, run.slotcore, run.peers)),
     Measurement("defaults", "redis-benchmark's default list with default settings", PEERS,

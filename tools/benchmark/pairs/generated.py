@@ -18,6 +18,8 @@ from benchmark.workload import Workload
 SHORT_TURN_S = 0.04
 # After a turn, a server gets this long to fall asleep. The CPU time of a thread that still runs is out of date.
 REST_S = 0.002
+# A rewrite takes many short turns, and would run in those of the other sides.
+NO_REWRITES = "--auto-aof-rewrite-percentage 0"
 
 
 class Pace(NamedTuple):
@@ -55,6 +57,8 @@ class Group:
 
     workloads: Sequence[Workload]
     pins: Pins = Pins()
+    # A cluster of one node.
+    is_cluster: bool = False
     # A cluster node with append-only files and a replica.
     is_shard: bool = False
     settings: str = ""
@@ -66,7 +70,7 @@ class Group:
             with shards.running(name, template, self.pins.server, self.pins.replica) as shard:
                 yield shard.primary
         else:
-            with Server(name, template, pin=self.pins.server) as server:
+            with Server(name, template, self.is_cluster, pin=self.pins.server) as server:
                 yield server
 
 

@@ -76,12 +76,15 @@ class Comparison:
         by_load = [ratios_to_best(rounds, measure, name, references) for rounds in chosen]
         return interval([statistics.geometric_mean(ratios) for ratios in zip(*by_load, strict=True)])
 
+    def reference_title(self) -> str:
+        return "the better peer" if len(self.sides.peers) > 1 else next(iter(self.sides.peers))
+
     def cell(self, title: str, name: str, text: Callable[[Figures], str]) -> str:
         return "" if title == MEAN else text(medians(self.results[title], name))
 
     def beside_peers(self, text: Callable[[Figures], str], measures: Sequence[Measure]) -> list[tuple[str, ...]]:
         names = [SUBJECT, *self.sides.peers]
-        lines = [("Load", *names, *(f"{measure.title}, to the better peer" for measure in measures))]
+        lines = [("Load", *names, *(f"{measure.title}, to {self.reference_title()}" for measure in measures))]
         for title in self.titles():
             ratios = [self.ratio(title, measure, SUBJECT, self.sides.peers).text() for measure in measures]
             lines.append((title, *(self.cell(title, name, text) for name in names), *ratios))
@@ -89,7 +92,7 @@ class Comparison:
 
     def beside_rival(self, rival: str, text: Callable[[Figures], str]) -> list[tuple[str, ...]]:
         """The rival's own ratios to the peers, and those of slotcore to the rival with their marks."""
-        headers = [f"{measure.title}, {rival} to the better peer" for measure in MEASURES]
+        headers = [f"{measure.title}, {rival} to {self.reference_title()}" for measure in MEASURES]
         lines = [("Load", rival, *headers, *(f"{measure.title}, {SUBJECT} to {rival}" for measure in MEASURES))]
         for title in self.titles():
             to_peers = [self.ratio(title, measure, rival, self.sides.peers).text() for measure in MEASURES]

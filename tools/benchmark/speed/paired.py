@@ -4,7 +4,7 @@ import argparse
 
 from benchmark import programs
 from benchmark.pairs import generated
-from benchmark.pairs.generated import ONE_CPU, Group, Pace
+from benchmark.pairs.generated import NO_REWRITES, ONE_CPU, Group, Pace
 from benchmark.pairs.table import CPU, Comparison, cpu_alone
 from benchmark.pairs.turns import Schedule, Sides
 from benchmark.rounds import Report
@@ -14,8 +14,6 @@ from benchmark.workloads import COMMANDS, HEADLINE_ALONE, HEADLINE_SHARD, MIXES,
 HEADLINE_ROUNDS_COUNT, ROUNDS_COUNT = 10, 6
 # In a round, each side gets a load for this part of `--seconds`.
 HEADLINE_SHARE, COMMANDS_SHARE = 0.2, 0.1
-# A rewrite takes many short turns, and would run in those of the other sides.
-NO_REWRITES = "--auto-aof-rewrite-percentage 0"
 
 
 def one_core_sides(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Sides:

@@ -155,6 +155,11 @@ class Tables(unittest.TestCase):
         wanted = {"gain": ("4.00", "0.25"), "loss": ("1.00", "1.00"), "noise": ("2.00", "0.50")}
         self.assertEqual(ratios, wanted | {MEAN: ("2.00", "0.50")})
 
+    def test_a_single_reference_is_named(self) -> None:
+        sides = Sides({"slotcore": ""}, {"redis": ""}, {})
+        comparison = Comparison(schedule(), sides, {"load": [steady(slotcore=2, redis=1)]})
+        self.assertEqual(comparison.beside_peers(rate_and_cpu, [RATE])[0][-1], "Requests, to redis")
+
     def test_the_better_peer_is_the_same_in_all_rounds(self) -> None:
         rounds = [steady(a=2, b=1, c=4), steady(a=2, b=2, c=1)]
         self.assertEqual([round(ratio, 6) for ratio in ratios_to_best(rounds, RATE, "a", "bc")], [0.5, 2])

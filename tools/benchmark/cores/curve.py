@@ -12,10 +12,12 @@ import statistics
 
 from benchmark import chart, programs
 from benchmark.load import Load, measure
+from benchmark.pairs.intervals import interval
 from benchmark.programs import CPUS, WITH_IO_THREADS
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.rounds import Report, in_order, ratios, rounds_count
 from benchmark.server import Failure, Server, cpu_list
 
+ROUNDS_COUNT = 6
 # With fewer CPUs, the curve is measured only on request.
 CPUS_MIN = 4
 # The kind, the pipeline, and the connections for each CPU. With more scripts under way, a server that runs them in one
@@ -88,18 +90,18 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
     allow_open_files(max(load.connections for load in loads) + FILES_PER_CPU * counts[-1] + OTHER_FILES)
     runs = list(itertools.product(loads, templates, counts))
     results: dict[tuple[Load, str, int], list[float]] = {run: [] for run in runs}
-    for number in range(options.rounds):
+    for number in range(rounds_count(options, ROUNDS_COUNT)):
         for load, name, count in in_order(runs, number):
             value = throughput(name, templates[name], load, count, options.seconds)
             results[load, name, count].append(value)
             print(f"curve: round {number + 1}  {load}  {name}  CPUs {count}  requests/s {value:,.0f}", flush=True)
 
-    lines: list[tuple[str, ...]] = [("load", "server", "CPUs", "requests/s (range)", "to one CPU (range)", "")]
+    lines: list[tuple[str, ...]] = [("load", "server", "CPUs", "requests/s", "to one CPU", "")]
     json_rows: list[dict[str, object]] = []
     for (load, name, count), values in results.items():
-        gain = median_and_range(ratios(values, results[load, name, 1]))
+        gain = interval(ratios(values, results[load, name, 1])).text() if count > 1 else ""
         note = "shares its CPUs with the load" if count > own_cpus_max else ""
-        lines.append((str(load), name, str(count), median_and_range(values, 0), gain, note))
+        lines.append((str(load), name, str(count), f"{statistics.median(values):,.0f}", gain, note))
         json_rows.append({"test": "curve", "parameter": str(load), "server": name, "cpus": count, "rounds": values})
     if options.chart:
         panels = {

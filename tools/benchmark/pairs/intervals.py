@@ -7,7 +7,7 @@ All sums are of logarithms, so that the ratio of A to B is the inverse of that o
 
 import math
 import statistics
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 # A round leaves out this part of its highest ratios, and of its lowest. In such pairs, one turn was disturbed.
@@ -15,6 +15,9 @@ TRIMMED_SHARE = 0.2
 # The 97.5th percentile of Student's t, by degrees of freedom. Those in between take the next larger percentile.
 STUDENT_T = {1: 12.706, 2: 4.303, 3: 3.182, 4: 2.776, 5: 2.571, 6: 2.447, 7: 2.365, 8: 2.306, 9: 2.262, 10: 2.228}
 STUDENT_T |= {11: 2.201, 12: 2.179, 14: 2.145, 16: 2.120, 19: 2.093, 24: 2.064, 29: 2.045, 39: 2.023, 59: 2.001}
+
+# One figure for each pass, by side and round.
+Rounds = Sequence[Mapping[str, Sequence[float]]]
 
 
 class Interval(NamedTuple):
@@ -55,3 +58,11 @@ def interval(ratios: Sequence[float]) -> Interval:
     factor = STUDENT_T[max(freedom for freedom in STUDENT_T if freedom < len(ratios))]
     reach = factor * statistics.stdev(logarithms) / math.sqrt(len(ratios))
     return Interval(math.exp(mean), (math.exp(mean - reach), math.exp(mean + reach)))
+
+
+def ratio_of_sides(rounds: Rounds, name: str, reference: str) -> Interval:
+    return interval([ratio_of_round(one[name], one[reference]) for one in rounds])
+
+
+def median_of_side(rounds: Rounds, name: str) -> float:
+    return statistics.median(figure for one in rounds for figure in one[name])

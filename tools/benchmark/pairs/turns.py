@@ -14,6 +14,7 @@ from benchmark.rounds import rounds_count
 from benchmark.signals import signals_held
 
 Side = TypeVar("Side")
+Result = TypeVar("Result")
 
 
 class Figures(NamedTuple):
@@ -94,8 +95,10 @@ class Schedule:
                 starts = {name: pool.submit(enter, name, line) for name, line in self.shuffled(templates).items()}
             yield {name: starts[name].result() for name in templates}
 
-    def take_turns(self, sides: Mapping[str, Side], turn: Callable[[Side], Figures], passes_count: int) -> Round:
-        figures: Round = {name: [] for name in sides}
+    def take_turns(
+        self, sides: Mapping[str, Side], turn: Callable[[Side], Result], passes_count: int
+    ) -> dict[str, list[Result]]:
+        figures: dict[str, list[Result]] = {name: [] for name in sides}
         for _ in range(passes_count):
             for name, side in self.shuffled(sides).items():
                 figures[name].append(turn(side))

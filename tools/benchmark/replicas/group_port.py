@@ -5,14 +5,17 @@ Both lead to the primary of one group. The member is its witness, so that it has
 
 import argparse
 import contextlib
+import functools
 import pathlib
-import statistics
 import subprocess
 import tempfile
 
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.pairs.intervals import median_of_side, ratio_of_sides
+from benchmark.pairs.turns import Schedule
+from benchmark.rounds import Report
 from benchmark.server import Server, free_port, wait_until
 
+ROUNDS_COUNT = 6
 LOADS = {
     "GET, 50 connections, P=1": ("-c 50", 100_000),
     "GET, 50 connections, P=16": ("-c 50 -P 16", 1_000_000),
@@ -53,7 +56,8 @@ def start_haproxy(stack: contextlib.ExitStack, primary: Server) -> Server:
     return stack.enter_context(Server("haproxy", f"env PORT={{port}} haproxy -f {config}"))
 
 
-def cpu_us_per_request(proxy: Server, port: int, load: str, count: int) -> float:
+def cpu_us_per_request(side: tuple[Server, int], load: str, count: int) -> float:
+    proxy, port = side
     command = ["redis-benchmark", "-p", str(port), "-q", *load.split()]
     subprocess.run([*command, "-t", "set", "-n", "1"], capture_output=True, check=True)
     before_ns = proxy.cpu_ns()
@@ -62,17 +66,18 @@ def cpu_us_per_request(proxy: Server, port: int, load: str, count: int) -> float
 
 
 def table(options: argparse.Namespace, slotcore: str) -> Report:
-    times: dict[str, dict[str, list[float]]] = {load: {"member": [], "haproxy": []} for load in LOADS}
-    with contextlib.ExitStack() as stack:
-        primary, witness, group_port = start_group(stack, slotcore)
-        haproxy = start_haproxy(stack, primary)
-        proxies = {"member": (witness, group_port), "haproxy": (haproxy, haproxy.port)}
-        for number in range(options.rounds):
+    schedule = Schedule("group-port", options, ROUNDS_COUNT)
+    results: dict[str, list[dict[str, list[float]]]] = {load: [] for load in LOADS}
+    for _ in schedule.rounds():
+        with contextlib.ExitStack() as stack:
+            primary, witness, group_port = start_group(stack, slotcore)
+            haproxy = start_haproxy(stack, primary)
+            proxies = {"member": (witness, group_port), "haproxy": (haproxy, haproxy.port)}
             for load, (words, count) in LOADS.items():
-                for name in in_order(list(proxies), number):
-                    times[load][name].append(cpu_us_per_request(*proxies[name], words, count))
+                turn = functools.partial(cpu_us_per_request, load=words, count=count // (5 if options.quick else 1))
+                results[load].append(schedule.take_turns(proxies, turn, 1))
     lines: list[tuple[str, ...]] = [("µs of CPU per request", "member", "haproxy", "member to haproxy")]
-    for load, of in times.items():
-        medians = (f"{statistics.median(values):.2f}" for values in of.values())
-        lines.append((load, *medians, median_and_range(ratios(of["member"], of["haproxy"]))))
-    return lines, [{"test": "group-port", "load": load, **of} for load, of in times.items()]
+    for load, rounds in results.items():
+        medians = (f"{median_of_side(rounds, name):.2f}" for name in ("member", "haproxy"))
+        lines.append((load, *medians, ratio_of_sides(rounds, "member", "haproxy").text()))
+    return lines, [{"test": "group-port", "load": load, "rounds": rounds} for load, rounds in results.items()]

@@ -8,15 +8,15 @@ one that reaches `vectors.RECALL_MIN`. The true neighbors come from a FLAT field
 import contextlib
 import itertools
 import random
-import statistics
 import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.pairs.intervals import median_of_side, ratio_of_sides
+from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import corpus, servers, vectors
-from benchmark.search.servers import REFERENCE
+from benchmark.search.servers import PASSES_COUNT, REFERENCE
 from benchmark.server import Failure, Server
 
 CORES_COUNTS = (1, 4, 16)
@@ -27,7 +27,7 @@ FACTORS_COUNT = 16
 EF_CONSTRUCTION = 100
 EF_DEFAULT = 10
 QUERIES_COUNT = CONNECTIONS_COUNT * servers.QUERIES_PIPELINE
-HEADER = ("documents", "query", "server", "EF", "recall", "CPU us", "to one core (range)", "to the reference (range)")
+HEADER = ("documents", "query", "server", "EF", "recall", "CPU us", "to one core", "to the reference")
 
 
 class Trial(NamedTuple):
@@ -37,6 +37,9 @@ class Trial(NamedTuple):
     requests: Sequence[bytes]
     ef: int | None = None
     recall: float | None = None
+
+    def cpu_us(self) -> float:
+        return servers.query_cpu_us(self.server, self.requests, CONNECTIONS_COUNT)
 
 
 # The name of a kind of query, and its trials. That on one core is the first.
@@ -94,20 +97,30 @@ def of_vectors(run: Run, count: int) -> Comparisons:
 
 
 def table(run: Run) -> Report:
+    """The EF and the recall are those of the last round."""
+    schedule = servers.schedule_of(run)
+    # Both by the number of documents and the kind of query.
+    results: dict[tuple[int, str], list[dict[str, list[float]]]] = {}
+    last_trials: dict[tuple[int, str], list[Trial]] = {}
+    for _ in schedule.rounds():
+        for count in run.options.search_sizes:
+            for query, trials in itertools.chain(of_documents(run, count), of_vectors(run, count)):
+                sides = {trial.server.name: trial for trial in trials}
+                results.setdefault((count, query), []).append(schedule.take_turns(sides, Trial.cpu_us, PASSES_COUNT))
+                last_trials[count, query] = trials
+
     lines: list[tuple[str, ...]] = [HEADER]
     rows: list[dict[str, object]] = []
-    for count in run.options.search_sizes:
-        for query, trials in itertools.chain(of_documents(run, count), of_vectors(run, count)):
-            times: dict[str, list[float]] = {trial.server.name: [] for trial in trials}
-            for number in range(run.rounds):
-                for server, requests, _, _ in in_order(trials, number):
-                    times[server.name].append(servers.query_cpu_us(server, requests, CONNECTIONS_COUNT))
-            bases = times[trials[0].server.name], times.get(REFERENCE)
-            for server, _, ef, recall in trials:
-                own = times[server.name]
-                quality = ("", "") if ef is None else (str(ef), f"{recall:.4f}")
-                compared = [median_and_range(ratios(own, base)) if base and base is not own else "" for base in bases]
-                lines.append((f"{count:,}", query, server.name, *quality, f"{statistics.median(own):,.1f}", *compared))
-                figures = {"documents": count, "ef": ef, "recall": recall, "rounds": own}
-                rows.append({"test": "search-cores", "parameter": query, "server": server.name, **figures})
+    for (count, query), rounds in results.items():
+        trials = last_trials[count, query]
+        for server, _requests, ef, recall in trials:
+            name = server.name
+            quality = ("", "") if ef is None else (str(ef), f"{recall:.4f}")
+            compared = [
+                ratio_of_sides(rounds, name, base).text() if base in rounds[0] and base != name else ""
+                for base in (trials[0].server.name, REFERENCE)
+            ]
+            lines.append((f"{count:,}", query, name, *quality, f"{median_of_side(rounds, name):,.1f}", *compared))
+            figures = {"documents": count, "ef": ef, "recall": recall, "rounds": [one[name] for one in rounds]}
+            rows.append({"test": "search-cores", "parameter": query, "server": name, **figures})
     return lines, rows

@@ -1,19 +1,30 @@
 """CPU time and memory of an index of tags, numbers and text, beside the reference.
 
-Each server gets the documents twice, as a new process: without an index and with one. That is one round, because it
-takes long. The queries have `--rounds`, and return the first ten hits with all their fields.
+In each round, a server gets the documents twice, as a new process: without an index and with one. The queries return
+the first ten hits with all their fields.
 """
 
-import contextlib
 import statistics
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from benchmark.memory import packing
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.pairs.intervals import median_of_side, ratio_of_sides
+from benchmark.pairs.turns import Schedule
+from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import corpus
-from benchmark.search.servers import REFERENCE, as_map, query_cpu_us, replies, templates, wait_for_index, write
+from benchmark.search.servers import (
+    PASSES_COUNT,
+    REFERENCE,
+    as_map,
+    query_cpu_us,
+    replies,
+    schedule_of,
+    templates,
+    wait_for_index,
+    write,
+)
 from benchmark.server import Failure, Server
 
 
@@ -25,10 +36,12 @@ class Cost(NamedTuple):
 
 
 class Row(NamedTuple):
+    """Of one round."""
+
     name: str
     unit: str
-    # The figure of each round, by server. slotcore is the first.
-    rounds: dict[str, list[float]]
+    # The figure of each pass, by server.
+    passes: dict[str, list[float]]
     # Only queries have these. The hits of GROUPBY are those in its first ten groups.
     mean_hits: float | None = None
     same_totals: bool | None = None
@@ -66,54 +79,51 @@ def totals(reply: list[Any]) -> list[int]:
     return [int(as_map(group)[b"count"]) for group in reply[1:]] if has_groups else [reply[0]]
 
 
-def query_row(name: str, queries: Sequence[bytes], servers: Sequence[Server], rounds_count: int) -> Row:
-    """The pass that compares the totals also warms the servers up."""
-    ours, *others = [[totals(reply) for reply in replies(server, queries)] for server in servers]
+def query_row(name: str, queries: Sequence[bytes], servers: Mapping[str, Server], schedule: Schedule) -> Row:
+    """The pass that compares the totals also warms the servers up. slotcore is the first."""
+    ours, *others = [[totals(reply) for reply in replies(server, queries)] for server in servers.values()]
     for theirs in others:
         for query, our, their in zip(queries, ours, theirs, strict=True):
             if our != their:
                 print(f"search: slotcore has {our} and the reference {their} for {query!r}", flush=True)
                 break
-    cpu_us: dict[str, list[float]] = {server.name: [] for server in servers}
-    for number in range(rounds_count):
-        for server in in_order(servers, number):
-            cpu_us[server.name].append(query_cpu_us(server, queries))
+    cpu_us = schedule.take_turns(servers, lambda server: query_cpu_us(server, queries), PASSES_COUNT)
     return Row(name, "CPU us/query", cpu_us, statistics.mean(map(sum, ours)), ours == others[0] if others else None)
 
 
-def report(rows: Sequence[Row], count: int) -> Report:
-    names = list(rows[0].rounds)
-    compared = ("ratio (range)", "totals") if REFERENCE in names else ()
+def report(rounds: Sequence[Sequence[Row]], names: Sequence[str], count: int) -> Report:
+    compared = ("ratio", "totals") if REFERENCE in names else ()
     lines = [(f"{count:,} documents", "", "hits", *names, *compared)]
     found: list[dict[str, object]] = []
-    for row in rows:
+    for same_rows in zip(*rounds, strict=True):
+        row = same_rows[0]
+        passes = [one.passes for one in same_rows]
+        same_totals = row.same_totals and all(one.same_totals for one in same_rows)
         cells = [row.name, row.unit, "" if row.mean_hits is None else f"{row.mean_hits:,.0f}"]
-        cells += [f"{statistics.median(figures):,.1f}" for figures in row.rounds.values()]
-        ratio = None
+        cells += [f"{median_of_side(passes, name):,.1f}" for name in names]
+        figures: dict[str, object] = {"unit": row.unit, "rounds": passes, "hits": row.mean_hits}
         # The resident size may not grow at all with a few documents.
-        if min(row.rounds.get(REFERENCE, [0])) > 0:
-            each = ratios(row.rounds[names[0]], row.rounds[REFERENCE])
-            ratio = statistics.median(each)
-            cells.append(median_and_range(each) if len(each) > 1 else f"{ratio:.2f}")
-            cells.append({True: "same", False: "DIFFERENT", None: ""}[row.same_totals])
-        lines.append(tuple(cells))
-        figures = {"unit": row.unit, "rounds": row.rounds, "ratio": ratio, "hits": row.mean_hits}
-        found.append({"test": "search-documents", "parameter": row.name, **figures, "same_totals": row.same_totals})
+        if compared and all(min(one[name]) > 0 for one in passes for name in names):
+            ratio = ratio_of_sides(passes, names[0], REFERENCE)
+            cells += [ratio.text(), {True: "same", False: "DIFFERENT", None: ""}[same_totals]]
+            figures |= {"ratio": ratio.value, "bounds": ratio.bounds}
+        lines.append((*cells, *[""] * (len(lines[0]) - len(cells))))
+        found.append({"test": "search-documents", "parameter": row.name, **figures, "same_totals": same_totals})
     return lines, found
+
+
+def measure_round(run: Run, schedule: Schedule, batches: Sequence[bytes], count: int) -> list[Row]:
+    with schedule.started(templates(run), run.start) as servers:
+        plain = {name: fill(one, batches, count, has_index=False) for name, one in schedule.shuffled(servers).items()}
+    with schedule.started(templates(run), run.start) as servers:
+        indexed = {name: fill(one, batches, count, has_index=True) for name, one in schedule.shuffled(servers).items()}
+        query_rows = [query_row(name, queries, servers, schedule) for name, queries in corpus.queries(count).items()]
+    return indexing_rows(plain, indexed) + query_rows
 
 
 def table(run: Run) -> Report:
     count = run.options.search_documents
     batches = corpus.writes(count)
-    plain: dict[str, Cost] = {}
-    indexed: dict[str, Cost] = {}
-    servers: list[Server] = []
-    with contextlib.ExitStack() as stack:
-        for name, template in templates(run).items():
-            with run.start(name, template) as server:
-                plain[name] = fill(server, batches, count, has_index=False)
-            servers.append(stack.enter_context(run.start(name, template)))
-            indexed[name] = fill(servers[-1], batches, count, has_index=True)
-        rows = indexing_rows(plain, indexed)
-        rows += [query_row(name, queries, servers, run.rounds) for name, queries in corpus.queries(count).items()]
-    return report(rows, count)
+    schedule = schedule_of(run)
+    rounds = [measure_round(run, schedule, batches, count) for _ in schedule.rounds()]
+    return report(rounds, list(templates(run)), count)

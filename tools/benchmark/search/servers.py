@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from benchmark import programs
+from benchmark.pairs.turns import Schedule
 from benchmark.resp import raise_errors
+from benchmark.rounds import ROUNDS_DEFAULT
 from benchmark.run import Run
 from benchmark.server import Failure, Server
 
@@ -17,6 +19,8 @@ WRITES_PIPELINE = 1000
 QUERIES_PIPELINE = 16
 # The same queries are repeated for at least this long.
 SPAN_S = 0.2
+# Of the queries in a round.
+PASSES_COUNT = 3
 POLL_S = 0.05
 INDEXING_LIMIT_S = 1800
 
@@ -31,6 +35,11 @@ def templates(run: Run) -> dict[str, str]:
     if run.options.search_reference:
         found[REFERENCE] = programs.on_loopback(run.options.search_reference)
     return found
+
+
+def schedule_of(run: Run) -> Schedule:
+    """It has few rounds, because each builds its indexes again."""
+    return Schedule("search", run.options, ROUNDS_DEFAULT)
 
 
 def start_slotcore(run: Run) -> Server:

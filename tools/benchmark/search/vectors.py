@@ -10,16 +10,17 @@ import bisect
 import contextlib
 import functools
 import importlib
-import statistics
 import time
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
+from benchmark.pairs.intervals import median_of_side, ratio_of_sides
+from benchmark.pairs.turns import Schedule
 from benchmark.resp import request
-from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import images, servers
-from benchmark.search.servers import INDEX, REFERENCE, WRITES_PIPELINE, in_batches
+from benchmark.search.servers import INDEX, PASSES_COUNT, REFERENCE, WRITES_PIPELINE, in_batches
 from benchmark.server import Failure, Server
 
 FLOAT_BYTES = 4
@@ -173,7 +174,7 @@ def smallest_ef(graph: Graph, queries: Sequence[bytes], truth: Neighbors) -> tup
     return ef, recall(ef)
 
 
-def start_graphs(run: Run, stack: contextlib.ExitStack) -> list[Graph]:
+def start_graphs(run: Run, stack: contextlib.ExitStack) -> dict[str, Graph]:
     """slotcore is the first."""
     graphs: list[Graph] = [Field(stack.enter_context(servers.start_slotcore(run)))]
     if template := servers.templates(run).get(REFERENCE):
@@ -186,41 +187,52 @@ def start_graphs(run: Run, stack: contextlib.ExitStack) -> list[Graph]:
         graphs.append(Faiss())
     except ImportError:
         print("search: this Python has no faiss", flush=True)
-    return graphs
+    return {graph.name: graph for graph in graphs}
+
+
+class Round(NamedTuple):
+    """The figures of new graphs, by their names."""
+
+    add_us: dict[str, list[float]]
+    # With their recalls.
+    efs: dict[str, tuple[int, float]]
+    query_us: dict[str, list[float]]
+
+
+def measure_round(
+    run: Run, schedule: Schedule, vectors: Sequence[bytes], queries: Sequence[bytes], truth: Neighbors
+) -> Round:
+    with contextlib.ExitStack() as stack:
+        graphs = start_graphs(run, stack)
+        add_us = schedule.take_turns(graphs, lambda graph: graph.add(vectors) / len(vectors) / 1000, 1)
+        efs = {name: smallest_ef(graph, queries, truth) for name, graph in graphs.items()}
+        query_us = schedule.take_turns(graphs, lambda one: one.query_cpu_us(queries, efs[one.name][0]), PASSES_COUNT)
+    return Round(add_us, efs, query_us)
 
 
 def table(run: Run) -> Report:
-    """The adds have one round, and the queries have `--rounds`."""
     count = run.options.search_vectors
     vectors = images.read(run.options.search_images / images.TRAINING_FILE, count)
     queries = images.read(run.options.search_images / images.TEST_FILE, min(QUERIES_MAX, count // NEAREST_COUNT))
     truth = true_neighbors(run, vectors, queries)
+    schedule = servers.schedule_of(run)
+    rounds = [measure_round(run, schedule, vectors, queries, truth) for _ in schedule.rounds()]
 
-    add_us: dict[str, float] = {}
-    efs: dict[str, int] = {}
-    recalls: dict[str, float] = {}
-    query_us: dict[str, list[float]] = {}
-    with contextlib.ExitStack() as stack:
-        graphs = start_graphs(run, stack)
-        for graph in graphs:
-            add_us[graph.name] = graph.add(vectors) / count / 1000
-            efs[graph.name], recalls[graph.name] = smallest_ef(graph, queries, truth)
-            print(f"search: {graph.name}  CPU us/add {add_us[graph.name]:.1f}  EF {efs[graph.name]}", flush=True)
-        for number in range(run.rounds):
-            for graph in in_order(graphs, number):
-                query_us.setdefault(graph.name, []).append(graph.query_cpu_us(queries, efs[graph.name]))
-
-    ours = graphs[0].name
-    header = ("CPU us/add", "slotcore to it", "EF", "recall", "CPU us/ten nearest", "slotcore to it (range)")
+    ours = servers.slotcore_name(run)
+    add_us = [one.add_us for one in rounds]
+    query_us = [one.query_us for one in rounds]
+    header = ("CPU us/add", "slotcore to it", "EF", "recall", "CPU us/ten nearest", "slotcore to it")
     lines: list[tuple[str, ...]] = [(f"{count:,} vectors", *header)]
     rows: list[dict[str, object]] = []
-    for name, times in query_us.items():
-        add_ratio = add_us[ours] / add_us[name]
-        query_ratios = ratios(query_us[ours], times)
-        adds = f"{add_us[name]:,.1f}", "" if name == ours else f"{add_ratio:.2f}"
-        searches = f"{statistics.median(times):,.1f}", "" if name == ours else median_and_range(query_ratios)
-        lines.append((name, *adds, str(efs[name]), f"{recalls[name]:.4f}", *searches))
-        figures = {"add_cpu": add_us[name], "ef": efs[name], "recall": recalls[name], "rounds": times}
-        of_slotcore = {"add_ratio": add_ratio, "query_ratio": statistics.median(query_ratios)}
-        rows.append({"test": "search-vectors", "server": name, **figures, **of_slotcore})
+    for name in rounds[0].efs:
+        ef, recall = sorted(one.efs[name] for one in rounds)[len(rounds) // 2]
+        add_ratio = ratio_of_sides(add_us, ours, name)
+        query_ratio = ratio_of_sides(query_us, ours, name)
+        adds = f"{median_of_side(add_us, name):,.1f}", "" if name == ours else add_ratio.text()
+        searches = f"{median_of_side(query_us, name):,.1f}", "" if name == ours else query_ratio.text()
+        lines.append((name, *adds, str(ef), f"{recall:.4f}", *searches))
+        figures = {"add_cpu": median_of_side(add_us, name), "ef": ef, "recall": recall}
+        figures_of_rounds = {"rounds": [one[name] for one in query_us]}
+        of_slotcore = {"add_ratio": add_ratio._asdict(), "query_ratio": query_ratio._asdict()}
+        rows.append({"test": "search-vectors", "server": name, **figures, **figures_of_rounds, **of_slotcore})
     return lines, rows

@@ -16,7 +16,9 @@ import subprocess
 import time
 
 from lib import certificates
+from benchmark.pairs.intervals import interval
 from benchmark.resp import PING, PONG, request
+from benchmark.rounds import ratios, rounds_count
 
 TESTS = ("get", "set")
 PIPELINES = [1, 16]
@@ -33,6 +35,7 @@ USER_RATIO_MAX = 1.10
 USER = "bench"
 # Only the last one matches.
 PATTERNS = [*(f"~other{number}:*" for number in range(9)), "~key:*"]
+ROUNDS_COUNT = 6
 HANDSHAKES_S = 2
 USER_COST_S = 0.4
 BATCHES_COUNT = 50
@@ -135,7 +138,7 @@ def handshakes(start, servers, options):
             assert not connection.socket.session_reused
             agreed[kind, running[index].name] = f"{connection.socket.version()} {connection.socket.cipher()[0]}"
 
-    for number in range(options.rounds):
+    for number in range(rounds_count(options, ROUNDS_COUNT)):
         for kind, identity in options.certificates.items():
             with contextlib.ExitStack() as stack:
                 access = options.access._replace(server=identity)
@@ -144,12 +147,13 @@ def handshakes(start, servers, options):
                 for server, spent_ns in zip(running, spent):
                     rates[kind, server.name].append(1e9 / spent_ns)
     baseline = servers[0][0]
-    table, rows = [("", "server", "full handshakes/s of CPU", "protocol", "limit")], []
+    table, rows = [("", "server", "full handshakes/s of CPU", f"to {baseline}", "protocol", "limit")], []
     for (kind, name), found in rates.items():
-        rate, ratio = statistics.median(found), statistics.median(ours / theirs for ours, theirs in zip(found, rates[kind, baseline]))
-        limit = f">= {HANDSHAKES_RATIO_MIN:.2f}x {'ok' if ratio >= HANDSHAKES_RATIO_MIN else 'UNDER'}" if name.startswith("slotcore") else ""
-        table.append((kind, name, f"{rate:,.0f}" + (f" ({ratio:.2f}x)" if name != baseline else ""), agreed[kind, name], limit))
-        rows.append({"test": "handshakes", "parameter": kind, "server": name, "handshakes": rate, "handshakes_ratio": ratio})
+        rate, ratio = statistics.median(found), interval(ratios(found, rates[kind, baseline]))
+        limit = f">= {HANDSHAKES_RATIO_MIN:.2f}x {'ok' if ratio.value >= HANDSHAKES_RATIO_MIN else 'UNDER'}" if name.startswith("slotcore") else ""
+        table.append((kind, name, f"{rate:,.0f}", ratio.text() if name != baseline else "", agreed[kind, name], limit))
+        figures = {"handshakes": rate, "handshakes_ratio": ratio.value, "handshakes_bounds": ratio.bounds}
+        rows.append({"test": "handshakes", "parameter": kind, "server": name, **figures})
     return table, rows
 
 
@@ -165,16 +169,16 @@ def user_ratios(start, server, user_index, options, batches):
         def turn(index, number):
             exchange(connections[index], its_batches[number % len(its_batches)])
 
-        ratios = {}
+        found = {}
         for row, its_batches in batches.items():
             spent = side_by_side(running, turn, USER_COST_S, options)
-            ratios[row] = spent[user_index] / spent[1 - user_index]
-        return ratios
+            found[row] = spent[user_index] / spent[1 - user_index]
+        return found
 
 
 def user_cost(start, servers, options, key, value):
     """The table and its rows: each program with USER, against itself with the default user."""
-    numbers, ratios = random.Random(1), collections.defaultdict(list)
+    numbers, found = random.Random(1), collections.defaultdict(list)
 
     def batch(test, pipeline):
         names = [key(numbers.randrange(options.keyspace)) for _ in range(pipeline)]
@@ -182,17 +186,16 @@ def user_cost(start, servers, options, key, value):
 
     wanted = [(test, pipeline) for test in TESTS if test in options.only for pipeline in options.pipelines]
     batches = {row: [batch(*row) for _ in range(BATCHES_COUNT)] for row in wanted}
-    for number in range(options.rounds):
+    for number in range(rounds_count(options, ROUNDS_COUNT)):
         for server in servers:
             # No user is always the first to get a batch.
             for row, ratio in user_ratios(start, server, number % 2, options, batches).items():
-                ratios[row, server[0]].append(ratio)
-    table, rows = [("", "server", "CPU per request, ratio to its default user", "lowest", "highest", "limit")], []
+                found[row, server[0]].append(ratio)
+    table, rows = [("", "server", "CPU per request, ratio to its default user", "limit")], []
     for test, pipeline in wanted:
         for name, *_ in servers:
-            found = ratios[(test, pipeline), name]
-            median = statistics.median(found)
-            limit = f"<= {USER_RATIO_MAX:.2f}x {'ok' if median <= USER_RATIO_MAX else 'OVER'}" if name.startswith("slotcore") else ""
-            table.append((f"{test.upper()} P={pipeline}", name, *(f"{ratio:.3f}" for ratio in (median, min(found), max(found))), limit))
-            rows.append({"test": f"acl {test}", "parameter": pipeline, "server": name, "cpu_ratio": median})
+            ratio = interval(found[(test, pipeline), name])
+            limit = f"<= {USER_RATIO_MAX:.2f}x {'ok' if ratio.value <= USER_RATIO_MAX else 'OVER'}" if name.startswith("slotcore") else ""
+            table.append((f"{test.upper()} P={pipeline}", name, ratio.text(3), limit))
+            rows.append({"test": f"acl {test}", "parameter": pipeline, "server": name, "cpu_ratio": ratio.value, "cpu_bounds": ratio.bounds})
     return table, rows

@@ -9,7 +9,7 @@ import threading
 import unittest
 from collections.abc import Iterator
 
-from benchmark.pairs.intervals import Interval, interval, ratio_of_round
+from benchmark.pairs.intervals import Interval, interval, median_of_side, ratio_of_round, ratio_of_sides
 from benchmark.pairs.table import CPU, MEAN, RATE, Comparison, rate_and_cpu, ratios_to_best
 from benchmark.pairs.turns import Figures, Round, Schedule, Sides
 
@@ -65,6 +65,11 @@ class Intervals(unittest.TestCase):
 
     def test_a_disturbed_turn_leaves_its_round_as_it_is(self) -> None:
         self.assertAlmostEqual(ratio_of_round([2, 4, 0.1, 8, 6], [1, 2, 3, 4, 3]), 2)
+
+    def test_rounds_that_agree_have_narrow_bounds_however_their_passes_differ(self) -> None:
+        rounds = [{"a": [1, 8], "b": [1, 2]}, {"a": [40, 10], "b": [10, 10]}]
+        self.assertEqual(ratio_of_sides(rounds, "a", "b").text(), "2.00 (2.00 to 2.00)")
+        self.assertEqual(median_of_side(rounds, "a"), 9)
 
     def test_exchanged_sides_give_the_inverse(self) -> None:
         ours, theirs = [3, 1, 4, 1, 5, 9], [2, 7, 1, 8, 2, 8]

@@ -101,7 +101,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 @functools.cache
 def built_program() -> str:
-    command = ["cargo", "bench", "--no-run", "--bench", "projection", "--message-format", "json-render-diagnostics"]
+    """It has the profile of the real nodes with which its error is measured."""
+    command = ["cargo", "bench", "--no-run", "--locked", "--profile", "local", "--bench", "projection"]
+    command += ["--message-format", "json-render-diagnostics"]
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     for message in map(json.loads, done.stdout.splitlines()):
         if message.get("executable") and message["target"]["name"] == "projection":

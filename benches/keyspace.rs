@@ -295,7 +295,7 @@ fn rounds() {
                 for (key, name) in keys.iter_mut().zip(&names[0][first..first + batch]) {
                     *key = Key::new(name);
                 }
-                keyspace.prefetch(0, &keys[..batch]);
+                keyspace.prefetch(0, keys[..batch].iter().copied());
                 keys[..batch]
                     .iter()
                     .map(|key| {

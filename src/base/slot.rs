@@ -59,19 +59,16 @@ impl fmt::Display for Slot {
 }
 
 /// The slot of a key (cluster specification, "Key distribution model" and "Hash tags").
-#[inline]
+#[inline(never)]
 pub fn key_slot(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key)) & (SLOTS_COUNT as u16 - 1))
 }
 
 /// The part of a key that is hashed: what stands between the first `{` and the first `}` after it when that is not
 /// empty, else the whole key.
-#[inline]
+#[inline(always)]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
-    match position_of(key, b'{') {
-        None => key,
-        Some(open) => tag_after(key, open),
-    }
+    if may_have_brace(key) { find_tag(key) } else { key }
 }
 
 /// The slot of all keys that a pattern can match, if they have one: the pattern has no wildcard, or a hash tag before
@@ -86,23 +83,29 @@ pub fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     (tag_len > 0).then(|| key_slot(literal))
 }
 
-/// The first `{` of a short key is looked for eight bytes at a time: a call of `memchr` costs more than the hash itself.
-#[inline]
-fn position_of(key: &[u8], wanted: u8) -> Option<usize> {
+/// False if the key surely has no `{`. It looks at whole words: a call of `memchr` costs more than the hash of a short key.
+#[inline(always)]
+fn may_have_brace(key: &[u8]) -> bool {
     const LOW: u64 = 0x0101_0101_0101_0101;
-    let (words, rest) = key.as_chunks::<8>();
-    for (number, word) in words.iter().enumerate() {
-        let different = u64::from_le_bytes(*word) ^ (LOW * wanted as u64);
-        let zeros = different.wrapping_sub(LOW) & !different & (LOW << 7);
-        if zeros != 0 {
-            return Some(number * 8 + zeros.trailing_zeros() as usize / 8);
-        }
+    let is_in = |word: u64| {
+        let different = word ^ (LOW * u64::from(b'{'));
+        different.wrapping_sub(LOW) & !different & (LOW << 7) != 0
+    };
+    let word_at = |at: usize| u64::from_le_bytes(key[at..][..8].try_into().expect("eight bytes"));
+    let half_at = |at: usize| u64::from(u32::from_le_bytes(key[at..][..4].try_into().expect("four bytes")));
+    match key.len() {
+        length @ 8..=16 => is_in(word_at(0)) | is_in(word_at(length - 8)),
+        length @ 4..8 => is_in(half_at(0) << 32 | half_at(length - 4)),
+        length @ 17.. => (0..length / 8).any(|word| is_in(word_at(8 * word))) || is_in(word_at(length - 8)),
+        _ => true,
     }
-    let inside = rest.iter().position(|&byte| byte == wanted)?;
-    Some(words.len() * 8 + inside)
 }
 
-fn tag_after(key: &[u8], open: usize) -> &[u8] {
+#[inline(never)]
+fn find_tag(key: &[u8]) -> &[u8] {
+    // Most tags begin the key.
+    let open = if key.first() == Some(&b'{') { Some(0) } else { memchr::memchr(b'{', key) };
+    let Some(open) = open else { return key };
     let after = key.get(open + 1..).unwrap_or_default();
     match memchr::memchr(b'}', after) {
         None | Some(0) => key,
@@ -161,20 +164,18 @@ pub fn tag_of_slot(slot: Slot) -> Vec<u8> {
 
 /// CRC16/XMODEM (polynomial 0x1021, initial value 0), sixteen, eight, four, then one byte at a time: the table look-ups
 /// of one step do not wait for each other, those of the byte-wise loop do.
-#[inline]
+#[inline(always)]
 pub fn crc16(bytes: &[u8]) -> u16 {
     let mut crc = 0u16;
-    let (blocks, rest) = bytes.as_chunks::<16>();
+    let (blocks, mut rest) = bytes.as_chunks::<16>();
     for block in blocks {
         crc = step(crc, block);
     }
-    let (halves, rest) = rest.as_chunks::<8>();
-    for half in halves {
-        crc = step(crc, half);
+    if let Some((half, behind)) = rest.split_first_chunk::<8>() {
+        (crc, rest) = (step(crc, half), behind);
     }
-    let (quarters, rest) = rest.as_chunks::<4>();
-    for quarter in quarters {
-        crc = step(crc, quarter);
+    if let Some((quarter, behind)) = rest.split_first_chunk::<4>() {
+        (crc, rest) = (step(crc, quarter), behind);
     }
     for &byte in rest {
         crc = (crc << 8) ^ TABLES[0][((crc >> 8) as u8 ^ byte) as usize];

@@ -6,7 +6,6 @@
 
 use std::ops::DerefMut;
 
-use super::accounts::Accounts;
 use super::accounts::rights::Request;
 use super::attention;
 use super::call::Caller;
@@ -19,11 +18,12 @@ use super::origin::Check;
 use super::running::RunningCommand;
 use super::spec::CommandResult;
 use super::table::table;
+use super::view::NodeView;
 use super::waiters::Wait;
 use super::write_log::journal::{Journal, removal};
 use crate::base::account::Account;
 use crate::base::random::Random;
-use crate::base::slot::Slot;
+use crate::base::slot::{Slot, key_slot};
 use crate::base::steps;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Collection, Happening, Key, Keyspace};
@@ -53,14 +53,12 @@ pub struct DataContext<'a> {
     pub random: &'a mut Random,
     pub reply: Reply<'a>,
     caller: &'a Caller,
-    accounts: &'a Accounts,
+    view: &'a NodeView,
     slot: Option<Slot>,
     journal: &'a mut Journal,
     is_recorded: &'a mut bool,
     running: &'a mut RunningCommand,
     memory: &'a CoreMemory,
-    /// This node decides which keys have expired: it is a primary, and does not load.
-    decides_expiry: bool,
 }
 
 impl<'a> Context<'a> {
@@ -99,21 +97,7 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
     /// The part of this context that a data command may use.
     #[inline(always)]
     pub fn data(&mut self) -> DataContext<'_> {
-        let core = &mut *self.core;
-        DataContext {
-            keyspace: &mut core.keyspace,
-            config: &core.view.config,
-            random: &mut core.random,
-            reply: self.reply.reborrow(),
-            caller: &self.caller,
-            accounts: &core.view.accounts,
-            slot: self.slot,
-            journal: &mut core.log.journal,
-            is_recorded: &mut self.is_recorded,
-            running: &mut core.running,
-            memory: &core.memory,
-            decides_expiry: !core.view.replication.role.is_replica() && !core.view.disk.loading,
-        }
+        DataContext::new(&mut self.core, &self.caller, self.slot, self.reply.reborrow(), &mut self.is_recorded)
     }
 
     /// As [`DataContext::key`].
@@ -135,6 +119,20 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
 }
 
 impl<'a> DataContext<'a> {
+    /// `is_recorded` is set if the handler tells the journal what to record.
+    #[inline(always)]
+    pub(super) fn new(
+        core: &'a mut Core,
+        caller: &'a Caller,
+        slot: Option<Slot>,
+        reply: Reply<'a>,
+        is_recorded: &'a mut bool,
+    ) -> DataContext<'a> {
+        let Core { keyspace, view, random, log, running, memory, .. } = core;
+        let (config, journal) = (&view.config, &mut log.journal);
+        DataContext { keyspace, config, random, reply, caller, view, slot, journal, is_recorded, running, memory }
+    }
+
     /// Whether the command has come to this core for the keys of one slot, and may use no others.
     pub fn is_confined(&self) -> bool {
         self.slot.is_some() && !self.caller.needs_all_keys
@@ -169,13 +167,13 @@ impl<'a> DataContext<'a> {
         for first in (1..args.len()).step_by(step * GROUP_KEYS) {
             let indexes = (first..args.len()).step_by(step);
             let count = keys.iter_mut().zip(indexes.clone()).map(|(key, index)| *key = self.key(&args[index])).count();
-            self.keyspace.prefetch(self.db(), &keys[..count]);
+            self.keyspace.prefetch(self.db(), keys[..count].iter().copied());
             indexes.zip(&keys).for_each(|(index, key)| work(self, index, *key));
         }
     }
 
     /// Returns a key with its slot, which is computed only if the gate has not done that.
-    #[inline]
+    #[inline(always)]
     pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
         key_in(self.slot, bytes)
     }
@@ -197,9 +195,9 @@ impl<'a> DataContext<'a> {
     pub fn may_read_any_key(&self, args: &Args<'_>) -> bool {
         let allows = |command| {
             let request = Request::new(command, *args, self.caller.db, self.config);
-            self.accounts.get(self.caller.user).rights.allows_reading_any_key(&request)
+            self.view.accounts.get(self.caller.user).rights.allows_reading_any_key(&request)
         };
-        self.accounts.trusts(self.caller.user) || table().find_recorded(&args[0], None).is_some_and(allows)
+        self.view.accounts.trusts(self.caller.user) || table().find_recorded(&args[0], None).is_some_and(allows)
     }
 
     /// Whether a script has called the command.
@@ -257,7 +255,8 @@ impl<'a> DataContext<'a> {
     /// expired, as it also does in `import-mode`.
     #[inline]
     pub fn removes_expired(&self) -> bool {
-        self.decides_expiry && self.caller.origin.applies(Check::Expiry) && !self.config.import_mode
+        let decides_expiry = !self.view.replication.role.is_replica() && !self.view.disk.loading;
+        decides_expiry && self.caller.origin.applies(Check::Expiry) && !self.config.import_mode
     }
 
     /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing
@@ -437,7 +436,7 @@ impl<'a> DataContext<'a> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn key_in(slot: Option<Slot>, bytes: &[u8]) -> Key<'_> {
-    slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot })
+    Key { bytes, slot: slot.unwrap_or_else(|| key_slot(bytes)) }
 }

@@ -4,7 +4,7 @@
 use super::attention;
 use super::call::{Call, Caller, ClientPort, PartialResult};
 use super::command_log::{LogEntry, LogKind};
-use super::context::Context;
+use super::context::{Context, DataContext};
 use super::core::{Core, Effect};
 use super::effect::MigrationEffect;
 use super::emptied_documents;
@@ -61,30 +61,69 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     {
         return run_beside_expired_keys(core, call, output);
     }
-    timed(core, call, 0, output, IS_CALL, |cx| handle(cx, call));
+    // The compiler would call `handle` itself through a shim.
+    timed(
+        core,
+        call,
+        0,
+        output,
+        IS_CALL,
+        #[inline(always)]
+        |core, call, output, remarks| handle(core, call, output, remarks),
+    );
+}
+
+/// What a handler has done beside its reply. See [`Context`].
+#[derive(Default)]
+struct Remarks {
+    is_recorded: bool,
+    is_error_counted: bool,
 }
 
 /// Calls the handler of a command that runs on one core, with the context that its row names. What a data command
 /// allocates is data if it may write.
 #[inline(always)]
-fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
-    let spec = call.command.spec();
-    match *handler_of(call.command) {
-        Run::OnKeys(handler) if spec.flags.has_any(Flags::REPLICATES) => {
-            cx.reply.allocate();
-            let _scope = Account::Data.enter();
-            handler(&mut cx.data(), &call.args)
-        }
-        Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
+fn handle(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, remarks: &mut Remarks) -> CommandResult {
+    let Run::OnKeys(handler) = *handler_of(call.command) else { return handle_other(core, call, output, remarks) };
+    let reply = Reply::new(output, call.caller.resp);
+    let cx = &mut DataContext::new(core, &call.caller, call.slot, reply, &mut remarks.is_recorded);
+    if call.command.spec().flags.has_any(Flags::REPLICATES) {
+        cx.reply.allocate();
+        let _scope = Account::Data.enter();
+        return handler(cx, &call.args);
+    }
+    handler(cx, &call.args)
+}
+
+/// Like [`handle`], for all but the commands on keys.
+#[inline(never)]
+fn handle_other(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, remarks: &mut Remarks) -> CommandResult {
+    with_context(core, call, output, remarks, |cx| match *handler_of(call.command) {
+        Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
         Run::OnOwner(handler) if cx.core.key_users.is_borrowing() && call.command.spec().group == Group::Cluster => {
             handle_as_owner(cx, call, handler)
         }
         Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) => handler(cx, &call.args),
         Run::OnFirstCore(handler) => cx.on_first(|cx| handler(cx, &call.args)),
-        Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            unreachable!("the gate sends these elsewhere")
+        Run::OnKeys(_) | Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+            unreachable!("these are called elsewhere")
         }
-    }
+    })
+}
+
+/// Gives `handler` the context of a call that may use the whole core.
+#[inline(always)]
+fn with_context(
+    core: &mut Core,
+    call: &Call<'_>,
+    output: &mut ReplyBuffer,
+    remarks: &mut Remarks,
+    handler: impl FnOnce(&mut Context<'_>) -> CommandResult,
+) -> CommandResult {
+    let mut cx = Context::new(core, call.caller, call.slot, Reply::new(output, call.caller.resp));
+    let outcome = handler(&mut cx);
+    *remarks = Remarks { is_recorded: cx.is_recorded, is_error_counted: cx.is_error_counted };
+    outcome
 }
 
 /// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
@@ -116,7 +155,7 @@ fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyB
         core.keyspace.set_clock(now, false);
         core.keyspace.expire_as_of(expiry_time);
     }
-    with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, true, |cx| handle(cx, call)));
+    with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, true, handle));
     core.set_time_of_keys(now);
     core.keyspace.expire_as_of(expiry_time);
 }
@@ -166,7 +205,7 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     let mark = output.mark();
     let failed_before = core.stats.of(call.command).failed;
     let outer = begin_repeated(core, call.caller.origin);
-    timed(core, call, 0, output, true, |cx| handle(cx, call));
+    timed(core, call, 0, output, true, handle);
     end_repeated(core, outer);
     if core.stats.of(call.command).failed != failed_before {
         end_import(core, call);
@@ -215,13 +254,16 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
 pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<PartialResult>, output: &mut ReplyBuffer) {
     let slowest_ns = shares.iter().map(|share| share.duration_ns).max().unwrap_or(0);
     let parts: Result<Vec<Part>, CommandError> = shares.into_iter().map(|share| share.part).collect();
-    timed(core, call, slowest_ns, output, true, |cx| match *handler_of(call.command) {
+    let merge = |cx: &mut Context<'_>| match *handler_of(call.command) {
         Run::OnEveryCore { merge, .. } => merge(cx, &call.args, parts?),
         Run::OnFirstCoreAfterAll { merge, call_off, .. } => cx.on_first(|cx| {
             let parts = parts.inspect_err(|_| call_off(&mut cx.core, &call.args))?;
             merge(cx, &call.args, parts)
         }),
         _ => unreachable!("only rows that say so have parts"),
+    };
+    timed(core, call, slowest_ns, output, true, |core, call, output, remarks| {
+        with_context(core, call, output, remarks, merge)
     });
 }
 
@@ -248,11 +290,12 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
     let outer = std::mem::replace(&mut core.running.origin, call.caller.origin);
     core.running.client_id = call.caller.client.id;
     emptied_documents::make_way(core, call);
-    let reply = Reply::new(scratch, call.caller.resp);
-    let mut cx = Context::new(core, call.caller, call.slot, reply);
+    let remarks = &mut Remarks::default();
     let outcome = match *handler_of(call.command) {
-        Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. } => part(&mut cx, &call.args).map(|_| ()),
-        _ => handle(&mut cx, call),
+        Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. } => {
+            with_context(core, call, scratch, remarks, |cx| part(cx, &call.args).map(|_| ()))
+        }
+        _ => handle(core, call, scratch, remarks),
     };
     scratch.truncate_to(mark);
     attention::settle(core);
@@ -294,7 +337,7 @@ fn timed(
     spent_ns: u64,
     output: &mut ReplyBuffer,
     is_call: bool,
-    handler: impl FnOnce(&mut Context<'_>) -> Result<(), CommandError>,
+    handler: impl FnOnce(&mut Core, &Call<'_>, &mut ReplyBuffer, &mut Remarks) -> CommandResult,
 ) {
     let begun_ns = core.stats.last_instant_ns;
     let mark = output.mark();
@@ -306,10 +349,8 @@ fn timed(
     if is_limited {
         output.allow(memory_limit::allowance_of(core, call));
     }
-    let reply = Reply::new(output, call.caller.resp);
-    let mut cx = Context::new(core, call.caller, call.slot, reply);
-    let mut outcome = handler(&mut cx);
-    let Context { is_recorded, is_error_counted, .. } = cx;
+    let mut remarks = Remarks::default();
+    let mut outcome = handler(core, call, output, &mut remarks);
     if is_limited
         && let Some(overrun) = output.end_allowance()
         && outcome.is_ok()
@@ -322,11 +363,11 @@ fn timed(
         if matches!(error, CommandError::AwaitsDisk | CommandError::Deferred | CommandError::Undone) {
             return; // counted when it runs for the last time
         }
-        write_error(core, &error, is_error_counted, output);
+        write_error(core, &error, remarks.is_error_counted, output);
     }
     attention::settle(core);
     if core.log.journal.is_on() {
-        if !is_recorded && core.keyspace.stats.dirty != dirty_before {
+        if !remarks.is_recorded && core.keyspace.stats.dirty != dirty_before {
             match call.args.shared_buffers() {
                 [] => core.log.journal.record_of_call(&call.caller, call.args.iter()),
                 _ => core.log.journal.record_request_sharing(&call.caller, &call.args),

@@ -33,8 +33,6 @@ const CAPACITIES: [u16; 34] = [
 
 /// Words that a search compares at once.
 const WINDOW_WORDS: usize = 16;
-/// The same in a bucket that has fewer.
-const SMALL_WINDOW_WORDS: usize = 8;
 
 const ADDRESS_BITS: u32 = 48;
 const ADDRESS_MASK: usize = (1 << ADDRESS_BITS) - 1;
@@ -205,26 +203,31 @@ impl Bucket {
             if window[0].tag() < tag && window[WINDOW_WORDS - 1].tag() > tag {
                 return None;
             }
-        } else if let Some(index) = self.guess_in_small(tag)
-            && matches(self.entry_of(words[index]))
-        {
-            return Some(index);
+        } else {
+            let index = self.first_in_small(tag)?;
+            if matches(self.entry_of(words[index])) {
+                return Some(index);
+            }
         }
+        std::hint::cold_path();
         let first = self.lower_bound(tag);
         let agreeing = words[first..].iter().take_while(|word| word.tag() == tag);
         (first..).zip(agreeing).find(|(_, word)| matches(self.entry_of(**word))).map(|(index, _)| index)
     }
 
-    /// The index of a word with this tag, if it is near its likely place. It takes no branch that depends on the words: in
-    /// a small bucket, a search loop ends where the processor cannot foresee it.
+    /// The index of the first word with this tag, in a bucket that is smaller than a window. The binary search takes no
+    /// branch that depends on the words: a search loop would end where the processor cannot foresee it.
     #[inline]
-    fn guess_in_small(&self, tag: u16) -> Option<usize> {
+    fn first_in_small(&self, tag: u16) -> Option<usize> {
+        const { assert!(WINDOW_WORDS == 8 + 4 + 2 + 1 + 1) };
         let words = self.words();
         let last = words.len().checked_sub(1)?;
-        let first = self.likely_index(tag).saturating_sub(SMALL_WINDOW_WORDS / 2);
-        let below = (first..first + SMALL_WINDOW_WORDS - 1).filter(|index| words[last.min(*index)].tag() < tag).count();
-        let index = last.min(first + below);
-        (words[index].tag() == tag).then_some(index)
+        let mut index = 0;
+        for step in [8, 4, 2, 1] {
+            let is_below = words[last.min(index + step - 1)].tag() < tag;
+            index = std::hint::select_unpredictable(is_below, index + step, index);
+        }
+        (words.get(index)?.tag() == tag).then_some(index)
     }
 
     /// The words around the place where `tag` is likely to stand, and the index of the first; `None` in a small bucket.
@@ -255,15 +258,15 @@ impl Bucket {
         }
     }
 
-    /// Asks the processor for the entry with this tag, of several for any one.
+    /// Asks the processor for the entry with this tag, of several for any one. Returns its index.
     #[inline]
-    pub fn prefetch_entry(&self, tag: u16) {
-        if let Some(index) = self.find(tag, |_| true) {
-            let pointer = self.words()[index].pointer().as_ptr();
-            prefetch(pointer);
-            // Half of the smallest entries lie across two lines.
-            prefetch(pointer.wrapping_add(40));
-        }
+    pub fn prefetch_entry(&self, tag: u16) -> Option<usize> {
+        let index = self.find(tag, |_| true)?;
+        let pointer = self.words()[index].pointer().as_ptr();
+        prefetch(pointer);
+        // Half of the smallest entries lie across two lines.
+        prefetch(pointer.wrapping_add(40));
+        Some(index)
     }
 
     /// Tags are uniform: this is where the tag stands but for a few places (sqrt(len) / 2 as a rule).

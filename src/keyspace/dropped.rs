@@ -60,6 +60,12 @@ impl Keyspace {
         self.dropped.slots.iter().map(|leaver| leaver.slot)
     }
 
+    /// Whether [`Keyspace::leaving_slots`] has any.
+    #[inline(always)]
+    pub fn has_leaving_slots(&self) -> bool {
+        !self.dropped.slots.is_empty()
+    }
+
     /// The databases and names of up to `max` of the keys that have been set aside: of this slot, or of the first. Empty when that has no more.
     pub fn take_dropped(&mut self, slot: Option<Slot>, max: usize) -> Vec<(usize, Box<[u8]>)> {
         let mut names = Vec::new();

@@ -28,8 +28,7 @@ impl Keyspace {
     #[inline]
     pub fn read_hash(&mut self, db: usize, key: Key<'_>) -> Result<Option<LiveHash<'_>>, WrongKind> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let Some(place) = holder.look(db, key, hash) else {
+        let Some(place) = holder.look(db, key) else {
             holder.missed(db, key);
             return Ok(None);
         };
@@ -50,7 +49,7 @@ impl Keyspace {
         if holder.keeps_expired || holder.databases[db].expiring_hashes() == 0 {
             return;
         }
-        let Some(place) = holder.look(db, key, holder.hasher.hash(key.bytes)) else { return };
+        let Some(place) = holder.look(db, key) else { return };
         let expiry = holder.entry_at(db, key, place).and_then(|entry| entry.ask_hash(|hash| hash.expiry(field)));
         if expiry.is_some_and(|expiry| expiry < holder.time_of_fields()) {
             holder.expire_fields(db, key, place, std::iter::once(field), 0);

@@ -18,7 +18,8 @@
 //! Nothing here reads a clock, blocks, or knows about connections or commands. Callers must check the
 //! index of a database: an invalid one causes a panic.
 //!
-//! In memory, `table` and `bucket` find entries, and `entry` defines their layout. Strings are part of their entry.
+//! In memory, `table` and `bucket` find entries, `prefetch` does that ahead for a pipeline, and `entry` defines their layout.
+//! Strings are part of their entry.
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set`, `stream`, or one of the `modules`. Most of them
 //! use a `listpack` while they are small, which then is part of the entry too (`inline`).
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
@@ -60,6 +61,7 @@ pub mod modules;
 mod object;
 pub mod packed_map;
 pub mod packing;
+mod prefetch;
 mod rare;
 mod readers;
 mod recorder;
@@ -95,8 +97,9 @@ use entry::EntryRef;
 use eviction::EvictionPool;
 use garbage::Garbage;
 use packing::{KeyAddress, Packing};
+use prefetch::Prefetched;
 use snapshot::Snapshot;
-use table::{EntryPlace, KeyHash, tag_of};
+use table::{EntryPlace, KeyHash};
 
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
@@ -115,6 +118,7 @@ pub use key_map::{KeyCursor, KeyInDb, KeyMap};
 pub use load::LoadedValue;
 pub use maintenance::ExpireRound;
 pub use object::{Collection, Object, WrongKind};
+pub use prefetch::PREFETCH_MAX_KEYS;
 pub use readers::{ReadKey, Readers};
 pub use relocation::MovedTables;
 pub use scan::ScanCursor;
@@ -123,9 +127,6 @@ pub use staging::exchange_keys;
 pub use table::SlotTable;
 pub use value::{Digits, StringValue, Value, ValueKind};
 pub use write::{Entry, OwnedEntry};
-
-/// Most keys that one call of [`Keyspace::prefetch`] handles.
-pub const PREFETCH_MAX_KEYS: usize = 32;
 
 /// A key with its slot, so that the slot is computed only once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -225,6 +226,7 @@ pub struct Keyspace {
     pub packing: Packing,
     databases: Vec<Database>,
     hasher: Seeded,
+    prefetched: Prefetched,
     /// The time by which keys expire. It is never later than `request_time`.
     expiry_time: UnixMillis,
     request_time: UnixMillis,
@@ -266,6 +268,7 @@ impl Keyspace {
             packing: Packing::default(),
             databases: (0..databases).map(Database::new).collect(),
             hasher: Seeded(ahash::RandomState::with_seeds(a, b, c, d)),
+            prefetched: Prefetched::default(),
             expiry_time: now,
             request_time: now,
             keeps_expired: false,
@@ -292,9 +295,10 @@ impl Keyspace {
     /// change removes an expired key. Readers do not find it in either case.
     pub fn set_clock(&mut self, now: UnixMillis, keeps_expired: bool) {
         self.expiry_time = now;
-        self.request_time = now;
         self.keeps_expired = keeps_expired;
-        self.access = AccessClock::new(self.access.policy(), now);
+        if std::mem::replace(&mut self.request_time, now) != now {
+            self.access = AccessClock::new(self.access.policy(), now);
+        }
     }
 
     /// Until the clock is set again, only those keys count as expired that had expired at this earlier time.
@@ -321,7 +325,7 @@ impl Keyspace {
     /// Changes what access words record. The access word of an entry tells when or how often it was used. Older words
     /// are read as if they had been written under the new policy.
     pub fn set_access_policy(&mut self, policy: AccessPolicy) {
-        self.access = AccessClock::new(policy, self.expiry_time);
+        self.access = AccessClock::new(policy, self.request_time);
     }
 
     /// What access words record.
@@ -370,24 +374,23 @@ impl Keyspace {
     #[inline]
     pub fn read(&mut self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let Some(place) = holder.look(db, key, hash) else {
+        let removes_expired = !holder.keeps_expired;
+        let Some((place, is_unchanged)) = holder.find(db, key, None, removes_expired, Self::is_unchanged_by_read)
+        else {
             holder.missed(db, key);
             return None;
         };
         holder.stats.hits += 1;
-        // Without a store in between, the compiler finds the entry only once.
-        if holder.is_unchanged_by_read(holder.databases[db].table(key.slot.index())?.entry(place)) {
-            return holder.databases[db].table(key.slot.index())?.entry(place).plain();
+        if !is_unchanged {
+            holder.touch(db, key, place);
         }
-        holder.touch(db, key, place);
         holder.value_at(db, key.slot, place, true)
     }
 
-    /// Whether a read neither changes this entry nor unpacks its value.
+    /// Whether [`Keyspace::touch`] would leave this entry as it is.
     #[inline(always)]
     fn is_unchanged_by_read(&self, entry: EntryRef<'_>) -> bool {
-        entry.is_plain() && self.access.is_current(entry.access()) && !self.packing.has_compression()
+        self.access.is_current(entry.access()) && !self.packing.has_compression()
     }
 
     /// The value at a place. If the read `is_use` of the key, a packed value that is read often becomes plain.
@@ -419,8 +422,7 @@ impl Keyspace {
     #[inline]
     pub fn inspect(&mut self, db: usize, key: Key<'_>, lookup: Lookup) -> Option<KeyFacts<'_>> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let place = holder.look(db, key, hash);
+        let place = holder.look(db, key);
         if lookup != Lookup::Quiet {
             holder.count_read(db, key, place.is_some());
         }
@@ -440,8 +442,7 @@ impl Keyspace {
     /// Like [`Keyspace::peek`], with the properties of the key (MIGRATE, DEBUG OBJECT).
     pub fn peek_info(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let place = holder.look(db, key, hash)?;
+        let place = holder.look(db, key)?;
         holder.packing.unpacker.clear();
         let entry = holder.databases[db].table(key.slot.index())?.entry(place);
         let value = holder.packing.unpacker.value(entry);
@@ -457,8 +458,7 @@ impl Keyspace {
     /// Reads a value. Removes the key if it has expired, but counts nothing and does not update the access time.
     pub fn peek(&mut self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let place = holder.look(db, key, hash)?;
+        let place = holder.look(db, key)?;
         holder.value_at(db, key.slot, place, false)
     }
 
@@ -483,33 +483,6 @@ impl Keyspace {
     fn own_entry(&self, db: usize, key: Key<'_>) -> Option<EntryRef<'_>> {
         let table = self.databases[db].table(key.slot.index())?;
         Some(table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?))
-    }
-
-    /// Loads what the search for these keys needs into the CPU's cache. This is worth it from about four keys on,
-    /// before the commands of a pipeline run one after the other. Changes nothing. Keys beyond [`PREFETCH_MAX_KEYS`]
-    /// are ignored.
-    pub fn prefetch(&self, db: usize, keys: &[Key<'_>]) {
-        if db >= self.databases.len() {
-            return;
-        }
-        let mut found = [(0, None); PREFETCH_MAX_KEYS];
-        // Three passes (tables, words, entries), so that the CPU waits for the memory of all keys at the same time.
-        for (key, (hash, table)) in keys.iter().zip(&mut found) {
-            let holder = self.holder(key.slot);
-            *hash = holder.hasher.hash(key.bytes);
-            *table = holder.databases[db].table(key.slot.index());
-            table.inspect(|table| crate::base::vectors::prefetch(std::ptr::from_ref(*table).cast()));
-        }
-        for (hash, table) in found.iter().take(keys.len()) {
-            if let Some(table) = table {
-                table.bucket_at(*hash).prefetch_words(tag_of(*hash));
-            }
-        }
-        for (hash, table) in found.iter().take(keys.len()) {
-            if let Some(table) = table {
-                table.bucket_at(*hash).prefetch_entry(tag_of(*hash));
-            }
-        }
     }
 
     /// Finds a key once in order to change it. All changes of values use the returned [`Entry`]. An expired key is
@@ -557,8 +530,7 @@ impl Keyspace {
     /// changed.
     pub fn copy(&mut self, db: usize, key: Key<'_>) -> Option<OwnedEntry> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let place = holder.look(db, key, hash)?;
+        let place = holder.look(db, key)?;
         let table = holder.databases[db].table(key.slot.index())?;
         let mut entry = table.entry(place).duplicate(key.bytes);
         entry.set_access(holder.access.fresh());
@@ -710,8 +682,7 @@ impl Keyspace {
     /// Counts no hit or miss, and does not update the access time.
     pub fn memory_usage(&mut self, db: usize, key: Key<'_>, samples: usize) -> Option<usize> {
         let holder = self.holder_mut(key.slot);
-        let hash = holder.hasher.hash(key.bytes);
-        let place = holder.look(db, key, hash)?;
+        let place = holder.look(db, key)?;
         let table = holder.databases[db].table(key.slot.index())?;
         let entry = table.entry(place);
         Some(entry.memory_bytes(samples) + table.share_bytes(place))
@@ -730,27 +701,42 @@ impl Keyspace {
 
     /// Like [`Keyspace::locate`], for readers. With `keeps_expired`, they leave an expired key where it is.
     #[inline(always)]
-    fn look(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
-        self.find(db, key, hash, !self.keeps_expired)
+    fn look(&mut self, db: usize, key: Key<'_>) -> Option<EntryPlace> {
+        self.find(db, key, None, !self.keeps_expired, |_, _| ()).map(|(place, ())| place)
     }
 
     /// Finds a key that has not expired. Removes it if it has.
     #[inline(always)]
     fn locate(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
-        self.find(db, key, hash, true)
+        self.find(db, key, Some(hash), true, |_, _| ()).map(|(place, ())| place)
     }
 
+    /// Finds a key that has not expired. Returns its place, and what `ask` says of its entry. The `hash` is computed if
+    /// it is missing, and the key is not where a prefetch has seen it.
     #[inline(always)]
-    fn find(&mut self, db: usize, key: Key<'_>, hash: u64, removes_expired: bool) -> Option<EntryPlace> {
+    fn find<T>(
+        &mut self,
+        db: usize,
+        key: Key<'_>,
+        hash: Option<u64>,
+        removes_expired: bool,
+        ask: impl FnOnce(&Self, EntryRef<'_>) -> T,
+    ) -> Option<(EntryPlace, T)> {
         let table = self.databases[db].table(key.slot.index())?;
-        let place = table.find(hash, key.bytes)?;
-        if self.has_expired(table.entry(place)) {
+        let (place, entry) = match self.prefetched.find(table, key.bytes) {
+            Some(found) => found,
+            None => {
+                let place = table.find(hash.unwrap_or_else(|| self.hasher.hash(key.bytes)), key.bytes)?;
+                (place, table.entry(place))
+            }
+        };
+        if self.has_expired(entry) {
             if removes_expired {
                 self.expire(db, key, place);
             }
             return None;
         }
-        Some(place)
+        Some((place, ask(self, entry)))
     }
 
     #[inline(always)]

@@ -44,6 +44,27 @@ pub(super) struct EntryPlace {
     index: usize,
 }
 
+impl EntryPlace {
+    /// The first place of a table, which may have no entry.
+    pub(super) const FIRST: EntryPlace = EntryPlace { bucket: 0, index: 0 };
+}
+
+/// Compares two keys. Short ones take two overlapping words each, which costs less than a call of `memcmp`.
+#[inline(always)]
+fn is_same_key(one: &[u8], other: &[u8]) -> bool {
+    #[inline(always)]
+    fn have_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+        let last = one.len() - N;
+        one[..N] == other[..N] && one[last..][..N] == other[last..][..N]
+    }
+    one.len() == other.len()
+        && match one.len() {
+            8..=16 => have_same_ends::<8>(one, other),
+            4..8 => have_same_ends::<4>(one, other),
+            _ => one == other,
+        }
+}
+
 /// What becomes of an entry that the walk of a snapshot has visited, and of the walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Visited {
@@ -140,6 +161,7 @@ impl SlotTable {
     }
 
     /// The buckets in order of their hash prefixes; aliases among them are empty.
+    #[inline]
     pub(super) fn buckets(&self) -> &[Bucket] {
         match &self.root {
             Root::One(bucket) => std::slice::from_ref(bucket),
@@ -194,8 +216,23 @@ impl SlotTable {
     #[inline]
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPlace> {
         let bucket = self.bucket_index(hash);
-        let index = self.bucket(bucket).find(tag_of(hash), |entry| entry.key() == key)?;
+        let index = self.bucket(bucket).find(tag_of(hash), |entry| is_same_key(entry.key(), key))?;
         Some(EntryPlace { bucket, index })
+    }
+
+    /// The entry at a place, if it has `key`. The place may be out of date, or of another table.
+    #[inline(always)]
+    pub(super) fn entry_with_key(&self, EntryPlace { bucket, index }: EntryPlace, key: &[u8]) -> Option<EntryRef<'_>> {
+        let bucket = self.buckets().get(bucket)?;
+        let entry = if index < bucket.len() { bucket.entry(index) } else { return None };
+        is_same_key(entry.key(), key).then_some(entry)
+    }
+
+    /// Asks the processor for the entry that probably has the key with `hash`, and returns its place.
+    #[inline(always)]
+    pub(super) fn prefetch_entry(&self, hash: u64) -> Option<EntryPlace> {
+        let bucket = self.bucket_index(hash);
+        Some(EntryPlace { bucket, index: self.bucket(bucket).prefetch_entry(tag_of(hash))? })
     }
 
     /// Like [`SlotTable::find`], for a caller that has only the hash of the key.

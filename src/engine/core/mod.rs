@@ -45,10 +45,9 @@ use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
-use crate::base::slot::Slot;
 use crate::config::NotifyFlags;
 use crate::keyspace::{Key, Keyspace, NotesWanted};
-use crate::resp::{Args, LOOKAHEAD_MAX};
+use crate::resp::Args;
 
 pub use super::effect::{Effect, StateUpdate};
 pub use first::FirstCore;
@@ -173,18 +172,11 @@ impl Core {
         self.prefetch_keys(db, requests.filter_map(|args| likely_key(&args)).map(Key::new));
     }
 
-    /// Loads these keys into the CPU's cache, as far as this core owns them. At most [`LOOKAHEAD_MAX`] are taken.
+    /// Loads these keys into the CPU's cache, as far as this core owns them. See [`Keyspace::prefetch`].
     #[inline]
     pub fn prefetch_keys<'k>(&self, db: usize, keys: impl Iterator<Item = Key<'k>>) {
         let owns_all = self.view.owners.cores_count() == 1 && self.view.id == CoreId::FIRST;
-        let mut taken = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
-        let mut count = 0;
-        for key in keys {
-            let Some(place) = taken.get_mut(count) else { break };
-            *place = key;
-            count += usize::from(owns_all || self.view.owners.owner(key.slot) == self.view.id);
-        }
-        self.keyspace.prefetch(db, &taken[..count]);
+        self.keyspace.prefetch(db, keys.filter(|key| owns_all || self.view.owners.owner(key.slot) == self.view.id));
     }
 
     /// Returns a client if it is on this core and still exists. `ClientRef`s may also refer to clients of other cores.

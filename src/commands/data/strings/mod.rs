@@ -330,7 +330,7 @@ pub(super) fn store(entry: &mut Entry<'_>, args: &Args<'_>, value_at: usize) {
 ///
 /// # Errors
 /// `WrongType`: the value is no string.
-#[inline]
+#[inline(always)]
 pub(super) fn reply_string(reply: &mut Reply<'_>, value: Value<'_>) -> CommandResult {
     match value.string()? {
         StringValue::Integer(integer) => reply.bulk_integer(integer),

@@ -165,7 +165,7 @@ impl Part {
         for (key, item) in keys.iter_mut().zip(items) {
             *key = Key { bytes: key_of(item), slot: item.slot };
         }
-        core.keyspace.prefetch(db, &keys[..items.len()]);
+        core.keyspace.prefetch(db, keys[..items.len()].iter().copied());
         let (mut loaded, mut expired, mut bytes) = (0, 0, 0);
         for (item, key) in items.iter().zip(keys) {
             bytes += (key.bytes.len() + item.value.length) as u64;

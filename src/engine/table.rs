@@ -107,122 +107,88 @@ impl ConstantReply {
 
 /// Top-level commands by name, in any case of letters.
 struct Names {
-    /// Open addressing over `NameKey`; a power of two, at most half full.
-    index: Vec<Option<(NameKey, CommandId)>>,
-    /// Names that are too long for a key, in lower case.
-    long: Vec<(Vec<u8>, CommandId)>,
+    /// Open addressing by [`Name::home`]; at most half full.
+    index: Box<[Option<Name>; INDEX_LEN]>,
 }
 
-/// A lower-case name and its length in three words: compared without a loop.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct NameKey(u64, u64, u64);
+const INDEX_LEN: usize = 1024;
+/// In each byte, the bit by which a small letter differs from its capital.
+const CASE_BITS: u64 = 0x2020_2020_2020_2020;
 
-/// No row has a longer name; `rename-command` may give some. One byte of the key is the length, so that a NUL is not padding.
-const NAME_BYTES_MAX: usize = 23;
+/// A name and its command. Most names fit into one word, and are compared without a loop.
+#[derive(Clone)]
+struct Name {
+    /// In lower case.
+    text: Box<[u8]>,
+    /// The [`head`] of `text`, and the [`CASE_BITS`] of its letters.
+    head: u64,
+    case_bits: u64,
+    command: CommandId,
+}
 
-impl NameKey {
-    /// For a name of one to eight bytes.
+impl Name {
+    fn new(text: &[u8], command: CommandId) -> Name {
+        let small = head(text);
+        Name { text: text.into(), head: small, case_bits: small ^ head(&text.to_ascii_uppercase()), command }
+    }
+
+    /// Where the search for a name with this head and length begins. The case of its letters does not matter.
     #[inline(always)]
-    fn of_short(name: &[u8]) -> Option<NameKey> {
-        short_word(name).map(|word| NameKey(lower(word), 0, (name.len() as u64) << 56))
+    fn home(head: u64, length: usize) -> usize {
+        let mixed = (head | CASE_BITS).wrapping_add(length as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (mixed >> (u64::BITS - INDEX_LEN.ilog2())) as usize
     }
 
-    fn new(name: &[u8]) -> Option<NameKey> {
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return None;
-        }
-        if let Some(key) = NameKey::of_short(name) {
-            return Some(key);
-        }
-        let length = (name.len() as u64) << 56;
-        let mut bytes = [0u8; NAME_BYTES_MAX + 1];
-        bytes[..name.len()].copy_from_slice(name);
-        let word = |at: usize| {
-            let eight: [u8; 8] = bytes[at..at + 8].try_into().expect("eight bytes");
-            lower(u64::from_le_bytes(eight))
-        };
-        Some(NameKey(word(0), word(8), word(16) | length))
+    #[inline(always)]
+    fn is(&self, name: &[u8], head: u64) -> bool {
+        head | self.case_bits == self.head && name.len() == self.text.len() && (name.len() <= 8 || self.is_long(name))
     }
 
-    #[inline]
-    fn hash(self) -> usize {
-        let mixed = self.0 ^ self.1.rotate_left(21) ^ self.2.rotate_left(42);
-        (mixed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as usize
+    #[inline(never)]
+    fn is_long(&self, name: &[u8]) -> bool {
+        self.text[8..].eq_ignore_ascii_case(&name[8..])
     }
 }
 
-/// A name of one to eight bytes in one word, without a loop: two reads that overlap.
+/// Up to eight first bytes of a name in one word, without a loop.
 #[inline(always)]
-fn short_word(name: &[u8]) -> Option<u64> {
-    let half = |at: usize| -> Option<u64> {
-        let four: [u8; 4] = name.get(at..at + 4)?.try_into().ok()?;
-        Some(u64::from(u32::from_le_bytes(four)))
-    };
+fn head(name: &[u8]) -> u64 {
+    let half_at = |at: usize| u64::from(u32::from_le_bytes(name[at..][..4].try_into().expect("four bytes")));
     match name.len() {
-        4..=8 => Some(half(0)? | half(name.len() - 4)? << ((name.len() - 4) * 8)),
-        3 => Some(u64::from(name[0]) | u64::from(name[1]) << 8 | u64::from(name[2]) << 16),
-        2 => Some(u64::from(name[0]) | u64::from(name[1]) << 8),
-        1 => Some(u64::from(name[0])),
-        _ => None,
+        3 => u64::from(u32::from_le_bytes([name[0], name[1], name[2], 0])),
+        // The two reads overlap.
+        length @ 4..8 => half_at(0) | half_at(length - 4) << ((length - 4) * 8),
+        8.. => half_at(0) | half_at(4) << 32,
+        _ => name.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
     }
-}
-
-/// Lower-cases eight ASCII bytes at once; bytes outside A-Z stay.
-#[inline]
-const fn lower(word: u64) -> u64 {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    let seven = word & (ONES * 0x7f);
-    let above_at = seven + ONES * (0x7f - b'@' as u64);
-    let above_z = seven + ONES * (0x7f - b'Z' as u64);
-    let upper = above_at & !above_z & !word & (ONES * 0x80);
-    word | upper >> 2
 }
 
 impl Names {
+    /// The names must be in lower case.
     fn new(names: &[(Vec<u8>, CommandId)]) -> Names {
-        let mut index = vec![None; (names.len() * 2).next_power_of_two()];
-        let mut long = Vec::new();
-        for (name, id) in names {
-            let Some(key) = NameKey::new(name) else {
-                long.push((name.clone(), *id));
-                continue;
-            };
-            let mask = index.len() - 1;
-            let mut at = key.hash() & mask;
+        assert!(2 * names.len() <= INDEX_LEN, "the index has room for all commands");
+        let mut index = vec![None; INDEX_LEN];
+        for (text, command) in names {
+            let name = Name::new(text, *command);
+            let mut at = Name::home(name.head, text.len());
             while index[at].is_some() {
-                at = (at + 1) & mask;
+                at = (at + 1) % INDEX_LEN;
             }
-            index[at] = Some((key, *id));
+            index[at] = Some(name);
         }
-        Names { index, long }
+        Names { index: index.try_into().ok().expect("it has that length") }
     }
 
     #[inline(always)]
     fn find(&self, name: &[u8]) -> Option<CommandId> {
-        match NameKey::of_short(name) {
-            Some(key) => self.find_key(key),
-            None => self.find_long(name),
-        }
-    }
-
-    #[inline(always)]
-    fn find_key(&self, key: NameKey) -> Option<CommandId> {
-        let mask = self.index.len() - 1;
-        let mut at = key.hash() & mask;
-        while let Some((other, id)) = self.index[at] {
-            if other == key {
-                return Some(id);
+        let head = head(name);
+        let mut at = Name::home(head, name.len());
+        loop {
+            let known = self.index[at].as_ref()?;
+            if known.is(name, head) {
+                return Some(known.command);
             }
-            at = (at + 1) & mask;
-        }
-        None
-    }
-
-    #[inline(never)]
-    fn find_long(&self, name: &[u8]) -> Option<CommandId> {
-        match NameKey::new(name) {
-            Some(key) => self.find_key(key),
-            None => self.long.iter().find(|(long, _)| long.eq_ignore_ascii_case(name)).map(|(_, id)| *id),
+            at = (at + 1) % INDEX_LEN;
         }
     }
 }
@@ -485,7 +451,17 @@ mod tests {
     }
 
     #[test]
-    fn lower_touches_letters_only() {
-        assert_eq!(lower(u64::from_le_bytes(*b"AZ@[az\xC1{")).to_le_bytes(), *b"az@[az\xC1{");
+    fn only_the_case_of_letters_may_differ_from_a_name() {
+        let get = table().find(b"get").unwrap();
+        for name in [&b"a"[..], b"a[", b"a_1", b"@z.`{", b"eight_ch", b"nine_char", b"a\xC1\0 and a long rest_"] {
+            let names = Names::new(&[(name.to_vec(), get)]);
+            for (at, byte) in (0..name.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+                let mut other = name.to_vec();
+                other[at] = byte;
+                assert_eq!(names.find(&other).is_some(), other.eq_ignore_ascii_case(name), "{other:?}");
+            }
+            assert_eq!(names.find(&[name, b"\0"].concat()), None);
+            assert_eq!(names.find(&name[..name.len() - 1]), None);
+        }
     }
 }

@@ -51,22 +51,20 @@ impl Lookahead {
         }
         let allows_small = limits.authenticated && limits.bulk_bytes_max >= SMALL_NUMBER_MAX as u64;
         while self.requests.len() < count {
-            let before = self.spans.len();
             if allows_small && !parser.has_begun() {
-                if let Some(bytes) = small_request(&data[*at..], &mut self.spans) {
-                    self.requests.push((*at, before..self.spans.len()));
-                    *at += bytes;
-                    continue;
+                *at = self.read_small(data, *at, count);
+                if self.requests.len() == count {
+                    break;
                 }
                 if *at == data.len() {
                     return Stopped::Other(Parse::Incomplete { keep: 0 });
                 }
-                self.spans.truncate(before);
             }
             match parser.parse(&data[*at..], limits) {
                 Parse::Request { bytes } => {
                     let Some(spans) = parser.plain_spans() else { return Stopped::Single { bytes } };
                     if !spans.is_empty() {
+                        let before = self.spans.len();
                         self.spans.extend_from_slice(spans);
                         self.requests.push((*at, before..self.spans.len()));
                     }
@@ -77,6 +75,22 @@ impl Lookahead {
             }
         }
         Stopped::Full
+    }
+
+    /// Adds the small requests from `at` on, until there are `count`. Returns where they end.
+    #[inline(never)]
+    fn read_small(&mut self, data: &[u8], at: usize, count: usize) -> usize {
+        let mut rest = &data[at..];
+        while self.requests.len() < count {
+            let before = self.spans.len();
+            let Some(behind) = small_request(rest, &mut self.spans) else {
+                self.spans.truncate(before);
+                break;
+            };
+            self.requests.push((data.len() - rest.len(), before..self.spans.len()));
+            rest = behind;
+        }
+        data.len() - rest.len()
     }
 
     pub fn len(&self) -> usize {
@@ -99,9 +113,9 @@ impl Lookahead {
 }
 
 /// Reads the most common kind of request: an array that is complete, and whose numbers are small. Appends its spans, and
-/// returns its length. For everything else it returns `None`, and the parser reads the same bytes.
+/// returns what follows it. For everything else it returns `None`, and the parser reads the same bytes.
 #[inline(always)]
-fn small_request(data: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
+fn small_request<'a>(data: &'a [u8], spans: &mut Vec<Span>) -> Option<&'a [u8]> {
     let (count, mut rest) = small_number(data, b'*').filter(|(count, _)| *count > 0)?;
     for _ in 0..count {
         let (length, behind) = small_number(rest, b'$')?;
@@ -109,26 +123,27 @@ fn small_request(data: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
         rest = behind.get(length + 2..)?;
         spans.push(Span::of(data.len() - behind.len(), length));
     }
-    Some(data.len() - rest.len())
+    Some(rest)
 }
 
 /// Reads a line of `mark` and a number of one to four digits. Returns the number, and what follows the line.
 #[inline(always)]
 pub fn small_number(data: &[u8], mark: u8) -> Option<(usize, &[u8])> {
     let digit = |byte: u8| usize::from(byte - b'0');
-    let (_, digits) = data.split_first().filter(|(first, _)| **first == mark)?;
-    match *digits {
-        [a @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((digit(a), rest)),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', ref rest @ ..] => {
-            let two = digit(a) * 10 + digit(b);
-            match *rest {
-                [b'\r', b'\n', ref rest @ ..] => Some((two, rest)),
-                [c @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((two * 10 + digit(c), rest)),
-                [c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => {
-                    Some((two * 100 + digit(c) * 10 + digit(d), rest))
-                }
-                _ => None,
-            }
+    let (&line, rest) = data.split_first_chunk::<4>()?;
+    // Of a line with one digit, only the value of that digit is left.
+    let one = (u32::from_le_bytes(line) ^ u32::from_le_bytes([mark, b'0', b'\r', b'\n'])).rotate_right(8);
+    if one < 10 {
+        return Some((one as usize, rest));
+    }
+    let [first, a @ b'1'..=b'9', b @ b'0'..=b'9', third] = line else { return None };
+    let two = digit(a) * 10 + digit(b);
+    match (third, rest) {
+        _ if first != mark => None,
+        (b'\r', [b'\n', rest @ ..]) => Some((two, rest)),
+        (b'0'..=b'9', [b'\r', b'\n', rest @ ..]) => Some((two * 10 + digit(third), rest)),
+        (b'0'..=b'9', [d @ b'0'..=b'9', b'\r', b'\n', rest @ ..]) => {
+            Some((two * 100 + digit(third) * 10 + digit(*d), rest))
         }
         _ => None,
     }
@@ -156,8 +171,8 @@ mod tests {
             data.truncate(data.len().saturating_sub(missing));
             let (mut spans, mut parser) = (Vec::new(), RequestParser::new());
             match small_request(&data, &mut spans) {
-                Some(bytes) => {
-                    prop_assert_eq!(parser.parse(&data, &LIMITS), Parse::Request { bytes });
+                Some(rest) => {
+                    prop_assert_eq!(parser.parse(&data, &LIMITS), Parse::Request { bytes: data.len() - rest.len() });
                     prop_assert_eq!(parser.plain_spans(), Some(&spans[..]));
                 }
                 None => {

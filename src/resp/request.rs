@@ -214,6 +214,7 @@ impl RequestParser {
 
     /// Feeds bytes straight into a large argument that is being collected, past the connection's buffer. Returns how many
     /// it took: 0 when none is.
+    #[inline(always)]
     pub fn feed_large(&mut self, chunk: &[u8]) -> usize {
         self.filling.as_mut().map_or(0, |filling| filling.feed(chunk))
     }

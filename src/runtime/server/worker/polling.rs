@@ -25,7 +25,8 @@ const YIELD_MAX_NS: u64 = 8_000;
 /// Polling may lose one in so many parts of the time to other threads. It may be so far ahead of that.
 const LOST_PARTS: u64 = 32;
 const LOST_AHEAD_NS: u64 = 20_000_000;
-/// A thread that keeps the CPU for so long is busy, and will take it at the next offer too. That loss counts several times.
+/// A thread that keeps the CPU for so long, and again right after the pause, is busy. It will take the CPU at the next offer
+/// too, so the repeated loss counts several times.
 const TIME_SLICE_NS: u64 = 1_000_000;
 const TIME_SLICE_WEIGHT: u64 = 8;
 
@@ -66,7 +67,8 @@ impl Polling {
 
     /// Notes that another thread has had the CPU for so long. A core that had slept could have interrupted it.
     fn note_lost(&mut self, now_ns: u64, lost_ns: u64) {
-        let lost_ns = if lost_ns < TIME_SLICE_NS { lost_ns } else { lost_ns * TIME_SLICE_WEIGHT };
+        let is_repeated = lost_ns >= TIME_SLICE_NS && now_ns < self.lost_until_ns;
+        let lost_ns = if is_repeated { lost_ns * TIME_SLICE_WEIGHT } else { lost_ns };
         self.lost_until_ns = self.lost_until_ns.max(now_ns) + lost_ns.min(LOST_AHEAD_NS) * LOST_PARTS;
     }
 
@@ -156,8 +158,13 @@ mod tests {
     #[test]
     fn a_core_pauses_its_polling_when_other_threads_take_the_cpu() {
         let mut polling = Polling::default();
-        polling.note_lost(0, 3_000_000);
-        assert_eq!([500, 700].map(|now_ms| polling.pays(now_ms * 1_000_000, LIMIT_NS)), [false, true]);
+        let mut polls_after_loss = |lost_at_ms: u64, later_ms: [u64; 2]| {
+            polling.note_lost(lost_at_ms * 1_000_000, 3_000_000);
+            later_ms.map(|after_ms| polling.pays((lost_at_ms + after_ms) * 1_000_000, LIMIT_NS))
+        };
+        assert_eq!(polls_after_loss(0, [70, 80]), [false, true], "one loss");
+        assert_eq!(polls_after_loss(80, [500, 700]), [false, true], "the thread is still there");
+        assert_eq!(polls_after_loss(2000, [70, 80]), [false, true], "one loss, much later");
     }
 
     #[test]

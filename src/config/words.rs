@@ -138,6 +138,12 @@ pub struct OutputLimit {
 }
 
 impl OutputLimit {
+    /// Whether there is neither a hard nor a soft limit.
+    #[inline]
+    pub fn is_off(&self) -> bool {
+        self.hard_bytes == 0 && self.soft_bytes == 0
+    }
+
     /// Whether `waiting` bytes are above the hard limit, or have been above the soft limit for too long. `soft_since`
     /// keeps the time since which they are above the soft limit.
     #[inline]

@@ -324,6 +324,7 @@ impl Client {
     }
 
     /// What travels with a request of this client.
+    #[inline(always)]
     pub fn caller(&self, core: CoreId) -> Caller {
         Caller {
             client: ClientRef { core, index: self.index, id: self.id },

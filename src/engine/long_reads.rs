@@ -112,10 +112,14 @@ impl LongReads {
     }
 
     /// Whether a slice has anything to do.
-    #[inline]
+    #[inline(always)]
     pub fn has_work(&self, memory: &CoreMemory, nanos: &NanoClock) -> bool {
-        self.has_reads() && self.next(&memory.work, memory.ledger(), nanos.now_ns()).is_some()
-            || !self.garbage.is_empty()
+        self.has_reads() && self.has_next(memory, nanos) || !self.garbage.is_empty()
+    }
+
+    #[inline(never)]
+    fn has_next(&self, memory: &CoreMemory, nanos: &NanoClock) -> bool {
+        self.next(&memory.work, memory.ledger(), nanos.now_ns()).is_some()
     }
 
     /// Whether any read runs, or waits for memory.

@@ -182,11 +182,12 @@ impl Core {
     #[inline]
     pub fn reset_time_of_keys(&mut self) {
         let now = self.time.clocks.clock.unix();
+        let Some(mut order) = self.time.order else { return self.set_time_of_keys(now) };
         let (seen, activity_count) = (self.seen_time(), self.activity_count());
-        let Some(order) = &mut self.time.order else { return self.set_time_of_keys(now) };
         // The wall clock may have been set back. That of another core may be slightly ahead.
         order.seen = if seen.since(now) > LAG_MAX_MS { now } else { seen };
         order.activity_count = activity_count;
+        self.time.order = Some(order);
         let time = order.time.max(order.slow_until);
         let is_late = now.since(time) > LAG_MAX_MS;
         let expiry_time = if is_late && !order.is_pinned { now } else { time };

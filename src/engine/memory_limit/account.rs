@@ -29,7 +29,11 @@ pub(super) fn bytes_to_evict(core: &Core) -> i64 {
 
 /// Tells all cores of this one's memory: in each turn, and before it evicts.
 pub fn publish(core: &Core) {
-    core.memory.publish(&core.keyspace, loans::keyspaces(core));
+    match core.key_users.is_borrowing() {
+        true => core.memory.publish(&core.keyspace, loans::keyspaces(core)),
+        // Each turn comes here, and this list costs far less.
+        false => core.memory.publish(&core.keyspace, std::iter::once((core.keys_owner(), &core.keyspace))),
+    }
 }
 
 /// Sets the present work memory aside, up to 1 MiB, when `maxmemory` changes. So a quiet node keeps a limit that was

@@ -21,7 +21,7 @@ impl Feature for LongReadsDriver {
         has_work
     }
 
-    #[inline]
+    #[inline(always)]
     fn has_work(host: &impl Host) -> bool {
         host.core().running.long_reads.has_work(&host.core().memory, &host.core().time.nanos)
     }

@@ -10,6 +10,8 @@
 //! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
 //! above it only through `events`, and never sees another's state. `disk`, `replies` and `retired` serve all.
 //!
+//! A feature that is not in use sleeps ([`Feature::is_idle`]), and a pass of the loop skips its hooks.
+//!
 //! A new feature needs a driver that implements [`Feature`], a line in the table at the end of this file, and a place
 //! in the order. Its long work is a job in `server::background`.
 
@@ -41,6 +43,7 @@ use aof::{manager, writer};
 use host::{FirstHost, Host};
 use tls::{certificates, encryption};
 
+use crate::base::assertions::test_assert;
 use crate::base::core_id::CoreId;
 use crate::engine::client::Client;
 use crate::runtime::io::backend::{Backend, Operation};
@@ -99,6 +102,13 @@ pub trait Feature: Default {
     /// How many sockets of this feature count against `maxclients` (core 0).
     fn sockets_count(_: &impl Host) -> u32 {
         0
+    }
+
+    /// Whether the hooks from `begin_turn` to `after_turn` have nothing to do, and nothing to report. Each tick asks this.
+    /// If so, the feature sleeps: these hooks are skipped until its state is borrowed mutably, or a state update comes. So
+    /// the answer may depend only on that state and on the core's view, which test builds assert in every pass.
+    fn is_idle(_: &impl Host) -> bool {
+        false
     }
 
     /// Runs when the clock of a turn is set, before any message or request.
@@ -221,6 +231,24 @@ macro_rules! features {
         #[derive(Default)]
         pub struct Features {
             $($name: $feature,)*
+            /// A bit for each feature that sleeps, by its [`Number`].
+            asleep: u32,
+        }
+
+        /// The place of a feature in the table.
+        #[expect(non_camel_case_types, reason = "a variant has the name of its feature")]
+        enum Number {
+            $($name,)*
+        }
+
+        #[inline(always)]
+        fn is_awake(host: &impl Host, number: Number) -> bool {
+            host.parts().1.asleep & 1 << number as u32 == 0
+        }
+
+        /// Wakes all features, because the core's view has changed.
+        pub fn wake_all(host: &mut impl Host) {
+            host.parts_mut().1.asleep = 0;
         }
 
         /// A message about one feature.
@@ -251,6 +279,7 @@ macro_rules! features {
 
             #[inline]
             fn of_mut(features: &mut Features) -> &mut Self {
+                features.asleep &= !(1 << Number::$name as u32);
                 &mut features.$name
             }
 
@@ -279,6 +308,7 @@ macro_rules! features {
 
         pub fn tick(host: &mut impl Host) {
             $(<$feature>::tick(host);)*
+            host.parts_mut().1.asleep = $(u32::from(<$feature>::is_idle(host)) << Number::$name as u32)|*;
         }
 
         pub fn needs_ticks(host: &impl Host) -> bool {
@@ -301,63 +331,84 @@ macro_rules! features {
             0 $(+ <$feature>::sockets_count(host))*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn begin_turn(host: &mut impl Host) {
-            $(<$feature>::begin_turn(host);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::begin_turn(host);
+            })*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn poll(host: &mut impl Host) -> bool {
-            $(<$feature>::poll(host))|*
+            $((is_awake(host, Number::$name) && <$feature>::poll(host)))|*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn after_poll(host: &mut impl Host) {
-            $(<$feature>::after_poll(host);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::after_poll(host);
+            })*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn end_turn(host: &mut impl Host) {
-            $(<$feature>::end_turn(host);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::end_turn(host);
+            })*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn write_journal(host: &mut impl Host, backend: &mut dyn Backend) {
-            $(<$feature>::write_journal(host, backend);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::write_journal(host, backend);
+            })*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
-            $(<$feature>::submit(host, backend);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::submit(host, backend);
+            })*
         }
 
         pub fn client_left(host: &mut impl Host, client: &Client) {
             $(<$feature>::client_left(host, client);)*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn has_work(host: &impl Host) -> bool {
-            $(<$feature>::has_work(host))||*
+            $(test_assert!(
+                is_awake(host, Number::$name) || <$feature>::is_idle(host),
+                "the feature {} sleeps, and is not idle",
+                stringify!($name)
+            );)*
+            $(is_awake(host, Number::$name) && <$feature>::has_work(host))||*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn needs_short_timer(host: &impl Host) -> bool {
-            $(<$feature>::needs_short_timer(host))||*
+            $(is_awake(host, Number::$name) && <$feature>::needs_short_timer(host))||*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn has_more_output(host: &impl Host) -> bool {
-            $(<$feature>::has_more_output(host))||*
+            $(is_awake(host, Number::$name) && <$feature>::has_more_output(host))||*
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn deadline_ms(host: &impl Host) -> Option<u64> {
-            [$(<$feature>::deadline_ms(host),)*].into_iter().flatten().min()
+            let mut first_ms = None;
+            $(if is_awake(host, Number::$name) && let Some(own_ms) = <$feature>::deadline_ms(host) {
+                first_ms = Some(first_ms.map_or(own_ms, |other_ms| own_ms.min(other_ms)));
+            })*
+            first_ms
         }
 
-        #[inline]
+        #[inline(always)]
         pub fn after_turn(host: &mut impl Host) {
-            $(<$feature>::after_turn(host);)*
+            $(if is_awake(host, Number::$name) {
+                <$feature>::after_turn(host);
+            })*
         }
 
         pub fn begin_stop(host: &mut impl Host, backend: &mut dyn Backend) {

@@ -18,7 +18,9 @@ pub const RECEIVE_BUFFER_BYTES: usize = 16 * 1024;
 pub const RECEIVE_BUFFERS_COUNT: u16 = 128;
 
 /// What a completion belongs to. The number is the index of a connection or of a link.
+// With tags of 32 bits, an operation is two whole numbers, which are cheap to make and to copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[repr(u32)]
 pub enum Operation {
     /// Clients wait to be accepted (cores 0 and 1).
     Accept,
@@ -52,6 +54,7 @@ pub enum Operation {
 
 /// The timers of a core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u32)]
 pub enum Timer {
     /// The periodic work, `hz` times a second.
     Tick,

@@ -87,6 +87,7 @@ impl Ring {
     }
 
     /// Queues an entry. Nothing is submitted before `submit`: replies must not leave before the turn's envelopes.
+    #[inline(always)]
     fn push(&mut self, entry: squeue::Entry) {
         if !(self.waiting.is_empty() && self.try_push(&entry)) {
             self.waiting.push_back(entry);
@@ -121,12 +122,24 @@ impl Ring {
         self.push(entry.build().user_data(encode(operation)));
     }
 
-    /// Submits each poll of `watch` again that has its last completion among `completions`.
-    #[cold]
-    fn renew_watches(&mut self, completions: &[Completion]) {
-        for (operation, fd) in self.watched.clone() {
-            if completions.iter().any(|completion| completion.operation == operation && !completion.more) {
+    /// Does what the ring itself must do about the completions from `first` on. It provides more buffers, renews the polls of
+    /// `watch`, and adds the `DiskSync` of a write that has made its bytes durable.
+    #[inline(never)]
+    fn review(&mut self, completions: &mut Vec<Completion>, first: usize) {
+        for place in (first..completions.len()).rev() {
+            let Completion { operation, result, more, .. } = completions[place];
+            if result == -libc::ENOBUFS {
+                self.buffers.provide_more();
+            }
+            if !more && let Some(&(_, fd)) = self.watched.iter().find(|(watched, _)| *watched == operation) {
                 self.submit_watch(operation, fd);
+            }
+            if operation == Operation::DiskWrite
+                && let Some(length) = self.synced_write_bytes.take()
+            {
+                let result = if usize::try_from(result) == Ok(length) { 0 } else { -libc::ECANCELED };
+                let sync = Completion { operation: Operation::DiskSync, result, buffer: None, more: false };
+                completions.insert(place + 1, sync);
             }
         }
     }
@@ -270,24 +283,19 @@ impl Backend for Ring {
 
     fn reap(&mut self, into: &mut Vec<Completion>) {
         let first = into.len();
-        let mut has_watch_ended = false;
+        let mut needs_review = false;
         for entry in self.ring.completion() {
-            let (operation, more) = (decode(entry.user_data()), cqueue::more(entry.flags()));
-            has_watch_ended |= !more && is_watch(operation);
-            if entry.result() == -libc::ENOBUFS {
-                self.buffers.provide_more();
-            }
-            let buffer = cqueue::buffer_select(entry.flags());
-            into.push(Completion { operation, result: entry.result(), buffer, more });
-            if operation == Operation::DiskWrite
-                && let Some(length) = self.synced_write_bytes.take()
-            {
-                let result = if usize::try_from(entry.result()) == Ok(length) { 0 } else { -libc::ECANCELED };
-                into.push(Completion { operation: Operation::DiskSync, result, buffer: None, more: false });
-            }
+            let (operation, result, flags) = (decode(entry.user_data()), entry.result(), entry.flags());
+            needs_review |= result < 0 || !matches!(operation, Operation::Receive(_) | Operation::Send(_));
+            into.push(Completion {
+                operation,
+                result,
+                buffer: cqueue::buffer_select(flags),
+                more: cqueue::more(flags),
+            });
         }
-        if has_watch_ended {
-            self.renew_watches(&into[first..]);
+        if needs_review {
+            self.review(into, first);
         }
     }
 }
@@ -316,6 +324,7 @@ const fn is_watch(operation: Operation) -> bool {
 }
 
 /// The kind of the operation in the upper half, and its index in the lower half.
+#[inline(always)]
 const fn encode(operation: Operation) -> u64 {
     let (kind, index) = match operation {
         Operation::Accept => (1u64, 0),

@@ -111,7 +111,7 @@ impl CoreServer {
     }
 
     /// Runs the backlog as far as it need not wait any more. This must follow the end of a script or of a lock at once.
-    #[inline]
+    #[inline(always)]
     pub(super) fn run_backlog(&mut self) {
         if self.core.is_under_script() {
             return;

@@ -143,6 +143,7 @@ impl Connections {
     }
 
     /// Handles a send that has moved `count` bytes.
+    #[inline(always)]
     pub fn on_sent(&mut self, core: &mut Core, index: u32, count: usize) {
         let Some(bytes) = self.get_mut(index).map(|connection| connection.sent(count) as u64) else { return };
         let client = core.clients.note_activity(index).expect("a connection has a client");
@@ -183,13 +184,15 @@ impl Connections {
         self.has_closing_changed |= std::mem::replace(&mut self.at(index).is_lingering, lingers) && !lingers;
     }
 
-    /// Returns the clients whose sockets must be shut down now. Those that wait for their last reply stay in the list.
+    /// Whether [`Connections::take_closable`] has anything to look at.
     #[inline]
+    pub fn has_closing(&self) -> bool {
+        self.has_closing_changed || !self.closing.is_empty()
+    }
+
+    /// Returns the clients whose sockets must be shut down now. Those that wait for their last reply stay in the list.
     pub fn take_closable(&mut self, core: &Core) -> Vec<u32> {
         self.has_closing_changed = false;
-        if self.closing.is_empty() {
-            return Vec::new();
-        }
         let is_closable = |index: &u32| {
             let client = core.clients.get(*index as usize).filter(|it| it.closing == Some(CloseReason::AfterReply));
             client.and(self.get(*index)).is_none_or(|own| own.is_drained() && !own.is_lingering || own.is_shut)

@@ -114,7 +114,7 @@ impl CoreServer {
         self.end_run(client, 0);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
         self.core.begin_requests();
         self.core.update_stalls();
@@ -123,7 +123,7 @@ impl CoreServer {
     }
 
     /// Applies the limits of a client's input, of which `received_bytes` are new, and schedules its output.
-    #[inline]
+    #[inline(always)]
     fn end_run(&mut self, client: ClientRef, received_bytes: usize) {
         let index = client.index;
         let connection = self.connections.at(index);
@@ -165,7 +165,7 @@ impl CoreServer {
     }
 
     /// Runs the complete requests in the client's buffer and in `chunk`. If the buffer is empty, they are not copied.
-    #[inline]
+    #[inline(always)]
     fn parse(&mut self, run: InputRun, chunk: &[u8]) {
         let index = run.client.index;
         let input = &mut self.connections.at(index).input;
@@ -188,8 +188,7 @@ impl CoreServer {
     /// kept. A few requests are parsed ahead, so that the CPU can load their keys at the same time.
     fn run_requests(&mut self, run: InputRun, data: &[u8]) -> std::ops::Range<usize> {
         let (index, mut at) = (run.client.index, 0);
-        let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
-        let mut ahead = std::mem::take(&mut self.ahead);
+        let mut ahead = self.ahead.take().unwrap_or_default();
         let end = loop {
             let client = &self.core.clients[index as usize];
             let authenticated = client.authenticated;
@@ -200,7 +199,7 @@ impl CoreServer {
                 authenticated,
             };
             let batch_start = at;
-            let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
+            let stopped = ahead.fill(&mut self.connections.at(index).input.parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
             if at - batch_start >= self.core.observed.thresholds().large_request_bytes {
                 for place in 0..ahead.len() {
@@ -214,12 +213,7 @@ impl CoreServer {
             match stopped {
                 Stopped::Full => {}
                 Stopped::Single { bytes } => {
-                    let args = parser.args(&data[at..]);
-                    if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
-                        self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
-                    }
-                    gate::note_large_request(&mut self.core, run.client, &args);
-                    parser.next();
+                    self.run_single(run, &data[at..]);
                     at += bytes;
                 }
                 Stopped::Other(Parse::Incomplete { keep }) => break at + keep,
@@ -228,16 +222,29 @@ impl CoreServer {
                     self.protocol_error(index, error)
                 }
                 // The error comes in its turn: the same bytes are parsed again when the earlier requests have run.
-                Stopped::Other(Parse::Error(_)) => parser = Default::default(),
+                Stopped::Other(Parse::Error(_)) => self.connections.at(index).input.parser = Default::default(),
             }
             if !self.connections.may_run(&self.core, index) {
                 // Nothing after QUIT or a protocol error is ever parsed.
                 break if self.core.clients[index as usize].closing.is_some() { at } else { data.len() };
             }
         };
-        self.connections.at(index).input.parser = parser;
-        self.ahead = ahead;
+        self.ahead = Some(ahead);
         at.min(end)..end
+    }
+
+    /// Begins the request at the start of `data` whose arguments the parser holds, or keeps it until the client may go on.
+    #[inline(never)]
+    fn run_single(&mut self, run: InputRun, data: &[u8]) {
+        let index = run.client.index;
+        let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
+        let args = parser.args(data);
+        if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
+            self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
+        }
+        gate::note_large_request(&mut self.core, run.client, &args);
+        parser.next();
+        self.connections.at(index).input.parser = parser;
     }
 
     #[cold]

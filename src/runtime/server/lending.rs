@@ -114,7 +114,7 @@ impl CoreServer {
     }
 
     /// Sends the collected envelopes, and then asks for a loan if one is wanted.
-    #[inline]
+    #[inline(always)]
     pub(super) fn end_pass(&mut self) {
         reruns::report_ended(self);
         super::resting::show_figures(self);

@@ -140,11 +140,10 @@ pub fn compact(server: &mut CoreServer, slice: TimeSlice) {
 
 /// Replicas and tracking clients still have the keys of slots that have left this node. A half-done script may have written
 /// these keys, and their removal must be recorded after that.
-#[inline]
+#[inline(always)]
 pub fn dropped_keys_urgency(server: &CoreServer) -> Option<Urgency> {
     let core = &server.core;
-    (core.keyspace.leaving_slots().next().is_some() && !core.scripting.parked.is_any_script_half_done())
-        .then_some(Urgency::Urgent)
+    (core.keyspace.has_leaving_slots() && !core.scripting.parked.is_any_script_half_done()).then_some(Urgency::Urgent)
 }
 
 pub fn report_dropped_keys(server: &mut CoreServer, slice: TimeSlice) {
@@ -167,7 +166,7 @@ pub fn report_first_dropped_keys(server: &mut CoreServer) -> bool {
 }
 
 /// The table of client-side caching is too large, or has memory to free.
-#[inline]
+#[inline(always)]
 pub fn tracking_urgency(server: &CoreServer) -> Option<Urgency> {
     tracking::is_untidy(&server.core).then_some(Urgency::Urgent)
 }

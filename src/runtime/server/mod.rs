@@ -119,7 +119,7 @@ pub struct CoreServer {
     standby: StandbyAcceptor,
     connections: Connections,
     /// Requests that are read ahead. All connections use the same buffer.
-    ahead: Lookahead,
+    ahead: Option<Box<Lookahead>>,
     /// An empty buffer, so that a reply which cannot be written in place needs no allocation.
     spare_reply: Option<Box<ReplyBuffer>>,
     waits: Waits,
@@ -176,7 +176,7 @@ impl CoreServer {
             census,
             standby: StandbyAcceptor::default(),
             connections: Connections::default(),
-            ahead: Lookahead::default(),
+            ahead: None,
             spare_reply: None,
             has_pause_changed: false,
             gathers: Slab::new(),
@@ -227,6 +227,7 @@ impl CoreServer {
     }
 
     /// Reports the keys of slots that have just left, and the imports whose keys have all gone. Returns true if there were any.
+    #[inline(always)]
     pub fn tell_dropped(&mut self) -> bool {
         maintenance::report_first_dropped_keys(self) | migration::import::report_dropped(self)
     }

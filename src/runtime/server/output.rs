@@ -2,7 +2,7 @@
 
 use super::CoreServer;
 use crate::base::client_ref::ClientRef;
-use crate::engine::client::CloseReason;
+use crate::engine::client::{Client, CloseReason};
 
 /// A client that has never given its password is closed if more output than this waits for it.
 const UNAUTHENTICATED_BYTES_MAX: u64 = 256 << 10;
@@ -10,7 +10,19 @@ const UNAUTHENTICATED_BYTES_MAX: u64 = 256 << 10;
 impl CoreServer {
     /// Applies `client-output-buffer-limit`. Returns true if the output may leave, and false if the client must be
     /// closed.
+    #[inline(always)]
     pub fn check_output(&mut self, index: u32) -> bool {
+        let is_unlimited = |client: &Client| {
+            let is_ordinary = client.authenticated && client.closing.is_none() && !client.is_listening();
+            is_ordinary
+                && client.output_soft_since.is_none()
+                && self.core.view.config.client_output_buffer_limit.normal.is_off()
+        };
+        self.core.clients.get(index as usize).is_some_and(is_unlimited) || self.apply_output_limit(index)
+    }
+
+    #[inline(never)]
+    fn apply_output_limit(&mut self, index: u32) -> bool {
         let Some(connection) = self.connections.get_mut(index) else { return false };
         let Some(client) = self.core.clients.get_mut(index as usize) else { return false };
         if matches!(client.closing, Some(CloseReason::OutputLimit | CloseReason::Evicted)) {

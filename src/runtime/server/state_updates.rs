@@ -17,7 +17,7 @@ use crate::engine::updates;
 use crate::engine::write_log::ReplyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::{replication, shutdown};
+use crate::runtime::features::{self, replication, shutdown};
 use crate::runtime::process::{allocator, log};
 
 /// What core 0 has published, and other cores lack.
@@ -158,6 +158,7 @@ impl CoreServer {
         let group_role = self.core.view.cluster.group;
         let old_view = self.core.view.cluster.shared_part();
         updates::apply(&mut self.core, update);
+        features::wake_all(self);
         self.mesh.drop_from(CoreId::FIRST, old_view);
         if led_set && !self.core.log.is_sync_primary() {
             self.with_held_output(|held| held.on_set_left());

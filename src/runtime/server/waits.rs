@@ -181,9 +181,14 @@ impl Waits {
     }
 
     /// The client that has waited longest for this.
-    #[inline]
+    #[inline(always)]
     pub fn first(&self, until: Until) -> Option<ClientRef> {
-        self.has_lines().then(|| self.line(until).next().map(|wait| wait.client))?
+        if self.has_lines() { self.first_in_line(until) } else { None }
+    }
+
+    #[inline(never)]
+    fn first_in_line(&self, until: Until) -> Option<ClientRef> {
+        self.line(until).next().map(|wait| wait.client)
     }
 
     /// The waits of one kind, the oldest first. Not for the kinds that the client's own requests end.

@@ -237,7 +237,8 @@ impl<B: Backend> Worker<B> {
             || !self.completions.is_empty()
             || self.starved.is_active()
             || self.server.has_more_to_do();
-        if let Some(options) = self.server.stopped.take() {
+        if let Some(options) = self.server.stopped {
+            self.server.stopped = None;
             return self.begin_stop(options);
         }
         if !self.timers.is_ticking {
@@ -338,7 +339,9 @@ impl<B: Backend> Worker<B> {
         memory_limit::publish(&self.server.core);
         self.update_receives();
         self.resume_starved();
-        self.close_connections();
+        if self.server.connections.has_closing() {
+            self.close_connections();
+        }
         self.flush_connections();
         features::submit(&mut self.server, &mut self.backend);
         let CoreServer { core, waits, .. } = &mut self.server;
@@ -382,30 +385,38 @@ impl<B: Backend> Worker<B> {
 
     /// Handles the completions of this turn. Returns true if there was any but the nap timer.
     fn handle_completions(&mut self) -> bool {
-        let mut completions = std::mem::take(&mut self.completions);
         let mut worked = false;
         self.read_budgets.turn_begins();
-        let (for_others, mut takes_input) = (self.server.turn_progress(), true);
-        completions.retain(|&completion| {
+        let for_others = self.server.turn_progress();
+        let mut takes_input = true;
+        let mut kept_count = 0;
+        for place in 0..self.completions.len() {
+            let completion = self.completions[place];
             worked |= !matches!(completion.operation, Operation::Timer(Timer::Nap));
-            let Operation::Receive(index) = completion.operation else {
-                self.handle(completion);
-                return false;
-            };
-            // Connections that have had nothing of this turn come first in the next one.
-            if !takes_input && !self.read_budgets.use_up(index) {
-                return true;
+            match completion.operation {
+                // Connections that have had nothing of this turn come first in the next one.
+                Operation::Receive(index) if !takes_input && !self.read_budgets.use_up(index) => {
+                    self.completions[kept_count] = completion;
+                    kept_count += 1;
+                }
+                Operation::Receive(index) => {
+                    self.handle_receive(index, completion);
+                    let cores_count = self.server.core.view.owners.cores_count();
+                    takes_input &= !self.server.turn_progress().ends_input(for_others, cores_count);
+                }
+                Operation::Send(index) => self.on_sent(index, completion.result),
+                _ => self.handle(completion),
             }
-            self.handle(completion);
-            takes_input &=
-                !self.server.turn_progress().ends_input(for_others, self.server.core.view.owners.cores_count());
-            false
-        });
-        completions.append(&mut self.deferred);
-        self.completions = completions;
+        }
+        self.completions.truncate(kept_count);
+        if !self.deferred.is_empty() {
+            self.completions.append(&mut self.deferred);
+        }
         worked
     }
 
+    /// Handles any completion. Receives and sends are frequent, and have a shorter way in a turn.
+    #[inline(never)]
     fn handle(&mut self, completion: Completion) {
         match completion.operation {
             Operation::Receive(index) => self.handle_receive(index, completion),
@@ -530,26 +541,30 @@ impl<B: Backend> Worker<B> {
             }
             return;
         }
-        let mut dirty = std::mem::take(&mut self.server.connections.dirty);
-        dirty.retain(|&index| {
+        let dirty_count = self.server.connections.dirty.len();
+        let mut kept_count = 0;
+        for place in 0..dirty_count {
+            let index = self.server.connections.dirty[place];
             // A connection that has exceeded its output limit just now is closed in the next turn.
             if !self.server.check_output(index) {
-                return false;
+                continue;
             }
             let is_behind = self.read_budgets.is_behind(index);
             let connection = self.server.connections.at(index);
-            if (is_behind || connection.awaits_more_output()) && connection.output_bytes() < GATHERED_BYTES {
-                // The reply from another core makes the connection dirty again.
-                connection.is_dirty = is_behind;
-                self.server.connections.watch(index);
-                return is_behind;
+            if !((is_behind || connection.awaits_more_output()) && connection.output_bytes() < GATHERED_BYTES) {
+                self.flush_connection(index);
+                continue;
             }
-            self.flush_connection(index);
-            false
-        });
-        self.server.connections.dirty = dirty;
+            // The reply from another core makes the connection dirty again.
+            connection.is_dirty = is_behind;
+            self.server.connections.watch(index);
+            self.server.connections.dirty[kept_count] = index;
+            kept_count += usize::from(is_behind);
+        }
+        self.server.connections.dirty.drain(kept_count..dirty_count);
     }
 
+    #[inline(always)]
     fn flush_connection(&mut self, index: u32) {
         let Some(connection) = self.server.connections.get_mut(index) else { return };
         connection.is_dirty = false;
@@ -573,6 +588,7 @@ impl<B: Backend> Worker<B> {
 
     /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
     /// completed.
+    #[inline(never)]
     fn close_connections(&mut self) {
         for index in self.server.connections.take_closable(&self.server.core) {
             let Some(connection) = self.server.connections.get_mut(index) else { continue };

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::{Counted, LIMIT, all, skip};
 use crate::cluster_one_node::own_all_slots;
-use crate::support::{Server, holds_within};
+use crate::support::{Client, Server, holds_within};
 
 /// The compiler that the figures belong to.
 const RUSTC: &str = "rustc 1.95.";
@@ -134,4 +134,46 @@ fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
     let rows = figures.lines().map(|row| row.split_once(' ').expect("a figure and its request"));
     let figures: Vec<(&str, u64)> = rows.map(|(figure, line)| (line, figure.parse().expect("a number"))).collect();
     assert_fit(|| Some(count_in_shard(TEST)?.into_iter().map(|(_, counted)| counted).collect()), &figures);
+}
+
+/// The settings of a node, a request that comes alone, and the instructions of its turn and of a turn without a request, as
+/// `tools/test` builds them.
+const LONE_FIGURES: &[(&str, &str, u64, u64)] = &[
+    ("--appendonly no", "GET key:#", 7_000, 3_500),
+    ("--appendonly yes", "GET key:#", 7_000, 3_500),
+    ("--appendonly yes", "SET key:# vvvvvvvvvvvvvvvv", 9_000, 3_500),
+];
+
+/// The instructions of the turn of a lone request, and of the turn that only finds its reply sent. `None` without valgrind.
+fn count_lone(test: &str, settings: &str, line: &str) -> Option<Vec<u64>> {
+    const REQUESTS_COUNT: usize = 128;
+    let mut node = Counted::start(test, &settings.split(' ').collect::<Vec<_>>())?;
+    let fill = || (0..KEYS_COUNT).map(|number| request("SET key:# vvvvvvvvvvvvvvvv", number));
+    all(&mut node.client, fill());
+    // Idle features fall asleep at a tick, which also takes this sample.
+    let has_ticked = |client: &mut Client| !client.must("INFO stats").text().contains("instantaneous_ops_per_sec:0\r");
+    assert!(holds_within(LIMIT, || has_ticked(&mut node.client)), "{}", node.server.log());
+    let send = |client: &mut Client| (0..REQUESTS_COUNT).for_each(|number| all(client, [request(line, number)]));
+    if settings.ends_with("yes") && line.starts_with("SET") {
+        let uses_tail = |client: &mut Client| {
+            send(client);
+            client.must("INFO persistence").text().contains("aof_tail:in-use")
+        };
+        assert!(holds_within(LIMIT, || uses_tail(&mut node.client)), "{}", node.server.log());
+    }
+    let turns = node.turns(send);
+    // Some turns also have a tick or a write to the file, so neither figure is the largest of its kind.
+    Some(vec![turns[REQUESTS_COUNT * 3 / 4], *turns.last().expect("there were turns")])
+}
+
+#[test]
+fn lone_requests_and_idle_turns_take_no_more_instructions_than_their_figures() {
+    const TEST: &str = "instructions::lone requests";
+    if !(has_figures() && cfg!(test_build)) {
+        return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and tools/test"));
+    }
+    for &(settings, line, of_request, of_idle_turn) in LONE_FIGURES {
+        let names = [format!("{line}, {settings}"), format!("a turn after {line}, {settings}")];
+        assert_fit(|| count_lone(TEST, settings, line), &[(&names[0], of_request), (&names[1], of_idle_turn)]);
+    }
 }

@@ -110,6 +110,11 @@ impl Feature for BusDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        own.on_bus.is_none() && !own.hears_first_again && !host.core().view.cluster.has_bus()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         state(host).on_bus.is_some() && host.first().as_mut().is_some_and(|host| saving::poll(host) | poll(host))

@@ -129,6 +129,10 @@ impl Feature for DefragDriver {
         host.state::<Self>().collect_at_ns.is_some()
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        !host.state::<Self>().awaits_releaser
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         let own = host.split::<Self>().1;
@@ -146,7 +150,7 @@ pub fn expect_waste(host: &mut impl Host) {
     DefragDriver::send(host, CoreId::FIRST, DefragMessage::ExpectWaste);
 }
 
-#[inline]
+#[inline(always)]
 pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
     let idle_percent = host.core().view.config.active_defrag_cycle_max;

@@ -144,6 +144,11 @@ pub struct GroupDriver {
 impl Feature for GroupDriver {
     type Message = std::convert::Infallible;
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        own.ports.is_none() && own.dismissal.is_none()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         host.state::<GroupDriver>().ports.is_some() && host.first().as_mut().is_some_and(poll)

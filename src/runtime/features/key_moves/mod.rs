@@ -64,7 +64,7 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn deadline_ms(host: &impl Host) -> Option<u64> {
-        host.state::<Self>().mover.deadline_ms()
+        moves_keys(host).then(|| host.state::<Self>().mover.deadline_ms())?
     }
 
     fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
@@ -128,10 +128,11 @@ fn answer_ended(host: &mut impl Host) -> bool {
     has_ended
 }
 
-#[inline]
+#[inline(always)]
 pub fn dump_urgency(host: &impl Host) -> Option<Urgency> {
     let own = host.state::<KeyMovesDriver>();
-    (own.mover.wants_to_dump(host.core(), &own.links) && !are_called_off(host.core())).then_some(Urgency::Normal)
+    (moves_keys(host) && own.mover.wants_to_dump(host.core(), &own.links) && !are_called_off(host.core()))
+        .then_some(Urgency::Normal)
 }
 
 /// Dumps keys for MIGRATE. The poll of this turn sends them.
@@ -144,7 +145,7 @@ pub fn dump(host: &mut impl Host, slice: TimeSlice) {
 }
 
 /// RESTORE makes values only while they may become keys.
-#[inline]
+#[inline(always)]
 pub fn restore_urgency(host: &impl Host) -> Option<Urgency> {
     let core = host.core();
     (core.key_users.key_moves.has_restores() && (are_called_off(core) || !core.holds_late_writes()))

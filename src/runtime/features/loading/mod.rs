@@ -126,6 +126,11 @@ impl Feature for LoadingDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        own.part.is_none() && own.awaits_journal.is_none() && !own.loader.is_asked() && !host.core().view.disk.loading
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         state_mut(host).part.take().is_some_and(|part| load_slice(host, part))

@@ -139,7 +139,7 @@ pub(super) fn drop_keys(host: &mut impl Host, job: HexId, slots: &SlotSet) {
 /// Tells core 0 of the jobs whose keys are gone, once their removals have been reported. Returns true if there were any.
 #[inline]
 pub fn report_dropped(host: &mut impl Host) -> bool {
-    if state_mut(host).dropped.is_empty() || host.core().keyspace.leaving_slots().next().is_some() {
+    if host.state::<MigrationDriver>().dropped.is_empty() || host.core().keyspace.has_leaving_slots() {
         return false;
     }
     std::mem::take(&mut state_mut(host).dropped).into_iter().for_each(|job| tell_first(host, Said::Dropped(job)));

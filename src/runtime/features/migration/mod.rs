@@ -160,6 +160,11 @@ impl Feature for MigrationDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        !host.core().view.cluster.enabled && own.departing.is_empty() && own.exporting.exports.is_empty()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         let Some(host) = &mut host.first().filter(|host| host.core().view.cluster.enabled) else { return false };

@@ -180,7 +180,7 @@ fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
 }
 
 /// While memory is short, packing must keep up with any pipeline.
-#[inline]
+#[inline(always)]
 pub fn recent_urgency(host: &impl Host) -> Option<Urgency> {
     let core = host.core();
     (core.keyspace.packing.is_over_budget() && !core.scripting.parked.is_busy()).then(|| {

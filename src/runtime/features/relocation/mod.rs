@@ -112,6 +112,10 @@ impl Feature for RelocationDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        !host.core().view.are_slots_spread() && !Self::needs_short_timer(host)
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         if host.core().view.are_slots_spread() && host.core().view.id == CoreId::FIRST {

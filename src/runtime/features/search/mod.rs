@@ -120,6 +120,10 @@ impl Feature for SearchDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        !state(host).is_used
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         state(host).is_used && poll_used(host)

@@ -109,6 +109,11 @@ impl Feature for ShutdownDriver {
         }
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        own.round_to_answer.is_none() && own.ending.is_none() && own.leaving.is_none()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         if let Some(round) = state(host).round_to_answer {

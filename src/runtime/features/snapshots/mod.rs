@@ -143,6 +143,12 @@ impl Feature for SnapshotsDriver {
         state(host).walk.is_under_way()
     }
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        let has_next_step = own.machine.is_over() || own.machine.has_next() || own.walk.is_under_way();
+        !has_next_step && own.target.is_none() && own.starting.is_empty() && !flush::is_pending(host)
+    }
+
     /// Takes in what the target reports.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {

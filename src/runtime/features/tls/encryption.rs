@@ -42,13 +42,14 @@ pub struct EncryptionDriver {
 impl Feature for EncryptionDriver {
     type Message = std::convert::Infallible;
 
+    fn is_idle(host: &impl Host) -> bool {
+        let own = host.state::<Self>();
+        own.handshakes.is_empty() && own.loans.is_empty()
+    }
+
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let own = host.state_mut::<Self>();
-        if own.handshakes.is_empty() && own.loans.is_empty() {
-            return false;
-        }
-        take_sessions_back(host) | go_on_with_handshakes(host)
+        !Self::is_idle(host) && take_sessions_back(host) | go_on_with_handshakes(host)
     }
 
     #[inline]

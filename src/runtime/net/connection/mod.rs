@@ -341,6 +341,7 @@ impl Connection {
 
     /// Handles a send that has moved `count` bytes. If these are fewer than requested, the socket is full. Returns
     /// the bytes of replies that have left.
+    #[inline(always)]
     pub fn sent(&mut self, count: usize) -> usize {
         self.is_sending = false;
         self.is_stalled = count < self.send_bytes;

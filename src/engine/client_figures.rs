@@ -2,7 +2,7 @@
 
 use super::client::{Client, MigrationEnd};
 
-/// From so many clients on a core, INFO does not visit them. The ticks do that in any case, in rounds of a second.
+/// From so many clients on a core, INFO does not visit them. The core does that in any case, in rounds of a second.
 pub const MANY_CLIENTS: usize = 1000;
 
 /// The sums that a round has made.

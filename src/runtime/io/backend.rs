@@ -70,6 +70,8 @@ pub enum Timer {
     Records,
     /// A write to the append-only file that was put off.
     Append,
+    /// A core with many clients visits some of them between two ticks.
+    Visits,
 }
 
 /// The result of an operation, or one of the results of a receive or a watch.

@@ -42,8 +42,16 @@ const RING_BYTES: usize = 256 * 1024;
 const FULL_RINGS_COUNT: usize = 8;
 const SMALL_RING_DIVISOR: u32 = 4;
 /// All timers, in the order of their declaration.
-const TIMERS: [Timer; 7] =
-    [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick, Timer::Standby, Timer::Records, Timer::Append];
+const TIMERS: [Timer; 8] = [
+    Timer::Tick,
+    Timer::Nap,
+    Timer::Deadline,
+    Timer::BusTick,
+    Timer::Standby,
+    Timer::Records,
+    Timer::Append,
+    Timer::Visits,
+];
 
 /// The ring of one core.
 pub struct Ring {

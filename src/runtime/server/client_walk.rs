@@ -1,24 +1,26 @@
 //! The periodic visits of a core's clients: idle ones, buffers that have grown, and the sums for INFO.
 //!
-//! A *round* visits all clients in about a second, whatever `hz` is. Those that something may wait for, such as a client with unsent
-//! output, are *watched*, and get a visit at each tick.
+//! A *round* visits all clients in about a second, whatever `hz` is. It does that in small *parts*: one at each tick, and
+//! with many clients more in between. Clients that something may wait for, such as one with unsent output, are *watched*,
+//! and get a visit at each tick. Only that visit closes a client.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use super::connections::Connections;
-use super::limits::Limits;
 use super::tick::report;
-use super::unread_pipelines;
+use super::{CoreServer, congestion, unread_pipelines};
 use crate::base::guards::Guard;
 use crate::engine::client::Client;
 use crate::engine::client_figures::{ClientFigures, RoundSums};
 use crate::engine::core::Core;
 use crate::runtime::features::tls::encryption::is_handshake_late;
+use crate::runtime::io::backend::{Backend, Timer};
 use crate::runtime::net::connection::Connection;
 
 const ROUND_MS: u64 = 1000;
-/// A tick looks at so many indexes at least, so a core with few clients visits them all.
-const INDEXES_PER_TICK_MIN: usize = 128;
+/// A part has so many indexes, and more if it is late. So a core with few clients visits them all at each tick.
+const PART_INDEXES: usize = 128;
 /// A connection quiet for so long gives its buffers back.
 const SHRINK_AFTER_MS: i64 = 2_000;
 /// Any other gives its output buffers back this often, if they take more than `KEPT_OUTPUT_BYTES`. To allocate them again costs
@@ -26,23 +28,18 @@ const SHRINK_AFTER_MS: i64 = 2_000;
 const SHRINK_EVERY_MS: u64 = 2_000;
 const KEPT_OUTPUT_BYTES: usize = 4 << 10;
 
-/// The round under way.
+/// The round under way, and when it goes on.
 #[derive(Default)]
 pub struct ClientWalk {
     next_index: usize,
     sums: ClientFigures,
     clients_count: usize,
-    /// The last tick and the end of the last round, in monotonic milliseconds, and how long that round took.
+    /// The last tick, the last part and the end of the last round, in monotonic milliseconds, and how long that round took.
     ticked_ms: u64,
+    advanced_ms: u64,
     ended_ms: u64,
     round_ms: u64,
-}
-
-/// The parts of a server that a visit changes.
-pub struct Clients<'a> {
-    pub core: &'a mut Core,
-    pub connections: &'a mut Connections,
-    pub limits: &'a mut Limits,
+    has_timer: bool,
 }
 
 /// The clients that a tick has visited, and those of them that have exceeded `timeout`, or the time for a TLS handshake.
@@ -58,51 +55,97 @@ impl ClientWalk {
         now_ms - std::mem::replace(&mut self.ticked_ms, now_ms)
     }
 
-    /// The part of `0..end` that is due after so many milliseconds.
-    fn advance(&mut self, end: usize, elapsed_ms: u64) -> Range<usize> {
+    /// The part of `0..end` that is due now.
+    fn advance(&mut self, end: usize, now_ms: u64) -> Range<usize> {
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.advanced_ms, now_ms);
         let count = (end as u64 * elapsed_ms.min(ROUND_MS)).div_ceil(ROUND_MS) as usize;
-        let range = self.next_index..end.min(self.next_index + count.max(INDEXES_PER_TICK_MIN));
+        let range = self.next_index..end.min(self.next_index + count.max(PART_INDEXES));
         self.next_index = range.end;
         range
     }
 
     /// Begins the next round, and returns the sums of this one.
     fn end_round(&mut self) -> RoundSums {
-        let ClientWalk { sums, clients_count, ticked_ms, ended_ms, .. } = *self;
-        *self = ClientWalk { ticked_ms, ended_ms: ticked_ms, round_ms: ticked_ms - ended_ms, ..ClientWalk::default() };
-        RoundSums { sums, clients_count, made_us: ticked_ms * 1000 }
+        let ClientWalk { sums, clients_count, advanced_ms, ended_ms, .. } = *self;
+        (self.next_index, self.sums, self.clients_count) = Default::default();
+        (self.ended_ms, self.round_ms) = (advanced_ms, advanced_ms - ended_ms);
+        RoundSums { sums, clients_count, made_us: advanced_ms * 1000 }
     }
 }
 
-/// Visits the watched clients, and the next part of the round. The last tick was `elapsed_ms` ago.
-pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) -> Visited {
-    let Clients { core, connections, limits } = clients;
-    let range = walk.advance(connections.indexes_end(), elapsed_ms);
-    range.clone().for_each(|index| connections.watch(index as u32));
+/// The time between two parts of a round, if the ticks are too rare for so many clients.
+fn pause_ms(clients_count: usize, hz: u32) -> Option<u64> {
+    let parts_count = clients_count.div_ceil(PART_INDEXES) as u64;
+    (parts_count > u64::from(hz.max(1))).then(|| (ROUND_MS / parts_count).max(1))
+}
+
+/// Starts the timer for the next part of the round, if one must come before the next tick.
+pub fn plan_part(CoreServer { core, client_walk: walk, .. }: &mut CoreServer, backend: &mut impl Backend) {
+    if let Some(pause_ms) = pause_ms(core.clients.len(), core.view.config.hz)
+        && !std::mem::replace(&mut walk.has_timer, true)
+    {
+        backend.start_timer(Timer::Visits, Duration::from_millis(pause_ms));
+    }
+}
+
+/// Handles the end of that timer.
+pub fn on_timer(server: &mut CoreServer, backend: &mut impl Backend) {
+    server.client_walk.has_timer = false;
+    if !server.core.view.debug.paused_tick {
+        visit_part(server);
+        plan_part(server, backend);
+    }
+}
+
+/// Visits the next part of the round.
+pub fn visit_part(CoreServer { core, connections, limits, client_walk: walk, .. }: &mut CoreServer) {
+    let (now, now_ms) = (core.time.clock.monotonic(), core.time.clock.monotonic_us() / 1000);
+    let timeout_ms = timeout_ms(core, connections);
+    let range = walk.advance(connections.indexes_end(), now_ms);
+    for index in range.clone() {
+        let Some(client) = core.clients.get_mut(index) else { continue };
+        let connection = connections.at(index as u32);
+        let quiet_ms = now.since(client.last_interaction);
+        report(client, connection);
+        walk.sums.count_in(client);
+        walk.clients_count += 1;
+        shrink(connection, quiet_ms, is_shrink_due(index, now_ms, walk.round_ms));
+        let needs_tick = is_in_transit(client)
+            || connection.is_stalled
+            || quiet_ms > timeout_ms && may_time_out(client, connection)
+            || is_handshake_late(client, connection, now)
+            || congestion::has_too_many_names(&core.memory.work, client);
+        if needs_tick {
+            connections.watch(index as u32);
+        }
+        if limits.is_charging {
+            limits.account_one(core, connections, index);
+        }
+    }
+    if range.end == connections.indexes_end() {
+        core.clients.keep_sums(walk.end_round());
+        limits.end_round(core);
+    }
+}
+
+/// Visits the watched clients at a tick. The last one was `elapsed_ms` ago.
+pub fn visit_watched(CoreServer { core, connections, limits, .. }: &mut CoreServer, elapsed_ms: u64) -> Visited {
     let mut visited = Visited { indexes: connections.take_watched(), idle: Vec::new() };
-    let timeout_ms = i64::from(core.view.config.timeout) * 1000;
-    let has_timeout = timeout_ms > 0 && !connections.is_output_held;
+    // What a client has sent since the last tick may not have been read: this core may have been busy.
+    let timeout_ms = timeout_ms(core, connections).saturating_add_unsigned(elapsed_ms);
+    let now = core.time.clock.monotonic();
     for &index in &visited.indexes {
         let Some(client) = core.clients.get_mut(index as usize) else { continue };
         let connection = connections.at(index);
-        let quiet_ms = core.time.clock.monotonic().since(client.last_interaction);
         report(client, connection);
         if core.memory.work.is_on() {
             unread_pipelines::note_progress(client, connection);
         }
-        if range.contains(&(index as usize)) {
-            walk.sums.count_in(client);
-            walk.clients_count += 1;
-            shrink(connection, quiet_ms, is_shrink_due(index as usize, walk.ticked_ms, walk.round_ms));
-        }
-        // What a client has sent since the last tick may not have been read: this core may have been busy.
-        let is_idle = has_timeout
-            && quiet_ms > timeout_ms.saturating_add_unsigned(elapsed_ms)
-            && may_time_out(client, connection);
+        let is_idle = now.since(client.last_interaction) > timeout_ms && may_time_out(client, connection);
         // It has a tick more, in which a reply leaves that has just been made.
         if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
             visited.idle.push(index);
-        } else if is_handshake_late(client, connection, core.time.clock.monotonic()) {
+        } else if is_handshake_late(client, connection, now) {
             // A client that `maxclients` has refused is closed in any case.
             core.stats.guards.note(
                 Guard::TlsHandshake,
@@ -116,18 +159,27 @@ pub fn visit_some(clients: Clients<'_>, walk: &mut ClientWalk, elapsed_ms: u64) 
             // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
             connections.dirty.push(index);
         }
-        if is_idle || client.traffic.output_bytes > 0 || client.charge.transit.bytes() > 0 {
+        if is_idle || is_in_transit(client) {
             connections.watch(index);
         }
         if limits.is_charging {
             limits.account_one(core, connections, index as usize);
         }
     }
-    if range.end == connections.indexes_end() {
-        core.clients.keep_sums(walk.end_round());
-        limits.end_round(core);
-    }
     visited
+}
+
+/// For how long a client may be quiet now.
+fn timeout_ms(core: &Core, connections: &Connections) -> i64 {
+    match core.view.config.timeout {
+        seconds if seconds > 0 && !connections.is_output_held => i64::from(seconds) * 1000,
+        _ => i64::MAX,
+    }
+}
+
+/// Whether a client had output or an upload at its last report.
+fn is_in_transit(client: &Client) -> bool {
+    client.traffic.output_bytes > 0 || client.charge.transit.bytes() > 0
 }
 
 fn shrink(connection: &mut Connection, quiet_ms: i64, is_due: bool) {
@@ -140,7 +192,7 @@ fn shrink(connection: &mut Connection, quiet_ms: i64, is_due: bool) {
     }
 }
 
-/// Whether the turn of the connection at `index` has come in the last `elapsed_ms`. The turns are spread over the ticks.
+/// Whether the turn of the connection at `index` has come in the last `elapsed_ms`. The turns are spread over the parts.
 fn is_shrink_due(index: usize, now_ms: u64, elapsed_ms: u64) -> bool {
     (now_ms + index as u64) % SHRINK_EVERY_MS < elapsed_ms
 }
@@ -164,11 +216,16 @@ mod tests {
 
     #[test]
     fn a_round_visits_each_index_once_within_a_second() {
-        for (end, tick_ms, most) in [(100, 100, 100), (9000, 100, 900), (9000, 10, 128), (9000, 5000, 9000)] {
-            let mut walk = ClientWalk::default();
-            let parts: Vec<_> = (0..ROUND_MS.div_ceil(tick_ms)).map(|_| walk.advance(end, tick_ms)).collect();
+        for (end, hz, most) in [(100, 1, 100), (1280, 10, 128), (9000, 1, 128), (9000, 100, 128), (500_000, 10, 500)] {
+            let (mut walk, pause_ms) = (ClientWalk::default(), pause_ms(end, hz).unwrap_or(1000 / u64::from(hz)));
+            let parts: Vec<_> = (1..=ROUND_MS / pause_ms).map(|part| walk.advance(end, part * pause_ms)).collect();
             assert_eq!(parts.iter().map(Range::len).max(), Some(most));
             assert!(parts.into_iter().flatten().eq(0..end));
         }
+    }
+
+    #[test]
+    fn a_late_part_makes_up_for_the_time() {
+        assert_eq!([100, 5000].map(|now_ms| ClientWalk::default().advance(9000, now_ms)), [0..900, 0..9000]);
     }
 }

@@ -183,7 +183,6 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
     };
     let hoards = |client: &Client, connection: &Connection| {
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
-        let names_bytes = client.memory_bytes() - client.buffer_bytes();
         let waiting_bytes = connection.input.len_bytes() - connection.input.parser.memory_bytes();
         let bytes_max = core.memory.pipeline_limit_bytes(&core.view);
         // The pipeline that has the turn, or else the clients that are held back.
@@ -193,7 +192,7 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
                     && unread_bytes(connection) > LARGE_REQUEST_BYTES
         };
         gets_pushes && connection.is_stalled && is_large(client, connection)
-            || names_bytes > work.limit_bytes()
+            || has_too_many_names(work, client)
             || has_stopped_reading(client, connection) && is_too_much()
     };
     let clients = indexes.filter_map(|index| core.clients.get(index as usize).zip(connections.get(index)));
@@ -204,6 +203,11 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
     let client = ClientRef { core: core.view.id, index: client.index, id: client.id };
     core.note_guard(Guard::WorkClose, 1);
     Some(client)
+}
+
+/// Whether what a client takes besides its buffers, such as its subscriptions and watches, exceeds the whole budget.
+pub fn has_too_many_names(work: &WorkBudget, client: &Client) -> bool {
+    client.memory_bytes() - client.buffer_bytes() > work.limit_bytes()
 }
 
 /// Whether a client's output stops growing when its requests wait.

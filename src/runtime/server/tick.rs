@@ -1,6 +1,6 @@
 //! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
 
-use super::client_walk::{self, Clients, Visited};
+use super::client_walk::{self, Visited};
 use super::waits::Until;
 use super::{CoreServer, congestion, guards, limits, maintenance, resting, unread_pipelines};
 use crate::base::core_id::CoreId;
@@ -44,8 +44,8 @@ impl CoreServer {
         maintenance::begin_expiry(self);
         self.core.keyspace.begin_compaction();
         hot_keys::stop_if_due(&mut self.core);
-        let clients = Clients { core: &mut self.core, connections: &mut self.connections, limits: &mut self.limits };
-        let Visited { indexes, idle } = client_walk::visit_some(clients, &mut self.client_walk, unheard_ms);
+        client_walk::visit_part(self);
+        let Visited { indexes, idle } = client_walk::visit_watched(self, unheard_ms);
         unread_pipelines::tick(&self.core, &mut self.connections);
         if let Some(client) = congestion::victim(&mut self.core, &self.connections, indexes.into_iter()) {
             limits::evict_client(self, client);

@@ -30,7 +30,7 @@ use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
 use super::background::{self, Place};
-use super::{congestion, resting};
+use super::{client_walk, congestion, resting};
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
@@ -439,11 +439,13 @@ impl<B: Backend> Worker<B> {
                     self.accept();
                 }
                 self.server.tick();
+                client_walk::plan_part(&mut self.server, &mut self.backend);
                 if resting::is_release_due(&self.server, &mut self.idle.rested_ticks_count, !self.timers.is_ticking) {
                     self.backend.release_buffers();
                     pages::release_work();
                 }
             }
+            Operation::Timer(Timer::Visits) => client_walk::on_timer(&mut self.server, &mut self.backend),
             Operation::Timer(Timer::Deadline) => {
                 self.timers.deadlines.end();
                 self.server.time_out();

@@ -107,6 +107,26 @@ fn tracked_keys_waiting_clients_and_databases_stall_no_core() {
 }
 
 #[test]
+fn a_round_of_visits_takes_many_clients_in_parts() {
+    const CLIENTS_COUNT: usize = 800;
+    let Some(mut node) = Counted::start("instructions::stalls, visits", &[]) else { return };
+    // `timeout` spares subscribers.
+    let mut spared: Vec<Client> = (0..CLIENTS_COUNT).map(|_| node.server.connect()).collect();
+    for client in &mut spared {
+        client.set_read_timeout(LIMIT);
+        client.send(b"SUBSCRIBE channel\r\n");
+    }
+    spared.iter_mut().for_each(|client| _ = client.read());
+    let mut idle = node.server.connect();
+    idle.set_read_timeout(LIMIT);
+    all(&mut node.client, ["CONFIG SET timeout 1", "SUBSCRIBE channel"].map(String::from));
+    let turns = node.turns(|_| assert!(idle.is_closed()));
+    // A part that comes late makes up for the time, so a busy machine has some long turns.
+    let in_long_turns: u64 = turns.iter().filter(|count| **count > SLICE / 4).sum();
+    assert!(2 * in_long_turns < turns.iter().sum(), "most instructions are in long turns: {turns:?}");
+}
+
+#[test]
 fn searches_sorts_and_libraries_take_what_their_size_needs() {
     let Some(mut node) = Counted::start("instructions::stalls, searches", &[]) else { return };
     let library = |number: usize| {

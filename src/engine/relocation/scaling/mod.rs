@@ -6,6 +6,9 @@
 //!
 //! A step doubles the active cores. While steps gain much, it is a *leap* to four times as many, so that a large machine
 //! is in use within two seconds. If a leap fails or wastes CPU time, the node tries the number that it has left out.
+//!
+//! Where no CPU seems free, as beside a load generator, a trial is *crowded*, and will probably lose. It ends as soon as it
+//! does, and the next crowded one waits, whatever the load. They never stop, because the other programs may give way.
 
 #[cfg(test)]
 mod tests;
@@ -52,10 +55,15 @@ const COLLAPSE: f64 = 0.33;
 
 /// Cores that have a CPU for less than this part of their busy time gain only by getting more CPU time.
 const STARVED: f64 = 0.5;
+/// With fewer idle CPUs than this, none is free, and a trial is crowded.
+const FREE_CPU: f64 = 0.85;
+/// After a crowded trial has failed, the next one waits so long. The time doubles with each failure in a row.
+const CROWDED_PAUSE_MS: u64 = 20_000;
+const CROWDED_PAUSE_MS_MAX: u64 = 160_000;
 /// With fewer idle CPUs than this, another core would only take time from somebody else. That is tried only after a
 /// long saturation, because the node may be entitled to that time.
 const IDLE_CPUS_MIN: f64 = 0.3;
-const CROWDED_AFTER_MS: u64 = 5000;
+const LONG_SATURATION_MS: u64 = 5000;
 /// Slots do not spread while this part of the commands needs all keys, and gather at twice as much. Fewer such requests
 /// a second than the minimum never matter.
 const ALL_KEYS_SHARE_MAX: f64 = 0.005;
@@ -185,6 +193,7 @@ struct Trial {
     before: Layout,
     load_before: Load,
     is_spread: bool,
+    is_crowded: bool,
     /// What was known about the layout before. It holds again if the step is taken back.
     lessons: Lessons,
 }
@@ -205,6 +214,21 @@ struct Lessons {
     against_gathering: Option<Lesson>,
     /// The last step to more cores has gained too little for a leap to follow.
     is_near_limit: bool,
+}
+
+/// The wait after a crowded trial that has failed. Unlike a lesson, it outlasts the load.
+#[derive(Clone, Copy)]
+struct Pause {
+    length_ms: u64,
+    /// Monotonic milliseconds.
+    end_ms: u64,
+}
+
+impl Pause {
+    fn after(last: Option<Pause>, now_ms: u64) -> Pause {
+        let length_ms = last.map_or(CROWDED_PAUSE_MS, |last| CROWDED_PAUSE_MS_MAX.min(2 * last.length_ms));
+        Pause { length_ms, end_ms: now_ms + length_ms }
+    }
 }
 
 /// What the decision remembers from one period to the next.
@@ -230,12 +254,20 @@ pub struct Scaler {
     gather_doublings: u32,
     /// The mean of the idle CPUs during this saturation.
     idle_cpus: Option<f64>,
+    /// The last one, unless more cores have paid since.
+    pause: Option<Pause>,
 }
 
 impl Scaler {
-    /// Whether the next period must tell the idle CPUs.
-    pub fn needs_idle_cpus(&self) -> bool {
-        self.saturated_ms.is_some() && self.lessons.against_spreading.is_none()
+    /// Whether the idle CPUs must be measured at the end of the period with these loads. The first result comes a period later.
+    pub fn needs_idle_cpus(&self, cores: &[CoreLoad]) -> bool {
+        let is_saturated = self.saturated_ms.is_some() || cores.iter().any(|core| core.busy >= SATURATED);
+        is_saturated && self.lessons.against_spreading.is_none()
+    }
+
+    /// Whether no CPU seems free. Until that is measured, the last trial tells.
+    fn is_crowded(&self) -> bool {
+        self.idle_cpus.map_or(self.pause.is_some(), |idle| idle < FREE_CPU)
     }
 
     /// Whether a step is being judged. Moving clients meanwhile would blur the result.
@@ -248,7 +280,7 @@ impl Scaler {
         if let Some(ordered) = self.ordered.take() {
             // This period has the relocation in it.
             self.periods.clear();
-            (self.saturated_ms, self.calm_ms) = (None, None);
+            (self.saturated_ms, self.calm_ms, self.idle_cpus) = (None, None, None);
             if ordered != cx.layout {
                 self.slots_resume_ms = cx.now_ms + RETRY_SLOTS_AFTER_MS;
                 (self.trial, self.resume_ms) = (None, cx.now_ms + RETRY_AFTER_MS);
@@ -318,7 +350,12 @@ impl Scaler {
             self.gathered_ms = Some(cx.now_ms);
         }
         let lessons = std::mem::take(&mut self.lessons);
-        self.trial = Some(Trial { before: cx.layout, load_before: load, is_spread, lessons });
+        let is_crowded = step.layout.active_cores > cx.layout.active_cores && self.is_crowded();
+        // A load that has just begun is uneven, and against its mean a loss can look like a gain. So a crowded second core
+        // must beat the best period. Later cores add too little for that.
+        let best = self.periods.iter().copied().max_by(|a, b| a.commands_per_s.total_cmp(&b.commands_per_s));
+        let load_before = best.filter(|_| is_crowded && cx.layout.active_cores == 1).unwrap_or(load);
+        self.trial = Some(Trial { before: cx.layout, load_before, is_spread, is_crowded, lessons });
         Some(step)
     }
 
@@ -336,9 +373,10 @@ impl Scaler {
             let layout = Layout { active_cores, slot_cores: active_cores };
             return Some(Step { layout, reason: "requests queue up for the slots" });
         }
-        let is_crowded = self.idle_cpus.is_some_and(|idle| idle < IDLE_CPUS_MIN);
-        let may_crowd = self.saturated_ms.is_some_and(|since_ms| cx.now_ms >= since_ms + CROWDED_AFTER_MS);
-        if is_at_limit || is_crowded && !may_crowd {
+        let must_take_time = self.idle_cpus.is_some_and(|idle| idle < IDLE_CPUS_MIN);
+        let may_take_time = self.saturated_ms.is_some_and(|since_ms| cx.now_ms >= since_ms + LONG_SATURATION_MS);
+        let is_paused = self.is_crowded() && self.pause.is_some_and(|pause| cx.now_ms < pause.end_ms);
+        if is_at_limit || is_paused || must_take_time && !may_take_time {
             return None;
         }
         let may_leap = !self.lessons.is_near_limit && load.clients_count >= 4.0 * active_cores as f64;
@@ -369,7 +407,7 @@ impl Scaler {
 
     /// Ends the trial if its result is clear. Returns the step back, if the trial has failed.
     fn judge(&mut self, cx: &Context<'_>, trial: Trial) -> Option<Step> {
-        let Trial { before, load_before, is_spread, lessons } = trial;
+        let Trial { before, load_before, is_spread, is_crowded, lessons } = trial;
         let (load, periods_count) = (Load::mean(&self.periods), self.periods.len());
         let gain = load.commands_per_s / load_before.commands_per_s.max(1.0);
         let is_saturated = load.busiest >= SATURATED;
@@ -383,6 +421,7 @@ impl Scaler {
                 self.trial = None;
                 return (load.busiest < CALM).then_some(Step { layout: before, reason: "the load has fallen" });
             }
+            () if is_crowded && gain < 1.0 => false,
             () if periods_count < WINDOW_PERIODS => return None,
             () if !is_spread => !is_saturated || gain >= LOSS,
             () if is_at_quota => false,
@@ -411,6 +450,9 @@ impl Scaler {
         }
         if is_spread {
             self.lessons.is_near_limit = !pays || gain < factor.powf(LEAP_EXPONENT);
+        }
+        if is_crowded || is_spread && pays {
+            self.pause = (!pays).then(|| Pause::after(self.pause, cx.now_ms));
         }
         self.failures_count += u32::from(!pays);
         let reason = if is_spread { "more cores gained nothing" } else { "fewer cores were too slow" };

@@ -16,6 +16,8 @@ struct World {
     commands_share: f64,
     all_keys_share: f64,
     idle_cpus: f64,
+    /// Whether the last period has read the idle time. It takes two readings to know the idle CPUs.
+    is_measuring: bool,
     /// Whether relocations that move slots fail.
     are_slots_stuck: bool,
     random: Random,
@@ -32,6 +34,7 @@ impl World {
             commands_share: 0.7,
             all_keys_share: 0.0,
             idle_cpus: 64.0,
+            is_measuring: false,
             are_slots_stuck: false,
             random: Random::new(7),
         }
@@ -39,8 +42,19 @@ impl World {
 
     /// Runs for so many seconds. Returns the steps, each with its milliseconds since the beginning and its active cores.
     fn run(&mut self, seconds: u64, demand: f64) -> Vec<(u64, usize)> {
+        self.run_periods(seconds * 1000 / PERIOD_MS, demand)
+    }
+
+    /// Saturates the node for two seconds, after two idle ones. The load begins within a period.
+    fn burst(&mut self) -> Vec<(u64, usize)> {
+        self.run(2, 0.0);
+        self.run_periods(1, 0.6 * (self.capacity)(1));
+        self.run(2, 1e9)
+    }
+
+    fn run_periods(&mut self, periods_count: u64, demand: f64) -> Vec<(u64, usize)> {
         let mut steps = Vec::new();
-        for period in 1..=seconds * 1000 / PERIOD_MS {
+        for period in 1..=periods_count {
             self.now_ms += PERIOD_MS;
             let noise = 0.97 + 0.06 * (self.random.next_u64() % 1000) as f64 / 1000.0;
             let (count, capacity) = (self.layout.active_cores, (self.capacity)(self.layout.active_cores));
@@ -54,14 +68,17 @@ impl World {
                 all_keys_requests_per_s: demand.min(capacity) * self.all_keys_share / count as f64,
                 clients: vec![ClientLoad { client: ClientRef::default(), bytes: 1, keys_core: None }; 64 / count],
             };
+            let cores = vec![core; count];
+            let is_measuring = self.scaler.needs_idle_cpus(&cores);
+            let has_measured = std::mem::replace(&mut self.is_measuring, is_measuring) && is_measuring;
             let cx = Context {
                 now_ms: self.now_ms,
                 layout: self.layout,
                 cores_max: self.cores_max,
                 cores_with_room: &|| usize::MAX,
                 may_move_slots: true,
-                cores: &vec![core; count],
-                idle_cpus: self.scaler.needs_idle_cpus().then_some(self.idle_cpus),
+                cores: &cores,
+                idle_cpus: has_measured.then_some(self.idle_cpus),
             };
             let step = self.scaler.decide(&cx);
             if let Some(step) = step.filter(|step| !self.are_slots_stuck || step.layout.slot_cores == 1) {
@@ -75,6 +92,11 @@ impl World {
 
 fn scales(cores_count: usize) -> f64 {
     1e6 * (cores_count as f64).powf(0.8)
+}
+
+/// The clients need the CPU that a second core takes.
+fn loses(cores_count: usize) -> f64 {
+    if cores_count == 1 { 1e6 } else { 0.95e6 }
 }
 
 fn counts(steps: &[(u64, usize)]) -> Vec<usize> {
@@ -136,6 +158,54 @@ fn another_load_gets_another_trial() {
 fn without_idle_cpus_only_a_long_saturation_leads_to_a_trial() {
     let mut world = World { idle_cpus: 0.1, ..World::new(2, scales) };
     assert!(matches!(world.run(60, 1e9)[..], [(5000.., 2)]));
+}
+
+#[test]
+fn beside_a_load_generator_trials_are_short_and_become_rare_but_go_on() {
+    let mut world = World { idle_cpus: 0.6, ..World::new(2, loses) };
+    let mut tried_bursts = Vec::new();
+    for number in 0..200 {
+        match world.burst()[..] {
+            [] => {}
+            [(begun_ms, 2), (ended_ms, 1)] if ended_ms <= begun_ms + 2 * PERIOD_MS => tried_bursts.push(number),
+            ref steps => panic!("burst {number}: {steps:?}"),
+        }
+    }
+    assert_eq!(tried_bursts, [0, 5, 15, 35, 74, 113, 152, 191]);
+}
+
+#[test]
+fn a_steady_load_without_a_free_cpu_gets_short_trials_for_ever() {
+    for idle_cpus in [0.0, 0.6] {
+        let steps = World { idle_cpus, ..World::new(2, loses) }.run(1800, 1e9);
+        assert_eq!(counts(&steps), [2, 1].repeat(6));
+        assert!(steps.chunks(2).all(|trial| trial[1].0 <= trial[0].0 + 2 * PERIOD_MS), "{steps:?}");
+    }
+}
+
+#[test]
+fn a_free_cpu_is_taken_at_once_after_crowded_trials_have_failed() {
+    let mut world = World { idle_cpus: 0.6, ..World::new(2, loses) };
+    (0..20).for_each(|_| _ = world.burst());
+    (world.idle_cpus, world.capacity) = (1.0, scales);
+    assert_eq!(world.burst(), [(200, 2)]);
+}
+
+#[test]
+fn part_of_a_cpu_is_taken_at_once_if_that_pays() {
+    let mut world = World { idle_cpus: 0.6, ..World::new(2, |count| if count == 1 { 1e6 } else { 1.25e6 }) };
+    assert_eq!(world.run(60, 1e9), [(300, 2)]);
+}
+
+#[test]
+fn cores_spread_beside_load_of_low_priority_on_all_cpus() {
+    // The time of programs with `nice` counts as idle, except for their system calls.
+    assert_eq!(World { idle_cpus: 12.0, ..World::new(16, scales) }.run(60, 1e9), [(300, 4), (800, 16)]);
+    assert_eq!(World { idle_cpus: 0.8, ..World::new(2, scales) }.run(60, 1e9), [(300, 2)]);
+    // That of a container with a low weight does not.
+    let steps = World { idle_cpus: 0.0, ..World::new(8, scales) }.run(60, 1e9);
+    assert_eq!(counts(&steps), [2, 3, 4, 5, 6, 7, 8]);
+    assert!(steps[0].0 <= 5100 && steps[6].0 <= 37_000, "{steps:?}");
 }
 
 #[test]

@@ -330,7 +330,7 @@ fn decide(host: &mut impl Host) {
         }
         None => {
             let cores_max = core.view.facts.usable_cores_count;
-            let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus();
+            let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus(&cores);
             own.scaler.decide(&Context {
                 now_ms,
                 layout,

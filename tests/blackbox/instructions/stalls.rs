@@ -123,7 +123,7 @@ fn a_round_of_visits_takes_many_clients_in_parts() {
     let turns = node.turns(|_| assert!(idle.is_closed()));
     // A part that comes late makes up for the time, so a busy machine has some long turns.
     let in_long_turns: u64 = turns.iter().filter(|count| **count > SLICE / 4).sum();
-    assert!(2 * in_long_turns < turns.iter().sum(), "most instructions are in long turns: {turns:?}");
+    assert!(2 * in_long_turns < turns.iter().sum::<u64>(), "most instructions are in long turns: {turns:?}");
 }
 
 #[test]

@@ -3,13 +3,12 @@
 //! The log and a standalone node's file then get what a single core would have written. The parts of a split request become
 //! one command or one transaction again.
 
-use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::records::{Entry, Kind, Record};
+use super::heads::Heads;
+use super::records::{Entry, Kind, Record, Run};
 use super::stream::{Readers, Stream};
 use super::{EXEC, MULTI};
 use crate::base::core_id::CoreId;
@@ -47,16 +46,28 @@ impl Output {
         self.stream.close(length);
     }
 
-    /// Adds a unit that is no part of a split request.
-    #[inline]
+    /// Adds a unit that is no part of a split request. Most need nothing around their commands.
+    #[inline(always)]
     fn add(&mut self, entry: &Entry, commands: &[u8]) {
+        let is_plain = entry.kind == Kind::Commands
+            && entry.readers == self.stream.readers()
+            && entry.databases.is_some_and(|(first, last)| first == last && self.db == Some(first));
+        if !is_plain {
+            return self.add_any(*entry, commands);
+        }
+        self.stream.write(commands);
+        self.close_unit();
+    }
+
+    #[inline(never)]
+    fn add_any(&mut self, entry: Entry, commands: &[u8]) {
         if entry.databases.is_none() {
             self.set_readers(Readers { log: true, ..self.stream.readers() });
             self.stream.write(commands);
             self.stream.close_with(commands.len(), Vec::new());
         } else if entry.readers != Readers::default() {
             self.set_readers(entry.readers);
-            self.write_whole(entry, commands);
+            self.write_whole(&entry, commands);
             self.close_unit();
         }
     }
@@ -137,50 +148,33 @@ fn split_command(command: &[u8]) -> Option<(i64, &[u8], &[u8])> {
 /// What one core has published, and has not been released.
 #[derive(Default)]
 struct Queue {
-    /// The first one has the bytes of the next unit.
-    slices: VecDeque<Bytes>,
-    /// The other records.
     records: VecDeque<Record>,
+    /// How many units of the first one have been released.
+    released_count: usize,
 }
 
 impl Queue {
-    /// The timestamp of the next record. Also starts to load its commands and its successor: the merge reads the
-    /// memory of more cores than the CPU can follow by itself.
-    #[inline]
-    fn head(&self) -> Option<Timestamp> {
-        if let Some(next) = self.records.get(1) {
-            vectors::prefetch_beginning(std::slice::from_ref(next));
+    /// The timestamp with which the first record begins. Also starts to load the next one.
+    fn first(&self) -> Option<Timestamp> {
+        if let Some(Record::Run(next)) = self.records.iter().take(3).skip(1).find(|next| matches!(next, Record::Run(_)))
+        {
+            vectors::prefetch(next.units.as_ptr().cast());
         }
         match self.records.front()? {
-            Record::Unit(unit) => {
-                vectors::prefetch_beginning(&self.slices[0][unit.range.clone()]);
-                Some(unit.entry.timestamp)
-            }
+            Record::Run(run) => look_at(run, 0),
             Record::BatchEnd(timestamp, _) => Some(*timestamp),
-            Record::Slice(_) => unreachable!("slices have their own list"),
         }
     }
 }
 
-/// The first timestamp of a queue and its core, as one number, which the heap compares without a branch.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Head(u128);
-
-impl Head {
-    #[inline]
-    fn new(timestamp: Timestamp, core: CoreId) -> Head {
-        Head((u128::from(timestamp.ns) << 64) | (u128::from(timestamp.step) << 32) | core.index() as u128)
-    }
-
-    #[inline]
-    fn timestamp(self) -> Timestamp {
-        Timestamp { ns: (self.0 >> 64) as u64, step: (self.0 >> 32) as u32 }
-    }
-
-    #[inline]
-    fn core(self) -> CoreId {
-        CoreId::new(self.0 as u32 as usize)
-    }
+/// The timestamp of the unit at this index. Also starts to load its commands and its successor: the merge reads the memory of
+/// more cores than the CPU can follow by itself.
+#[inline(always)]
+fn look_at(run: &Run, index: usize) -> Option<Timestamp> {
+    let unit = run.units.get(index)?;
+    vectors::prefetch(std::ptr::from_ref(unit).wrapping_add(2).cast());
+    vectors::prefetch_beginning(&run.bytes[unit.range.clone()]);
+    Some(unit.entry.timestamp)
 }
 
 /// The records that wait for the watermark, and those that have been released.
@@ -188,9 +182,10 @@ impl Head {
 pub(super) struct Merge {
     /// By core, as far as cores have published any.
     queues: Vec<Queue>,
-    /// One for each queue that is not empty.
-    heads: BinaryHeap<Reverse<Head>>,
+    heads: Heads,
+    /// The sums of `Record::memory_bytes` and of `Record::allocated_bytes`.
     queued_bytes: usize,
+    allocated_bytes: usize,
     /// The parts of the split request that is being released, and what the cores have recorded between them.
     request: Vec<(Entry, Bytes)>,
     pub output: Output,
@@ -201,7 +196,7 @@ pub(super) struct Merge {
 impl Merge {
     #[inline]
     pub fn has_waiting(&self) -> bool {
-        !self.heads.is_empty()
+        self.queued_bytes > 0
     }
 
     /// The memory of the records that wait, with their commands.
@@ -212,17 +207,14 @@ impl Merge {
     /// The memory that core 0 has allocated.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        let of_queue = |queue: &Queue| {
-            queue.records.capacity() * size_of::<Record>() + queue.slices.capacity() * size_of::<Bytes>()
-        };
-        self.queues.iter().map(of_queue).sum::<usize>() + self.output.stream.memory_bytes()
+        let places_count: usize = self.queues.iter().map(|queue| queue.records.capacity()).sum();
+        places_count * size_of::<Record>() + self.allocated_bytes + self.output.stream.memory_bytes()
     }
 
     /// Frees the room of lists that have been long.
     pub fn shrink(&mut self) {
         for queue in &mut self.queues {
             queue.records.shrink_to(KEPT_COUNT.max(2 * queue.records.len()));
-            queue.slices.shrink_to(KEPT_COUNT.max(2 * queue.slices.len()));
         }
         self.request.shrink_to(KEPT_COUNT);
         self.ended_batches.shrink_to(KEPT_COUNT);
@@ -235,20 +227,18 @@ impl Merge {
             self.queues.resize_with(from.index() + 1, Queue::default);
         }
         self.queued_bytes += record.memory_bytes();
+        self.allocated_bytes += record.allocated_bytes();
         let queue = &mut self.queues[from.index()];
-        if let Record::Slice(slice) = record {
-            return queue.slices.push_back(slice);
-        }
         queue.records.push_back(record);
         if queue.records.len() == 1 {
-            self.heads.extend(queue.head().map(|timestamp| Reverse(Head::new(timestamp, from))));
+            self.heads.set(from, queue.first());
         }
     }
 
     /// The timestamp of the next record.
     #[inline]
     pub fn first(&self) -> Option<Timestamp> {
-        self.heads.peek().map(|head| head.0.timestamp())
+        self.heads.first().map(|(timestamp, _)| timestamp)
     }
 
     /// Moves the records up to `watermark` to the output. After `bytes_max` of them it stops at the next higher number.
@@ -256,44 +246,55 @@ impl Merge {
     pub fn release(&mut self, watermark: u64, bytes_max: usize, has_file: bool) {
         let mut last_ns = 0;
         let mut released_bytes = 0;
-        while let Some(timestamp) = self.first().filter(|timestamp| timestamp.ns <= watermark)
-            && (released_bytes < bytes_max || timestamp.ns <= last_ns)
+        while let Some((Timestamp { ns, .. }, core)) = self.heads.first()
+            && ns <= watermark
+            && (released_bytes < bytes_max || ns <= last_ns)
         {
-            if self.request.first().is_some_and(|(part, _)| part.timestamp.ns < timestamp.ns) {
+            if self.request.first().is_some_and(|(part, _)| part.timestamp.ns < ns) {
                 self.end_request();
             }
-            last_ns = last_ns.max(timestamp.ns);
-            released_bytes += self.release_next(has_file);
+            last_ns = last_ns.max(ns);
+            released_bytes += self.release_next(core, has_file);
         }
         self.end_request();
     }
 
-    /// Returns the bytes of the record's commands.
-    #[inline]
-    fn release_next(&mut self, has_file: bool) -> usize {
-        let Some(mut head) = self.heads.peek_mut() else { return 0 };
-        let core = head.0.core();
+    /// Releases the next unit of a core, or the end of its batch. Returns the bytes of the commands.
+    #[inline(always)]
+    fn release_next(&mut self, core: CoreId, has_file: bool) -> usize {
         let queue = &mut self.queues[core.index()];
-        self.queued_bytes -= size_of::<Record>();
-        let mut bytes = 0;
-        match queue.records.pop_front() {
-            Some(Record::Unit(mut unit)) => {
-                bytes = unit.range.len();
-                unit.entry.readers.file &= has_file;
-                match self.request.is_empty() && !matches!(unit.entry.kind, Kind::Part { .. }) {
-                    true => self.output.add(&unit.entry, &queue.slices[0][unit.range]),
-                    false => self.request.push((unit.entry, queue.slices[0].slice(unit.range))),
-                }
-                self.queued_bytes -= queue.slices.pop_front_if(|_| unit.ends_slice).map_or(0, |slice| slice.len());
-            }
-            Some(Record::BatchEnd(_, lsn)) => self.ended_batches.push_back((core, lsn)),
-            Some(Record::Slice(_)) | None => unreachable!("the core has a record with a timestamp"),
+        let Some(Record::Run(run)) = queue.records.front() else {
+            self.end_record(core);
+            return 0;
+        };
+        let unit = &run.units[queue.released_count];
+        let readers = Readers { file: unit.entry.readers.file && has_file, ..unit.entry.readers };
+        let (entry, commands) = (Entry { readers, ..unit.entry }, &run.bytes[unit.range.clone()]);
+        let bytes = commands.len();
+        match self.request.is_empty() && !matches!(entry.kind, Kind::Part { .. }) {
+            true => self.output.add(&entry, commands),
+            false => self.request.push((entry, run.bytes.slice_ref(commands))),
         }
-        match queue.head() {
-            Some(timestamp) => head.0 = Head::new(timestamp, core),
-            None => _ = PeekMut::pop(head),
+        queue.released_count += 1;
+        match look_at(run, queue.released_count) {
+            None => self.end_record(core),
+            next => self.heads.set(core, next),
         }
         bytes
+    }
+
+    /// Removes the first record of a core, which has no more units.
+    #[inline(never)]
+    fn end_record(&mut self, core: CoreId) {
+        let queue = &mut self.queues[core.index()];
+        let record = queue.records.pop_front().expect("a core with a head has a record");
+        queue.released_count = 0;
+        self.queued_bytes -= record.memory_bytes();
+        self.allocated_bytes -= record.allocated_bytes();
+        if let Record::BatchEnd(_, lsn) = record {
+            self.ended_batches.push_back((core, lsn));
+        }
+        self.heads.set(core, queue.first());
     }
 
     /// Writes the split request that has been collected, if any.

@@ -21,6 +21,7 @@
 //! Slot migrations are a third reader: see `taps`.
 
 mod chunks;
+mod heads;
 mod large_values;
 mod lent_files;
 mod merge;

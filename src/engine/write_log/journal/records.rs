@@ -30,27 +30,36 @@ pub(super) struct Entry {
     pub readers: Readers,
 }
 
-/// Commands in a slice, without the MULTI, EXEC and SELECT around them.
-pub struct Unit {
-    pub(super) entry: Entry,
-    pub(super) range: Range<usize>,
-    /// No later unit lies in the same slice.
-    pub(super) ends_slice: bool,
+/// Commands in a run, without the MULTI, EXEC and SELECT around them.
+pub(super) struct Unit {
+    pub entry: Entry,
+    pub range: Range<usize>,
+}
+
+/// Consecutive units of one core, at least one. The merge takes them as a whole, and reads them where that core has written them.
+pub struct Run {
+    pub(super) bytes: Bytes,
+    pub(super) units: Vec<Unit>,
 }
 
 /// One item of what a core publishes.
 pub enum Record {
-    /// The bytes of the units that follow.
-    Slice(Bytes),
-    Unit(Unit),
+    Run(Run),
     /// The batch of writes with this LSN has no more units.
     BatchEnd(Timestamp, Lsn),
 }
 
 impl Record {
+    /// The size of the allocation that goes to core 0 with the record. The commands stay in the chunks of their journal.
+    #[inline]
+    pub fn allocated_bytes(&self) -> usize {
+        if let Record::Run(run) = self { run.units.capacity() * size_of::<Unit>() } else { 0 }
+    }
+
     /// The memory that is needed until the record has been merged.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        if let Record::Slice(slice) = self { slice.len() } else { size_of::<Record>() }
+        let commands_bytes = if let Record::Run(run) = self { run.bytes.len() } else { 0 };
+        size_of::<Record>() + self.allocated_bytes() + commands_bytes
     }
 }

@@ -9,8 +9,27 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::chunks::Chunks;
-use super::records::{Entry, Kind, Record, Unit};
+use super::records::{Entry, Kind, Record, Run, Unit};
+use crate::base::account::Account;
 use crate::replication::log::Block;
+
+/// By the length of a word: the end of the line before it, and the line with that length. Short ones are filled up.
+static WORD_HEADS: [[u8; 8]; 1000] = {
+    let mut heads = [[0; 8]; 1000];
+    let mut length = 0;
+    while length < heads.len() {
+        let hundreds = b'0' + (length / 100) as u8;
+        let tens = b'0' + (length / 10 % 10) as u8;
+        let ones = b'0' + (length % 10) as u8;
+        heads[length] = match length {
+            0..10 => [b'\r', b'\n', b'$', ones, b'\r', b'\n', 0, 0],
+            10..100 => [b'\r', b'\n', b'$', tens, ones, b'\r', b'\n', 0],
+            _ => [b'\r', b'\n', b'$', hundreds, tens, ones, b'\r', b'\n'],
+        };
+        length += 1;
+    }
+    heads
+};
 
 /// Who gets some units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,7 +151,7 @@ impl Stream {
             Some(last) if last.entry == entry && entry.kind == Kind::Commands && last.range.end == range.start => {
                 last.range.end = range.end;
             }
-            _ => self.units.push(Unit { entry, range, ends_slice: false }),
+            _ => self.units.push(Unit { entry, range }),
         }
     }
 
@@ -176,10 +195,12 @@ impl Stream {
     fn seal_closed(&mut self) {
         let slice = self.chunks.tail.split_to(std::mem::take(&mut self.closed_bytes)).freeze();
         self.chunks.end_large_chunk();
-        if let Some(last) = self.units.last_mut() {
-            last.ends_slice = true;
-            self.for_merge.push(Record::Slice(slice.clone()));
-            self.for_merge.extend(self.units.drain(..).map(Record::Unit));
+        if !self.units.is_empty() {
+            let _scope = Account::Work.enter();
+            // Each other size would take a page of the allocator on each core.
+            let mut units = Vec::with_capacity(self.units.len().next_power_of_two());
+            units.append(&mut self.units);
+            self.for_merge.push(Record::Run(Run { bytes: slice.clone(), units }));
         }
         if self.readers.log {
             self.for_log.push(Block::of_journal(slice.clone()));

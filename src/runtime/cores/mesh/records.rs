@@ -15,7 +15,7 @@ use super::{Mail, Mesh};
 use crate::base::core_id::CoreId;
 use crate::engine::write_log::journal::Record;
 use crate::runtime::cores::order::SharedSet;
-use crate::runtime::process::allocator::measure;
+use crate::runtime::process::allocator::{counted, measure};
 
 /// Records in one ring of a queue.
 const RING_RECORDS: usize = 256;
@@ -95,10 +95,12 @@ impl<M: Mail> Mesh<M> {
     /// Publishes records of this core. [`Mesh::flush`] must follow.
     pub fn publish_records(&mut self, records: impl Iterator<Item = Record>) {
         let mut bytes = 0;
-        let counted = records.inspect(|record| bytes += record.memory_bytes());
-        // Core 0 frees the rings that a full queue adds.
-        let grown_bytes = measure(|| counted.for_each(|record| self.records.to_first.push(record))).1;
-        self.gained_bytes -= grown_bytes;
+        for record in records {
+            bytes += record.memory_bytes();
+            // Core 0 frees the record, and the rings that a full queue adds.
+            self.gained_bytes -= counted(record.allocated_bytes());
+            self.gained_bytes -= measure(|| self.records.to_first.push(record)).1;
+        }
         let link = &mut self.links[CoreId::FIRST.index()];
         link.queued_bytes += bytes;
         link.sent_bytes += bytes;
@@ -119,6 +121,7 @@ impl<M: Mail> Mesh<M> {
                 self.gained_bytes -= grown_bytes;
                 let Some(record) = record else { break };
                 bytes += record.memory_bytes();
+                self.gained_bytes += counted(record.allocated_bytes());
                 take(core, record);
             }
             self.note_opened(core, bytes);

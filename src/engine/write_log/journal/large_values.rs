@@ -25,9 +25,9 @@ impl Journal {
         }
         let length = self.stream.open_unit().len() + wire_bytes(words.len(), words.iter().map(|word| word.len()));
         let mut rest = buffers.iter();
-        self.stream.write_length(b'*', words.len());
+        self.stream.begin_command(words.len());
         for word in words {
-            self.stream.write_length(b'$', word.len());
+            self.stream.begin_word(word.len());
             match (word.len() >= LARGE_BYTES_MIN)
                 .then(|| rest.find(|buffer| std::ptr::eq(&buffer[..], *word)))
                 .flatten()
@@ -35,8 +35,8 @@ impl Journal {
                 Some(buffer) => self.stream.share(buffer),
                 None => self.stream.write(word),
             }
-            self.stream.write(b"\r\n");
         }
+        self.stream.end_command();
         self.stream.close(self.stream.open_unit().len());
         self.position += length as u64;
         self.recorded_bytes += length as u64;

@@ -235,9 +235,15 @@ impl Journal {
             (self.unit.db, self.unit.first_command) = (db, self.stream.open_unit().len());
         }
         self.unit.commands += 1;
-        if !self.has_taps() {
-            return self.stream.write_command(words);
+        match self.has_taps() {
+            true => self.write_and_tap(db, words),
+            false => self.stream.write_command(words),
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn write_and_tap<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
         let words: Vec<&[u8]> = words.collect();
         self.stream.write_command(words.iter().copied());
         self.tap_words(db, words.into_iter());

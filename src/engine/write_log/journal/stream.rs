@@ -79,21 +79,21 @@ impl Stream {
     /// Appends to the open unit.
     #[inline(always)]
     pub fn write(&mut self, bytes: &[u8]) {
-        if self.chunks.room_bytes() < bytes.len() {
-            self.grow(bytes.len());
+        match bytes.len() <= self.chunks.room_bytes() {
+            true => self.chunks.tail.extend_from_slice(bytes),
+            false => self.write_to_next_chunk(bytes),
         }
-        self.chunks.tail.extend_from_slice(bytes);
     }
 
     /// Appends a command to the open unit, as a RESP array.
     #[inline]
     pub fn write_command<'a>(&mut self, words: impl ExactSizeIterator<Item = &'a [u8]>) {
-        self.write_length(b'*', words.len());
+        self.begin_command(words.len());
         for word in words {
-            self.write_length(b'$', word.len());
+            self.begin_word(word.len());
             self.write(word);
-            self.write(b"\r\n");
         }
+        self.end_command();
     }
 
     #[cold]
@@ -101,24 +101,40 @@ impl Stream {
         self.write_command([&b"SELECT"[..], itoa::Buffer::new().format(db).as_bytes()].into_iter());
     }
 
-    /// Appends the line that begins an array or a bulk string. Lines of a known size need no call of `memcpy`.
+    /// Begins a command of so many words. Whatever follows ends its line, which saves one write for each word.
     #[inline(always)]
-    pub fn write_length(&mut self, mark: u8, length: usize) {
-        let digit = |power: usize| b'0' + (length / power % 10) as u8;
-        match length {
-            0..10 => self.write(&[mark, digit(1), b'\r', b'\n']),
-            10..100 => self.write(&[mark, digit(10), digit(1), b'\r', b'\n']),
-            100..1000 => self.write(&[mark, digit(100), digit(10), digit(1), b'\r', b'\n']),
-            1000..10_000 => self.write(&[mark, digit(1000), digit(100), digit(10), digit(1), b'\r', b'\n']),
-            _ => self.write_long_length(mark, length),
+    pub fn begin_command(&mut self, words_count: usize) {
+        match words_count {
+            0..10 => self.write(&(u16::from_le_bytes(*b"*0") + ((words_count as u16) << 8)).to_le_bytes()),
+            _ => self.write_number(b"*", words_count, b""),
         }
     }
 
-    #[inline(never)]
-    fn write_long_length(&mut self, mark: u8, length: usize) {
-        self.write(&[mark]);
-        self.write(itoa::Buffer::new().format(length).as_bytes());
+    /// Appends what stands before a word of this length.
+    #[inline(always)]
+    pub fn begin_word(&mut self, length: usize) {
+        let Some(head) = WORD_HEADS.get(length) else { return self.write_number(b"\r\n$", length, b"\r\n") };
+        // A piece of a known size needs no call of `memcpy`.
+        self.write(head);
+        let unused_bytes = usize::from(length < 10) + usize::from(length < 100);
+        self.chunks.tail.truncate(self.chunks.tail.len() - unused_bytes);
+    }
+
+    #[inline(always)]
+    pub fn end_command(&mut self) {
         self.write(b"\r\n");
+    }
+
+    #[inline(never)]
+    fn write_number<const BEFORE: usize, const AFTER: usize>(
+        &mut self,
+        before: &[u8; BEFORE],
+        number: usize,
+        after: &[u8; AFTER],
+    ) {
+        self.write(before);
+        self.write(itoa::Buffer::new().format(number).as_bytes());
+        self.write(after);
     }
 
     /// Inserts bytes at the beginning of the open unit.
@@ -227,9 +243,11 @@ impl Stream {
     }
 
     #[cold]
-    fn grow(&mut self, more_bytes: usize) {
+    #[inline(never)]
+    fn write_to_next_chunk(&mut self, bytes: &[u8]) {
         self.seal();
-        self.chunks.grow(more_bytes);
+        self.chunks.grow(bytes.len());
+        self.chunks.tail.extend_from_slice(bytes);
     }
 
     /// The memory of all chunks, also of those that only readers still need.

@@ -311,6 +311,22 @@ fn units_of_any_size_reach_both_readers_whole_on_every_route() {
 }
 
 #[test]
+fn words_of_every_length_are_recorded_as_a_client_sends_them() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::Log, true);
+    let mut expected = Vec::new();
+    write_select(&mut expected, 0);
+    for length in 0..1100 {
+        let word = vec![b'x'; length];
+        let words = || std::iter::repeat_n(&word[..], 1 + length % 12);
+        journal.record(0, words());
+        journal.close_unit();
+        write_request(&mut expected, words());
+    }
+    assert!(fed(&mut journal) == expected);
+}
+
+#[test]
 fn a_merge_stops_at_its_limit() {
     let mut journal = Journal::default();
     journal.set(JournalReader::Log, true);

@@ -214,6 +214,12 @@ impl WriteLog {
         Some((source, lsn))
     }
 
+    /// Whether there are LSNs or records for other cores, or cores to wake.
+    #[inline]
+    pub fn has_for_others(&self) -> bool {
+        !(self.outbox.lsns.is_empty() & self.outbox.to_wake.is_empty()) | self.journal.has_records()
+    }
+
     /// Takes the LSNs for clients of other cores. They must leave no later than the replies.
     #[inline]
     pub fn send_lsns(&mut self, send: impl FnMut(ClientLsn)) {

@@ -51,7 +51,7 @@ impl LinkedSlots {
 
     /// Whether no rule leads from this slot to another, nor will before the open batch has had its places in the order.
     pub fn stays_unlinked(&mut self, slot: Slot) -> bool {
-        let is_unlinked = || self.shared.linkers.get().is_empty() && !self.shared.is_linked[slot.index()].load(SeqCst);
+        let is_unlinked = || self.shared.linkers.is_empty() && !self.shared.is_linked[slot.index()].load(SeqCst);
         if !self.is_sender {
             // Otherwise senders would keep a linker waiting.
             if !is_unlinked() {
@@ -77,7 +77,12 @@ impl LinkedSlots {
         if !std::mem::replace(&mut self.is_linker, true) {
             self.shared.linkers.set(self.me, true);
         }
-        self.shared.senders.get().is_empty() && self.shared.last_ns.load(SeqCst) < ns
+        self.shared.senders.is_empty() && self.shared.last_ns.load(SeqCst) < ns
+    }
+
+    #[inline]
+    pub(super) fn is_sender(&self) -> bool {
+        self.is_sender
     }
 
     #[inline]

@@ -77,6 +77,11 @@ impl SharedSet {
         CoreSet::from_bits(u128::from(self.0[0].load(SeqCst)) | u128::from(self.0[1].load(SeqCst)) << 64)
     }
 
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0[0].load(SeqCst) | self.0[1].load(SeqCst) == 0
+    }
+
     pub(super) fn take(&self) -> CoreSet {
         let take = |word: &AtomicU64| if word.load(SeqCst) == 0 { 0 } else { word.swap(0, SeqCst) };
         CoreSet::from_bits(u128::from(take(&self.0[0])) | u128::from(take(&self.0[1])) << 64)
@@ -224,6 +229,13 @@ impl Sequencer {
         self.tickets.push_back(ticket);
     }
 
+    /// Whether this core has drawn no reading since it has reported that it produces nothing more, and shows nothing else
+    /// that a report would end.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.progress & 1 == 0 && !self.linked_slots.is_sender()
+    }
+
     /// Shows that this core has sent all that it has produced below `next_ns`. `None`: it produces nothing more before its
     /// next reading. The open batch must be empty. Returns the cores that must be woken.
     #[inline]
@@ -247,7 +259,7 @@ impl Sequencer {
     #[inline]
     pub fn has_mail(&self) -> bool {
         let line = self.line();
-        !(line.senders.get().is_empty() && line.quiet_senders.get().is_empty())
+        !(line.senders.is_empty() & line.quiet_senders.is_empty())
     }
 
     /// Draws a reading. Returns the cores that have sent envelopes since the last one. All envelopes with a lower stamp
@@ -302,7 +314,7 @@ impl Sequencer {
         // In this order: a core that is found idle afterwards gets only higher numbers.
         let last = self.shared.counter.0.load(SeqCst);
         let bound = |line: &Line| {
-            let (has_mail, progress) = (!line.senders.get().is_empty(), line.progress.load(SeqCst));
+            let (has_mail, progress) = (!line.senders.is_empty(), line.progress.load(SeqCst));
             if has_mail || progress & 1 == 1 { progress >> 1 } else { last }
         };
         self.shared.lines.iter().map(bound).fold(last, u64::min)
@@ -334,13 +346,13 @@ impl Sequencer {
     /// Whether a pinned request might have to wait on some core. No more should be sent then.
     #[inline]
     pub fn is_obstructed(&self) -> bool {
-        !self.shared.obstructed.get().is_empty()
+        !self.shared.obstructed.is_empty()
     }
 
     /// Whether a pinned request waits on some core. The watermark stays below it.
     #[inline]
     pub fn is_stalled(&self) -> bool {
-        !self.shared.stalled.get().is_empty()
+        !self.shared.stalled.is_empty()
     }
 }
 

@@ -45,13 +45,15 @@ impl CoreServer {
     /// must follow then. Returns true if there was anything to do.
     #[inline]
     pub(super) fn catch_up(&mut self) -> bool {
-        if !(self.core.view.active_cores > 1
+        let takes_part = self.core.view.active_cores > 1
             || self.merging.has_waiting(&self.core, &self.mesh)
-            || self.mesh.has_mail())
-            && self.core.clients.monitors().is_empty()
-        {
-            return false;
-        }
+            || self.mesh.has_mail()
+            || !self.core.clients.monitors().is_empty();
+        takes_part && self.take_reading()
+    }
+
+    #[inline(never)]
+    fn take_reading(&mut self) -> bool {
         self.merging.watermark = self.merging.has_waiting(&self.core, &self.mesh).then(|| self.mesh.order.watermark());
         self.collect_envelopes(true) | self.go_on_catching_up()
     }
@@ -91,6 +93,19 @@ impl CoreServer {
     /// reply arrives before its LSN.
     #[inline]
     pub(crate) fn send_envelopes(&mut self) {
+        let core = &self.core;
+        if self.mesh.order.linked_slots().is_linker() || core.keyspace.has_new_links() || core.log.has_for_others() {
+            self.hand_to_mesh();
+        }
+        let next_ns =
+            if self.core.view.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
+        self.mesh.order.show_turn(0);
+        self.mesh.flush(next_ns);
+    }
+
+    /// Gives the mesh what the keyspace and the write log have for other cores.
+    #[inline(never)]
+    fn hand_to_mesh(&mut self) {
         if self.mesh.order.linked_slots().is_linker() || self.core.keyspace.has_new_links() {
             self.publish_links();
         }
@@ -99,10 +114,6 @@ impl CoreServer {
             self.mesh.publish_records(self.core.log.journal.take_records());
         }
         self.mesh.to_wake.extend(self.core.log.take_cores_to_wake());
-        let next_ns =
-            if self.core.view.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
-        self.mesh.order.show_turn(0);
-        self.mesh.flush(next_ns);
     }
 
     /// Shows all cores the slots that compaction rules have linked here, and whether more may follow.
@@ -121,6 +132,7 @@ impl CoreServer {
 
     /// Shows whether pinned requests are welcome. Returns the lowest number under which this core may produce something
     /// before its next reading.
+    #[inline(never)]
     fn show_progress(&mut self) -> Option<u64> {
         let is_obstructed =
             self.precautions.has_lockers() || self.core.key_users.key_moves.is_active() || self.core.is_under_script();

@@ -264,6 +264,7 @@ impl<M: Mail> Mesh<M> {
 
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
     /// needs the core. It must not sleep then. At a meeting of the barrier or at a loan, envelopes do not count.
+    #[inline]
     pub fn begin_wait(&mut self) -> bool {
         self.wakers.begin_wait(self.me);
         let quiet = match self.barrier.is_at_meeting() {
@@ -278,6 +279,7 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// Notes that this core is awake and looks into its queues by itself.
+    #[inline]
     pub fn end_wait(&mut self) {
         self.wakers.end_wait(self.me);
     }

@@ -15,7 +15,7 @@ impl<M: Mail> Mesh<M> {
     /// Whether an envelope waits to be collected or received.
     #[inline]
     pub fn has_mail(&self) -> bool {
-        !(self.unread.is_empty() && self.inbox.is_empty()) || self.order.has_mail()
+        !(self.unread.is_empty() & self.inbox.is_empty()) | self.order.has_mail()
     }
 
     /// Draws a reading, and collects the envelopes whose stamps are below it. All must be received before this core runs

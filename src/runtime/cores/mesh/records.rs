@@ -65,7 +65,7 @@ impl RecordQueues {
     /// Whether this is core 0, and records wait to be collected.
     #[inline]
     pub fn has_published(&self) -> bool {
-        !(self.from.is_empty() || self.shared.publishers.get().is_empty())
+        !(self.from.is_empty() || self.shared.publishers.is_empty())
     }
 
     /// Whether a timer will wake core 0 for the records.
@@ -78,7 +78,11 @@ impl RecordQueues {
     /// the caller must start the timer, and call [`RecordQueues::on_timer`] when that ends.
     #[inline]
     pub fn plan_poll(&mut self, is_urgent: impl FnOnce() -> bool) -> bool {
-        let polls = (self.has_timer || self.has_collected) && !is_urgent();
+        let has_had_records = self.has_timer | self.has_collected;
+        if !(has_had_records | self.is_polling) {
+            return false;
+        }
+        let polls = has_had_records && !is_urgent();
         if std::mem::replace(&mut self.is_polling, polls) != polls {
             self.shared.is_polled.store(polls, SeqCst);
         }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::envelope::Content;
 use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES, QUEUE_MIN_BYTES};
+use crate::base::assertions::test_assert;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::Timestamp;
 use crate::engine::call::Call;
@@ -182,6 +183,16 @@ impl<M: Mail> Mesh<M> {
     /// produce something. `None`: nothing before its next reading.
     #[inline]
     pub fn flush(&mut self, next_ns: Option<u64>) {
+        // A core with collected or unread envelopes is not idle.
+        let is_idle = self.order.is_idle() && next_ns.is_none() && self.beats.is_none();
+        test_assert!(!self.order.is_idle() || self.unread.is_empty() && self.inbox.is_empty());
+        if !is_idle || self.has_outgoing() || !self.to_wake.is_empty() {
+            self.flush_now(next_ns);
+        }
+    }
+
+    #[inline(never)]
+    fn flush_now(&mut self, next_ns: Option<u64>) {
         let mut woken = if self.has_outgoing() { self.send_envelopes() } else { CoreSet::default() };
         // Envelopes that were too new for the reading have left the set of senders.
         let next_ns = next_ns.or_else(|| (!self.unread.is_empty()).then_some(u64::MAX));

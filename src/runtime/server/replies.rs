@@ -85,9 +85,7 @@ impl Replies<'_> {
         let Some(connection) = self.connections.of(self.core, client) else {
             return buffer.advance(heads.iter().map(|head| head.length).sum());
         };
-        for head in heads {
-            connection.on_reply(head.sequence, head.length, buffer);
-        }
+        connection.on_replies(heads.iter().map(|head| (head.sequence, head.length)), buffer);
         let (is_waiting, is_dirty) = (connection.is_waiting, connection.is_dirty);
         if is_waiting {
             self.waiting().end_for_requests(client);

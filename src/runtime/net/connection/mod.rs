@@ -5,6 +5,7 @@ pub mod held;
 mod input;
 pub mod lane;
 mod pending;
+mod places;
 mod receive;
 mod send_budget;
 
@@ -217,10 +218,14 @@ impl Connection {
             || self.unanswered_bytes.max(self.pending.len_bytes()) > UNANSWERED_BYTES_MAX
     }
 
-    /// Takes the reply to the request with this sequence number: the first `length` bytes of `from`.
+    /// Takes the replies with these sequence numbers and lengths: the first bytes of `from`.
     #[inline]
-    pub fn on_reply(&mut self, sequence: u32, length: usize, from: &mut ReplyBuffer) {
-        self.pending.fill(&mut self.output, sequence, length, from);
+    pub fn on_replies(
+        &mut self,
+        replies: impl DoubleEndedIterator<Item = (u32, usize)> + ExactSizeIterator + Clone,
+        from: &mut ReplyBuffer,
+    ) {
+        self.pending.fill_all(&mut self.output, replies, from);
         if self.pending.is_empty() {
             self.unanswered_bytes = 0;
         }

@@ -3,9 +3,9 @@
 //! A request whose reply is not ready at once reserves a place. Replies and pushes that follow it are queued until it
 //! has arrived. All functions take the connection's `output`, to which they append what may be sent.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::places::Places;
 use crate::base::number::parse_i64;
 use crate::engine::split::Join;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
@@ -28,9 +28,19 @@ enum Stage {
 
 /// Where a reply is kept until the earlier ones have arrived.
 enum Early {
-    /// In these bytes of `PendingReplies::early`.
+    /// In these bytes of `EarlyReplies::packed`.
     Packed(Range<u32>),
     Apart(Box<ReplyBuffer>),
+}
+
+/// The replies that have arrived before an earlier one.
+#[derive(Default)]
+struct EarlyReplies {
+    /// Those that are `Early::Packed`, and how many these are. The buffer is emptied when none is left.
+    packed: Vec<u8>,
+    packed_count: usize,
+    /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
+    len_bytes: usize,
 }
 
 /// The place of one reply.
@@ -47,22 +57,18 @@ struct Place {
 /// The replies of one connection that cannot be sent yet.
 #[derive(Default)]
 pub struct PendingReplies {
-    places: VecDeque<Place>,
+    places: Places<Place>,
     /// The sequence number of the first place.
     first_sequence: u32,
     /// How many places are `Running` or `Waiting`.
     running_count: usize,
     queued: ReplyBuffer,
-    /// The replies that are `Early::Packed`, and how many these are. The buffer is emptied when none is left.
-    early: Vec<u8>,
-    packed_count: usize,
+    early: EarlyReplies,
     /// If the first place is `Split`: how many of its parts are known to have arrived, from the first one on.
     arrived_parts_count: usize,
     /// While replies and pushes come through a merge: the sequence number behind the last request that has taken effect.
     /// Pushes pass the replies to later ones.
     merged_end: Option<u32>,
-    /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
-    made_bytes: usize,
 }
 
 impl PendingReplies {
@@ -80,17 +86,17 @@ impl PendingReplies {
     /// The bytes of replies and pushes that wait for the merge or for an earlier reply.
     #[inline]
     pub fn len_bytes(&self) -> usize {
-        self.queued.len_bytes() + self.made_bytes
+        self.queued.len_bytes() + self.early.len_bytes
     }
 
     /// The memory of these bytes, and of the places.
     pub fn memory_bytes(&self) -> usize {
-        self.queued.memory_bytes() + self.made_bytes + self.places.len() * size_of::<Place>()
+        self.queued.memory_bytes() + self.early.len_bytes + self.places.len() * size_of::<Place>()
     }
 
     /// The memory beyond that, which is kept for the next pipeline.
     pub fn spare_bytes(&self) -> usize {
-        self.early.capacity().saturating_sub(self.made_bytes)
+        self.early.packed.capacity().saturating_sub(self.early.len_bytes)
             + (self.places.capacity() - self.places.len()) * size_of::<Place>()
     }
 
@@ -105,7 +111,7 @@ impl PendingReplies {
     pub fn expects_reply_soon(&self) -> bool {
         let is_under_way =
             |place: Option<&Place>| place.is_some_and(|place| matches!(place.stage, Stage::Running | Stage::Split(..)));
-        is_under_way(self.places.front()) && !matches!(self.places.back(), Some(Place { stage: Stage::Waiting, .. }))
+        is_under_way(self.places.first()) && !matches!(self.places.last(), Some(Place { stage: Stage::Waiting, .. }))
     }
 
     /// Frees the buffers if no reply is pending.
@@ -126,7 +132,7 @@ impl PendingReplies {
 
     /// The sequence number of the last request, if that has not run to its end.
     pub fn last_running(&self) -> Option<u32> {
-        self.places.back().filter(|last| last.is_running()).map(|_| self.next_sequence().wrapping_sub(1))
+        self.places.last().filter(|last| last.is_running()).map(|_| self.next_sequence().wrapping_sub(1))
     }
 
     /// Whether a push would leave before the reply to the last request.
@@ -151,7 +157,7 @@ impl PendingReplies {
     fn preceding_count(&self) -> usize {
         let Some(end) = self.merged_end else {
             let is_passed = |last: &Place| matches!(last.stage, Stage::Waiting) && !last.is_fixed;
-            return self.places.len() - usize::from(self.places.back().is_some_and(is_passed));
+            return self.places.len() - usize::from(self.places.last().is_some_and(is_passed));
         };
         self.end_of_reply(self.count_before(end))
     }
@@ -165,7 +171,7 @@ impl PendingReplies {
     /// The first position from this one on that is no element of a reply which has begun. No push comes among those.
     fn end_of_reply(&self, position: usize) -> usize {
         let is_element = |place: &&Place| place.is_fixed && !matches!(place.stage, Stage::Split(..));
-        position + self.places.range(position..).take_while(is_element).count()
+        position + self.places[position..].iter().take_while(is_element).count()
     }
 
     /// The request at this position has taken effect, so later pushes follow its reply.
@@ -178,21 +184,21 @@ impl PendingReplies {
 
     /// Reserves the place of a reply of `reply_bytes` that has been made, and arrives when the merge releases it.
     pub fn reserve_made(&mut self, reply_bytes: usize) -> u32 {
-        self.places.push_back(Place {
+        self.places.push(Place {
             stage: Stage::HasRun(reply_bytes),
             following_bytes: 0,
             is_wanted: true,
             is_fixed: false,
         });
-        self.made_bytes += reply_bytes;
+        self.early.len_bytes += reply_bytes;
         self.next_sequence().wrapping_sub(1)
     }
 
     /// Reserves the place of a reply, and returns its sequence number.
-    #[inline]
+    #[inline(always)]
     pub fn reserve(&mut self, is_wanted: bool) -> u32 {
         let sequence = self.next_sequence();
-        self.places.push_back(Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: false });
+        self.places.push(Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: false });
         self.running_count += 1;
         sequence
     }
@@ -200,8 +206,9 @@ impl PendingReplies {
     /// Reserves places for the elements of a reply that comes in parts. Returns the first of their sequence numbers.
     pub fn reserve_elements(&mut self, count: usize, is_wanted: bool) -> u32 {
         let first = self.next_sequence();
-        let element = || Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: true };
-        self.places.extend(std::iter::repeat_with(element).take(count));
+        for _ in 0..count {
+            self.places.push(Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: true });
+        }
         self.running_count += count;
         first
     }
@@ -209,7 +216,7 @@ impl PendingReplies {
     /// Reserves the place of the reply to a split request, and returns its sequence number. Each part must get a place with
     /// [`PendingReplies::reserve_part`] next.
     pub fn reserve_split(&mut self, join: Join, is_wanted: bool) -> u32 {
-        self.places.push_back(Place { stage: Stage::Split(join, 0), following_bytes: 0, is_wanted, is_fixed: true });
+        self.places.push(Place { stage: Stage::Split(join, 0), following_bytes: 0, is_wanted, is_fixed: true });
         self.next_sequence().wrapping_sub(1)
     }
 
@@ -224,9 +231,12 @@ impl PendingReplies {
     /// Lets `write` append the reply to a request that runs here and now.
     #[inline(always)]
     pub fn reply(&mut self, output: &mut ReplyBuffer, write: impl FnOnce(&mut ReplyBuffer)) {
-        let Some(last) = self.places.back_mut() else { return write(output) };
+        if self.places.is_empty() {
+            return write(output);
+        }
         let before = self.queued.len_bytes();
         write(&mut self.queued);
+        let last = self.places.last_mut().expect("there is a place");
         last.following_bytes += self.queued.len_bytes() - before;
         last.is_fixed = true;
         self.note_effect(self.places.len() - 1);
@@ -280,138 +290,98 @@ impl PendingReplies {
     #[inline]
     pub fn fill(&mut self, output: &mut ReplyBuffer, sequence: u32, length: usize, from: &mut ReplyBuffer) {
         let position = self.position(sequence);
-        let place = self.places.get_mut(position).filter(|place| !matches!(place.stage, Stage::Arrived(_)));
-        let place = place.expect("a reply that nobody awaits");
-        match place.stage {
-            Stage::HasRun(bytes) => self.made_bytes -= bytes,
-            _ => self.running_count -= 1,
-        }
+        let place = self.arrive(position);
         let kept = if place.is_wanted { length } else { 0 };
         if position == 0 {
+            let following_bytes = place.following_bytes;
             from.drain_into(output, kept);
-            self.release_first(output);
-        } else {
-            let start = self.early.len();
-            place.stage = Stage::Arrived(match from.as_slice().filter(|_| start + kept <= PACKED_BYTES_MAX) {
-                Some(bytes) => {
-                    self.early.extend_from_slice(&bytes[..kept]);
-                    from.advance(kept);
-                    self.packed_count += 1;
-                    Early::Packed(start as u32..(start + kept) as u32)
-                }
-                None => {
-                    let mut reply = Box::new(ReplyBuffer::new());
-                    from.drain_into(&mut reply, kept);
-                    Early::Apart(reply)
-                }
-            });
-            self.made_bytes += kept;
-            self.note_effect(position);
-            if self.join_first(output) {
-                self.release_first(output);
+            if following_bytes > 0 {
+                self.queued.drain_into(output, following_bytes);
             }
+            self.remove_places(1);
+        } else {
+            self.places[position].stage = Stage::Arrived(self.early.keep(kept, from));
+            self.note_effect(position);
         }
+        self.release_arrived(output);
         if kept < length {
             from.advance(length);
         }
     }
 
-    /// Removes the first place, whose reply is in `output`, and appends all that has waited only for it.
+    /// Like [`PendingReplies::fill`] for each of these sequence numbers and lengths. Short replies that fall between those of
+    /// other cores are copied as one piece, and put in order afterwards.
     #[inline]
-    fn release_first(&mut self, output: &mut ReplyBuffer) {
-        while let Some(first) = self.places.pop_front() {
-            self.first_sequence = self.first_sequence.wrapping_add(1);
-            if first.following_bytes > 0 {
-                self.queued.drain_into(output, first.following_bytes);
-            }
-            if matches!(self.places.front(), Some(Place { stage: Stage::Arrived(_), .. })) {
-                self.take_early(0, 0, Some(output));
-            } else if !self.join_first(output) {
-                return;
-            }
-        }
-    }
-
-    /// Moves the reply that has arrived at this position to `output`, without its first `skipped_bytes`, or drops it.
-    #[inline]
-    fn take_early(&mut self, position: usize, skipped_bytes: usize, output: Option<&mut ReplyBuffer>) {
-        match &mut self.places[position].stage {
-            Stage::Arrived(Early::Packed(range)) => {
-                if let Some(output) = output {
-                    output.extend(&self.early[range.start as usize + skipped_bytes..range.end as usize]);
-                }
-                self.made_bytes -= range.len();
-                self.packed_count -= 1;
-                if self.packed_count == 0 {
-                    self.early.clear();
-                }
-            }
-            Stage::Arrived(Early::Apart(reply)) => {
-                let length = reply.len_bytes();
-                if let Some(output) = output {
-                    reply.advance(skipped_bytes);
-                    reply.drain_into(output, length - skipped_bytes);
-                }
-                self.made_bytes -= length;
-            }
-            _ => unreachable!("the reply has arrived"),
-        }
-    }
-
-    /// The first line of the reply that has arrived at this position, with its end. Empty for an empty reply.
-    fn first_line(&self, position: usize) -> &[u8] {
-        let bytes = match &self.places[position].stage {
-            Stage::Arrived(Early::Packed(range)) => &self.early[range.start as usize..range.end as usize],
-            Stage::Arrived(Early::Apart(reply)) => reply.slices(1).next().unwrap_or_default(),
-            _ => &[],
+    pub fn fill_all(
+        &mut self,
+        output: &mut ReplyBuffer,
+        replies: impl DoubleEndedIterator<Item = (u32, usize)> + ExactSizeIterator + Clone,
+        from: &mut ReplyBuffer,
+    ) {
+        let has_gaps = replies.clone().next_back().is_some_and(|(last, _)| self.position(last) >= replies.len());
+        let length = || replies.clone().map(|(_, length)| length).sum();
+        let packed = (has_gaps && !self.is_merged()).then(|| self.early.pack(replies.len(), length(), from));
+        let Some(mut start) = packed.flatten() else {
+            return replies.for_each(|(sequence, length)| self.fill(output, sequence, length, from));
         };
-        bytes.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default()
+        for (sequence, length) in replies {
+            let place = self.arrive(self.position(sequence));
+            let kept = if place.is_wanted { length } else { 0 };
+            place.stage = Stage::Arrived(Early::Packed(start as u32..(start + kept) as u32));
+            self.early.len_bytes += kept;
+            start += length;
+        }
+        self.release_arrived(output);
     }
 
-    /// If the first place is that of a split request whose parts have all arrived, writes its reply to `output` and returns
-    /// true. One place is left of them then, the first one.
+    /// Returns the place at this position, which no longer counts as awaiting its reply.
+    #[inline(always)]
+    fn arrive(&mut self, position: usize) -> &mut Place {
+        let place = self.places.get_mut(position).filter(|place| !matches!(place.stage, Stage::Arrived(_)));
+        let place = place.expect("a reply that nobody awaits");
+        match place.stage {
+            Stage::HasRun(bytes) => self.early.len_bytes -= bytes,
+            _ => self.running_count -= 1,
+        }
+        place
+    }
+
+    #[inline(always)]
+    fn remove_places(&mut self, count: usize) {
+        self.places.remove_first(count);
+        self.first_sequence = self.first_sequence.wrapping_add(count as u32);
+    }
+
+    /// Appends the replies that wait for no earlier one, with the bytes that follow them, and removes their places.
     #[inline]
-    fn join_first(&mut self, output: &mut ReplyBuffer) -> bool {
-        let Some(&Place { stage: Stage::Split(join, count), is_wanted, .. }) = self.places.front() else {
-            return false;
-        };
-        while self.arrived_parts_count < count as usize {
-            if !matches!(self.places[self.arrived_parts_count + 1].stage, Stage::Arrived(_)) {
-                return false;
-            }
-            self.arrived_parts_count += 1;
-        }
-        self.arrived_parts_count = 0;
-        self.write_joined(join, count as usize, is_wanted.then_some(output));
-        self.places.drain(..count as usize);
-        self.first_sequence = self.first_sequence.wrapping_add(count);
-        true
-    }
-
-    /// Takes the replies at the positions from 1 to `count`, and writes what they add up to. If a core has refused its part
-    /// of a command, that error is the reply.
-    fn write_joined(&mut self, join: Join, count: usize, mut output: Option<&mut ReplyBuffer>) {
-        let is_error = |position: &usize| join != Join::Transaction && self.first_line(*position).starts_with(b"-");
-        let error = (1..=count).find(is_error);
-        if let Some(output) = output.as_deref_mut().filter(|_| error.is_none()) {
-            let number = |position| parse_i64(self.first_line(position).get(1..)?.trim_ascii_end());
-            let mut reply = Reply::new(output, RespVersion::V2);
-            match join {
-                Join::Elements(count) => reply.array(count as usize),
-                Join::Sum => reply.integer((1..=count).filter_map(number).sum()),
-                Join::Ok => reply.ok(),
-                Join::Transaction => reply.array(count),
-            }
-        }
-        for position in 1..=count {
-            let (is_kept, skipped_bytes) = match join {
-                _ if error.is_some() => (error == Some(position), 0),
-                Join::Elements(_) => (true, self.first_line(position).len()),
-                Join::Sum | Join::Ok => (false, 0),
-                Join::Transaction => (true, 0),
+    fn release_arrived(&mut self, output: &mut ReplyBuffer) {
+        let mut rest = &mut self.places[..];
+        loop {
+            let count = match rest {
+                [Place { stage: Stage::Arrived(reply), .. }, ..] => {
+                    self.early.take(reply, 0, Some(output));
+                    1
+                }
+                [Place { stage: Stage::Split(join, count), is_wanted, .. }, parts @ ..] => {
+                    let parts = &mut parts[..*count as usize];
+                    let has_arrived = |part: &&Place| matches!(part.stage, Stage::Arrived(_));
+                    self.arrived_parts_count +=
+                        parts[self.arrived_parts_count..].iter().take_while(has_arrived).count();
+                    if self.arrived_parts_count < parts.len() {
+                        break;
+                    }
+                    self.early.take_joined(*join, parts, is_wanted.then_some(output));
+                    1 + std::mem::take(&mut self.arrived_parts_count)
+                }
+                _ => break,
             };
-            self.take_early(position, skipped_bytes, output.as_deref_mut().filter(|_| is_kept));
+            if rest[count - 1].following_bytes > 0 {
+                self.queued.drain_into(output, rest[count - 1].following_bytes);
+            }
+            rest = &mut rest[count..];
         }
+        let rest_count = rest.len();
+        self.remove_places(self.places.len() - rest_count);
     }
 
     #[inline]
@@ -422,6 +392,104 @@ impl PendingReplies {
     #[inline]
     fn position(&self, sequence: u32) -> usize {
         sequence.wrapping_sub(self.first_sequence) as usize
+    }
+}
+
+impl EarlyReplies {
+    /// Keeps the first `length` bytes of `from`.
+    fn keep(&mut self, length: usize, from: &mut ReplyBuffer) -> Early {
+        self.len_bytes += length;
+        if let Some(start) = self.pack(1, length, from) {
+            return Early::Packed(start as u32..(start + length) as u32);
+        }
+        let mut reply = Box::new(ReplyBuffer::new());
+        from.drain_into(&mut reply, length);
+        Early::Apart(reply)
+    }
+
+    /// Takes `count` replies with `length` bytes together out of `from`, if they can be packed. Returns where they begin.
+    #[inline]
+    fn pack(&mut self, count: usize, length: usize, from: &mut ReplyBuffer) -> Option<usize> {
+        let start = self.packed.len();
+        let bytes = from.as_slice().filter(|_| start + length <= PACKED_BYTES_MAX)?;
+        self.packed.extend_from_slice(&bytes[..length]);
+        self.packed_count += count;
+        from.advance(length);
+        Some(start)
+    }
+
+    /// Moves a reply to `output`, without its first `skipped_bytes`, or drops it.
+    #[inline(always)]
+    fn take(&mut self, reply: &mut Early, skipped_bytes: usize, output: Option<&mut ReplyBuffer>) {
+        let range = match reply {
+            Early::Packed(range) => range.start as usize..range.end as usize,
+            Early::Apart(reply) => return self.take_apart(reply, skipped_bytes, output),
+        };
+        if let Some(output) = output {
+            output.extend(&self.packed[range.start + skipped_bytes..range.end]);
+        }
+        self.len_bytes -= range.len();
+        self.packed_count -= 1;
+        if self.packed_count == 0 {
+            self.packed.clear();
+        }
+    }
+
+    #[inline(never)]
+    fn take_apart(&mut self, reply: &mut ReplyBuffer, skipped_bytes: usize, output: Option<&mut ReplyBuffer>) {
+        // Its place is dropped later.
+        let mut reply = std::mem::take(reply);
+        let length = reply.len_bytes();
+        if let Some(output) = output {
+            reply.advance(skipped_bytes);
+            reply.drain_into(output, length - skipped_bytes);
+        }
+        self.len_bytes -= length;
+    }
+
+    /// The first bytes of the reply that has arrived for a place, at least its first line. Empty for an empty reply.
+    #[inline]
+    fn beginning<'a>(&'a self, place: &'a Place) -> &'a [u8] {
+        match &place.stage {
+            Stage::Arrived(Early::Packed(range)) => &self.packed[range.start as usize..range.end as usize],
+            Stage::Arrived(Early::Apart(reply)) => reply.slices(1).next().unwrap_or_default(),
+            _ => &[],
+        }
+    }
+
+    /// That line, with its end.
+    #[inline]
+    fn first_line<'a>(&'a self, place: &'a Place) -> &'a [u8] {
+        let bytes = self.beginning(place);
+        bytes.iter().position(|byte| *byte == b'\n').map_or(bytes, |last| &bytes[..=last])
+    }
+
+    /// Takes the replies to all parts of a request, and writes what they add up to. If a core has refused its part of a
+    /// command, that error is the reply.
+    #[inline(never)]
+    fn take_joined(&mut self, join: Join, parts: &mut [Place], mut output: Option<&mut ReplyBuffer>) {
+        let is_error = |part: &Place| join != Join::Transaction && self.beginning(part).first() == Some(&b'-');
+        let error = parts.iter().position(is_error);
+        if let Some(output) = output.as_deref_mut().filter(|_| error.is_none()) {
+            let number = |part| parse_i64(self.first_line(part).get(1..)?.trim_ascii_end());
+            let mut reply = Reply::new(output, RespVersion::V2);
+            match join {
+                Join::Elements(count) => reply.array(count as usize),
+                Join::Sum => reply.integer(parts.iter().filter_map(number).sum()),
+                Join::Ok => reply.ok(),
+                Join::Transaction => reply.array(parts.len()),
+            }
+        }
+        for (index, part) in parts.iter_mut().enumerate() {
+            let (is_kept, skipped_bytes) = match join {
+                _ if error.is_some() => (error == Some(index), 0),
+                Join::Elements(_) => (true, self.first_line(part).len()),
+                Join::Sum | Join::Ok => (false, 0),
+                Join::Transaction => (true, 0),
+            };
+            let Stage::Arrived(reply) = &mut part.stage else { unreachable!("the reply has arrived") };
+            self.take(reply, skipped_bytes, output.as_deref_mut().filter(|_| is_kept));
+        }
     }
 }
 
@@ -477,6 +545,30 @@ mod tests {
         assert_eq!(line.pending.len_bytes(), 3);
         assert_eq!(line.fill(second, "2"), "12345");
         assert!(line.pending.is_empty() && !line.pending.has_running() && line.pending.len_bytes() == 0);
+    }
+
+    #[test]
+    fn series_of_replies_are_put_in_order_and_joined() {
+        for is_own_first in [false, true] {
+            let mut line = Line::default();
+            let [first, second, unwanted] = [true, true, false].map(|is_wanted| line.pending.reserve(is_wanted));
+            line.push("p");
+            let whole = line.pending.reserve_split(Join::Elements(2), true);
+            let parts = [(); 2].map(|()| line.pending.reserve_part(whole));
+            line.reply("r");
+            let last = line.pending.reserve(true);
+            let own = [(second, "2"), (unwanted, "x"), (parts[1], "*1\r\nb")];
+            let other = [(first, "1"), (parts[0], "*1\r\na"), (last, "3")];
+            for series in if is_own_first { [own, other] } else { [other, own] } {
+                let mut replies = ReplyBuffer::new();
+                series.iter().for_each(|(_, text)| replies.extend(text.as_bytes()));
+                let heads = series.iter().map(|(sequence, text)| (*sequence, text.len()));
+                line.pending.fill_all(&mut line.output, heads, &mut replies);
+                assert!(replies.is_empty());
+            }
+            assert_eq!(line.output.to_vec(), b"12p*2\r\nabr3");
+            assert!(line.pending.is_empty() && !line.pending.has_running() && line.pending.len_bytes() == 0);
+        }
     }
 
     #[test]

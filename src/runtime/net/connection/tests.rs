@@ -72,7 +72,7 @@ fn a_client_must_wait_while_too_much_lacks_a_reply() {
         let sequences: Vec<u32> = (0..requests).map(|_| connection.pending.reserve(true)).collect();
         connection.reply(|out| out.extend(&vec![b'x'; behind]));
         assert!(connection.has_too_many_pending(bytes));
-        sequences.into_iter().for_each(|sequence| connection.on_reply(sequence, 1, &mut reply("1")));
+        sequences.into_iter().for_each(|sequence| connection.on_replies([(sequence, 1)].into_iter(), &mut reply("1")));
         connection.pending.reserve(true);
         assert!(!connection.has_too_many_pending(1));
     }

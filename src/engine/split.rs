@@ -30,14 +30,21 @@ pub fn join_of(spec: &CommandSpec, args: &Args<'_>) -> Option<Join> {
     spec.footprint().join?(args)
 }
 
-/// The next part of a command that can be split: the longest run of arguments from `first` on whose keys have one owner.
-/// Returns that core and the arguments.
-pub fn next_part(core: &Core, spec: &CommandSpec, args: &Args<'_>, first: usize) -> (CoreId, Range<usize>) {
+/// Gives `take` the parts of a command that can be split, in their order: the owner of the keys, and the arguments. Each part is
+/// the longest run of arguments whose keys have one owner.
+#[inline]
+pub fn for_each_part(core: &Core, spec: &CommandSpec, args: &Args<'_>, mut take: impl FnMut(CoreId, Range<usize>)) {
     let step = if let Keys::Range { step, .. } = spec.keys { step } else { 1 };
-    let owner = core.view.owners.owner(key_slot(&args[first]));
-    let mut later = (first + step..args.len()).step_by(step);
-    let end = later.find(|index| core.view.owners.owner(key_slot(&args[*index])) != owner);
-    (owner, first..end.unwrap_or(args.len()))
+    let owner_at = |index: usize| args.get(index).map(|key| core.view.owners.owner(key_slot(key)));
+    let (mut first, mut end) = (1, 1);
+    let mut next = owner_at(first);
+    while let Some(owner) = next {
+        end += step;
+        next = owner_at(end);
+        if next != Some(owner) {
+            take(owner, std::mem::replace(&mut first, end)..end.min(args.len()));
+        }
+    }
 }
 
 /// Whether each command of a client's transaction can run as a part: on the owner of its slot, or anywhere.

@@ -109,7 +109,7 @@ impl<'a> Args<'a> {
 
     /// Like [`Args::copy_into`], for arguments that lie in their order, as a parser finds them. It copies the bytes
     /// between them too, because one copy is faster than several.
-    #[inline]
+    #[inline(always)]
     pub fn copy_at_once(&self, data: &mut Vec<u8>, spans: &mut Vec<Span>, large: &mut Vec<Bytes>) {
         let ([first, ..], [.., last], true) = (self.spans, self.spans, self.large.is_empty()) else {
             return self.copy_into(data, spans, large, large.len());
@@ -118,7 +118,10 @@ impl<'a> Args<'a> {
         let bytes = &self.data[first.start as usize..last.start as usize + last.length as usize];
         assert!(data.len() + bytes.len() < Span::LARGE as usize);
         let shift = (data.len() as u32).wrapping_sub(first.start);
-        spans.extend(self.spans.iter().map(|span| Span { start: span.start.wrapping_add(shift), length: span.length }));
+        // For so few, `extend` would take longer to choose among its loops.
+        for span in self.spans {
+            spans.push(Span { start: span.start.wrapping_add(shift), length: span.length });
+        }
         data.extend_from_slice(bytes);
     }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
 use crate::base::timestamp::PartOf;
@@ -44,6 +45,10 @@ pub struct Position {
     pub admission: Admission,
 }
 
+/// Requests that follow each other in one batch, and that are known to have the same caller. It is the place of the first one.
+#[derive(Clone, Copy, Debug)]
+pub struct Series(pub(super) u32);
+
 struct RequestHead {
     command: CommandId,
     slot: Option<Slot>,
@@ -72,28 +77,36 @@ pub struct RequestBatch {
 
 impl RequestBatch {
     /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.
-    #[inline]
-    pub fn push(&mut self, call: &Call<'_>, position: Position) -> usize {
+    #[inline(always)]
+    pub fn push(&mut self, call: &Call<'_>, position: Position, series: Series) -> usize {
         let before = (self.data.len(), self.large.len());
         call.args.copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
-        self.push_head(call, position, before)
+        self.push_head(call, position, series, before)
     }
 
-    /// Like [`RequestBatch::push`], with only the command's name and these of its arguments.
-    pub fn push_some(&mut self, call: &Call<'_>, arguments: Range<usize>, position: Position) -> usize {
+    /// Like [`RequestBatch::push`] for a part of a split request, with only the command's name and these of its arguments.
+    #[inline]
+    pub fn push_part(&mut self, call: &Call<'_>, arguments: Range<usize>, position: Position) -> usize {
         let before = (self.data.len(), self.large.len());
-        for range in [0..1, arguments] {
-            call.args.range(range).copy_into(&mut self.data, &mut self.spans, &mut self.large, before.1);
-        }
-        self.push_head(call, position, before)
+        // A name is never among the large arguments, so these count from the same place.
+        call.args.range(0..1).copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
+        call.args.range(arguments).copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
+        self.push_head(call, position, Series(position.place), before)
     }
 
     /// Completes a request whose arguments were appended to `data` and `large` when these had the given lengths.
     #[inline(always)]
-    fn push_head(&mut self, call: &Call<'_>, position: Position, (data_before, large_before): (usize, usize)) -> usize {
-        if self.callers.last() != Some(&call.caller) {
-            self.callers.push(call.caller);
+    fn push_head(
+        &mut self,
+        call: &Call<'_>,
+        position: Position,
+        series: Series,
+        (data_before, large_before): (usize, usize),
+    ) -> usize {
+        if self.heads.last().is_none_or(|last| last.position.place < series.0) {
+            self.note_caller(&call.caller);
         }
+        test_assert!(self.callers.last() == Some(&call.caller), "a series has one caller");
         self.heads.push(RequestHead {
             command: call.command,
             slot: call.slot,
@@ -102,8 +115,18 @@ impl RequestBatch {
             spans_end: self.spans.len() as u32,
             large_end: self.large.len() as u32,
         });
-        let large_bytes: usize = self.large[large_before..].iter().map(Bytes::len).sum();
-        size_of::<(RequestHead, Caller)>() + self.data.len() - data_before + large_bytes
+        let bytes = size_of::<(RequestHead, Caller)>() + self.data.len() - data_before;
+        if self.large.len() == large_before {
+            return bytes;
+        }
+        bytes + self.large[large_before..].iter().map(Bytes::len).sum::<usize>()
+    }
+
+    #[inline(never)]
+    fn note_caller(&mut self, caller: &Caller) {
+        if self.callers.last().is_none_or(|last| last.client.id != caller.client.id || last != caller) {
+            self.callers.push(*caller);
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -156,11 +179,15 @@ impl RequestBatch {
         self.data.len() < DATA_BYTES_MAX
     }
 
-    /// The request at this index.
-    #[inline(always)]
-    pub fn get(&self, index: usize) -> (Call<'_>, Position) {
-        let RequestHead { command, slot, position, caller, .. } = self.heads[index];
-        (Call { command, caller: self.callers[caller as usize], slot, args: self.args(index) }, position)
+    /// Returns what reads the requests from this index on.
+    ///
+    /// # Panics
+    /// There is no such request.
+    #[inline]
+    pub fn reader(&self, first: usize) -> Reader<'_> {
+        let RequestHead { command, slot, caller, .. } = self.heads[first];
+        let call = Call { command, caller: self.callers[caller as usize], slot, args: Args::from_parts(&[], &[], &[]) };
+        Reader { batch: self, caller, call }
     }
 
     /// Whether the request at this index is the last part of its request in this batch.
@@ -168,11 +195,11 @@ impl RequestBatch {
         self.heads.get(index + 1).is_none_or(|next| next.position.place != self.heads[index].position.place)
     }
 
-    /// The likely key of the request at this place.
+    /// The likely key of the request at this place, or an empty one.
     #[inline(always)]
-    pub fn key(&self, place: usize) -> Option<Key<'_>> {
-        let bytes = likely_key(&self.args(place))?;
-        Some(self.heads[place].slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+    pub fn key(&self, place: usize) -> Key<'_> {
+        let bytes = likely_key(&self.args(place)).unwrap_or_default();
+        self.heads[place].slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot })
     }
 
     /// The database of the request at this place.
@@ -186,7 +213,32 @@ impl RequestBatch {
         let ends = |head: &RequestHead| (head.spans_end as usize, head.large_end as usize);
         let (spans_begin, large_begin) = self.heads.get(place.wrapping_sub(1)).map_or((0, 0), ends);
         let (spans_end, large_end) = ends(&self.heads[place]);
-        Args::from_parts(&self.data, &self.spans[spans_begin..spans_end], &self.large[large_begin..large_end])
+        let large = if self.large.is_empty() { &[] } else { &self.large[large_begin..large_end] };
+        Args::from_parts(&self.data, &self.spans[spans_begin..spans_end], large)
+    }
+}
+
+/// Makes calls of the requests of a batch.
+pub struct Reader<'a> {
+    batch: &'a RequestBatch,
+    /// The last call, and the place of its caller. That is costly to copy, and the next call mostly has the same.
+    call: Call<'a>,
+    caller: u32,
+}
+
+impl<'a> Reader<'a> {
+    /// The request at this index.
+    #[inline(always)]
+    pub fn get(&mut self, index: usize) -> (&Call<'a>, Position) {
+        let RequestHead { command, slot, position, caller, .. } = self.batch.heads[index];
+        if self.caller != caller {
+            self.caller = caller;
+            self.call.caller = self.batch.callers[caller as usize];
+        }
+        self.call.command = command;
+        self.call.slot = slot;
+        self.call.args = self.batch.args(index);
+        (&self.call, position)
     }
 }
 

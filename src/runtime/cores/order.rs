@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
+use super::batch::Series;
 use super::linked_slots::LinkedSlots;
 use crate::base::clock::{Clock, UnixMillis, monotonic_ns};
 use crate::base::core_id::{CoreId, CoreSet};
@@ -192,6 +193,12 @@ impl Sequencer {
     pub fn next_place(&mut self) -> u32 {
         self.places_count += 1;
         self.places_count - 1
+    }
+
+    /// Begins a series with the next place. It ends before another caller gets a place, and before the batch is closed.
+    #[inline]
+    pub fn series(&self) -> Series {
+        Series(self.places_count)
     }
 
     /// Pins all requests of this client in the open batch.

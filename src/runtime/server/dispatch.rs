@@ -33,7 +33,7 @@ use crate::engine::split::{self, Join};
 use crate::engine::{fieldsets, monitor, scripting};
 use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
-use crate::runtime::cores::batch::{Admission, ReplyTarget};
+use crate::runtime::cores::batch::{Admission, ReplyTarget, Series};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
@@ -97,7 +97,7 @@ impl CoreServer {
                 client.affinity.note(owner);
             }
             next += 1;
-            if run_or_forward(core, mesh, connection, run, call, runner) {
+            if run_or_forward(core, mesh, connection, run, call, runner, router.series) {
                 self.after_own_request(run, &call.caller, false);
                 break;
             }
@@ -432,6 +432,7 @@ fn parse_keys<'a>(core: &Core, index: u32, ahead: &'a Lookahead, data: &'a [u8],
     for (at, key) in keys.iter_mut().enumerate() {
         *key = likely_key(&ahead.request(at, data)).map(Key::new);
     }
+    let keys = &keys[..routing::direct_count(core, keys)];
     core.prefetch_keys(core.clients[index as usize].db as usize, keys.iter().flatten().copied());
 }
 
@@ -444,6 +445,7 @@ fn run_or_forward(
     run: InputRun,
     call: &Call<'_>,
     runner: Runner,
+    series: Series,
 ) -> bool {
     match runner {
         Runner::Here => {
@@ -453,7 +455,7 @@ fn run_or_forward(
         }
         Runner::Batch(owner) => {
             core.stats.requests_forwarded += u64::from(owner != core.view.id);
-            mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath)
+            mesh.forward(owner, call, connection.pending.reserve(true), Admission::FastPath, series)
         }
     }
 }
@@ -524,7 +526,7 @@ fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
 fn forward(core: &mut Core, mesh: &mut Mesh<Message>, to: CoreId, call: &Call<'_>, sequence: u32) {
     core.stats.requests_forwarded += u64::from(to != core.view.id);
     if core.clients.monitors().is_empty() && mesh.can_forward(to) {
-        mesh.forward(to, call, sequence, Admission::Gate);
+        mesh.forward(to, call, sequence, Admission::Gate, mesh.order.series());
     } else {
         let peer = Some(Box::new(core.clients[call.caller.client.index as usize].peer.clone()));
         mesh.send(to, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));

@@ -270,12 +270,12 @@ impl CoreServer {
         self.mesh.take_filled();
         // A request that the gate has found ordinary cannot change this, except by its effects.
         let (mut is_clear, mut output) = (self.is_clear_for_ordinary(checked_version), Output::default());
+        let mut reader = batch.reader(indexes.start);
         for index in indexes {
             if index % LOOKAHEAD_MAX == 0 && batch.len() - index >= PREFETCH_MIN {
-                let group = index..batch.len().min(index + LOOKAHEAD_MAX);
-                self.core.prefetch_keys(batch.db(index), group.filter_map(|index| batch.key(index)));
+                prefetch_from(&self.core, batch, index);
             }
-            let (call, position) = batch.get(index);
+            let (call, position) = reader.get(index);
             let target = ReplyTarget { client: call.caller.client, sequence: position.sequence };
             let timestamp = Timestamp { ns: stamp + u64::from(position.place), step: position.step };
             let part_of = if let Admission::Split(part_of) = position.admission { Some(part_of) } else { None };
@@ -285,15 +285,15 @@ impl CoreServer {
                     || part_of.is_some() && !self.listeners.contains(target.client))
             {
                 let core = &mut self.core;
-                let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, &call, out));
+                let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, call, out));
                 if bytes < COUNTED_REPLY_BYTES && !(self.mesh.is_full(from) || core.has_effects()) {
                     core.advance_clock();
                 } else {
-                    self.after_answer(source, &call, bytes, &mut output);
+                    self.after_answer(source, call, bytes, &mut output);
                     is_clear = !output.is_overrun && self.is_clear_for_ordinary(checked_version);
                 }
             } else {
-                self.run_checked(source, &call, position.sequence, (timestamp, part_of), &mut output);
+                self.run_checked(source, call, position.sequence, (timestamp, part_of), &mut output);
                 is_clear = !output.is_overrun && self.is_clear_for_ordinary(checked_version);
             }
             if part_of.is_some() && batch.ends_request(index) {
@@ -379,6 +379,19 @@ impl CoreServer {
     }
 }
 
+/// Loads the keys of the next requests of a batch into the CPU's cache.
+#[inline(never)]
+fn prefetch_from(core: &Core, batch: &RequestBatch, first: usize) {
+    let group = first..batch.len().min(first + LOOKAHEAD_MAX);
+    core.prefetch_keys(
+        batch.db(first),
+        group.map(
+            #[inline(always)]
+            |index| batch.key(index),
+        ),
+    );
+}
+
 /// Loads the keys of the collected batches into the CPU's cache that have too few requests to do that themselves.
 fn prefetch_for_small_batches(core: &Core, mesh: &Mesh<Message>) {
     let small = mesh.collected_requests().filter(|batch| batch.len() < PREFETCH_MIN);
@@ -386,6 +399,6 @@ fn prefetch_for_small_batches(core: &Core, mesh: &Mesh<Message>) {
     while let Some((first, _)) = requests.peek() {
         let db = first.db(0);
         let group = requests.by_ref().take(LOOKAHEAD_MAX);
-        core.prefetch_keys(db, group.filter_map(|(batch, place)| batch.key(place)));
+        core.prefetch_keys(db, group.map(|(batch, place)| batch.key(place)));
     }
 }

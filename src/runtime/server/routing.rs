@@ -20,7 +20,9 @@ use crate::engine::split::{self, Join};
 use crate::engine::table::table;
 use crate::engine::transaction_queue::Queued;
 use crate::engine::transactions;
+use crate::keyspace::Key;
 use crate::resp::Args;
+use crate::runtime::cores::batch::Series;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::cores::order::Sequencer;
 use crate::runtime::net::connection::Connection;
@@ -107,13 +109,15 @@ pub struct FastRouter {
     is_spread: bool,
     has_ties: bool,
     is_throttled: bool,
+    pub series: Series,
 }
 
 impl FastRouter {
     #[inline(always)]
     pub fn new(core: &Core, mesh: &Mesh<Message>, client: ClientRef, is_throttled: bool) -> FastRouter {
         let is_spread = core.view.are_slots_spread();
-        FastRouter { client, is_spread, has_ties: is_spread && !mesh.tied_slots.is_empty(), is_throttled }
+        let has_ties = is_spread && !mesh.tied_slots.is_empty();
+        FastRouter { client, is_spread, has_ties, is_throttled, series: mesh.order.series() }
     }
 
     /// Like [`route`], for a call that needs only the keys of `owner`. It decides the common cases without the other
@@ -139,7 +143,8 @@ impl FastRouter {
         if self.has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot)) {
             return None;
         }
-        if owner == core.view.id && !connection.pending.has_running() {
+        // In this order, because the owner of a random key is not predictable.
+        if !connection.pending.has_running() && owner == core.view.id {
             return Some(Runner::Here);
         }
         let may_go = mesh.can_forward(owner)
@@ -147,6 +152,13 @@ impl FastRouter {
             && enter_lane(core, &mut mesh.order, (self.client, connection), Some(owner), self.is_throttled);
         may_go.then_some(Runner::Batch(owner))
     }
+}
+
+/// How many of the requests with these likely keys can run at once. All behind one for another core go through the batch.
+#[inline]
+pub fn direct_count(core: &Core, keys: &[Option<Key<'_>>]) -> usize {
+    let is_foreign = |key: &Option<Key<'_>>| key.is_some_and(|key| core.view.owners.owner(key.slot) != core.view.id);
+    core.view.are_slots_spread().then(|| keys.iter().position(is_foreign)).flatten().unwrap_or(keys.len())
 }
 
 /// What a command needs that runs as a whole. A transaction needs its connection until it is taken from there.

@@ -23,14 +23,12 @@ pub fn send_parts(core: &mut Core, mesh: &mut Mesh<Message>, connection: &mut Co
     let caller = Caller { must_not_wait: true, ..call.caller };
     core.stats.requests_split += 1;
     if join != Join::Transaction {
-        let (mut first, mut step) = (1, 0);
-        while first < call.args.len() {
-            let (owner, arguments) = split::next_part(core, call.command.spec(), &call.args, first);
-            first = arguments.end;
-            let part = Call { caller, slot: None, ..*call };
+        let part = Call { caller, slot: None, ..*call };
+        let mut step = 0;
+        split::for_each_part(core, call.command.spec(), &call.args, |owner, arguments| {
             mesh.forward_part(owner, &part, arguments, position(step, PartOf::Command));
             step += 1;
-        }
+        });
         return;
     }
     core.stats.called(call.command, 0, false, false);

@@ -14,6 +14,9 @@ use crate::runtime::process::allocator::{counted, counted_list};
 /// An empty envelope keeps room for so many messages and LSNs.
 const KEPT_MESSAGES_COUNT: usize = 64;
 const KEPT_LSNS_COUNT: usize = 256;
+/// A core may keep at least so many empty envelopes. When it has waited for a CPU it reads many at once, and the sender would
+/// have to allocate as many new ones.
+const SPARES_MIN: usize = 32;
 
 /// What the mesh must know about the messages that it carries.
 pub trait Mail {
@@ -161,10 +164,11 @@ impl<M: Mail> Spares<M> {
     /// For a node with so many cores. A turn may read several envelopes of each before it sends any.
     pub fn new(cores_count: usize) -> Spares<M> {
         let stacks = [(); 2].map(|()| Stack { envelopes: Vec::new(), unused_count: 0 });
-        Spares { stacks, count_max: 4 * cores_count }
+        Spares { stacks, count_max: SPARES_MIN.max(4 * cores_count) }
     }
 
     /// Returns an empty envelope.
+    #[inline(never)]
     pub fn take(&mut self, content: Content) -> Box<Envelope<M>> {
         let fitting = content as usize;
         self.stacks[fitting].pop().or_else(|| self.stacks[1 - fitting].pop()).unwrap_or_default()

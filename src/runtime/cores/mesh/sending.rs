@@ -10,22 +10,16 @@ use crate::base::timestamp::Timestamp;
 use crate::engine::call::Call;
 use crate::engine::write_log::ClientLsn;
 use crate::resp::ReplyBuffer;
-use crate::runtime::cores::batch::{Admission, Position, ReplyTarget, RequestBatch};
+use crate::runtime::cores::batch::{Admission, Position, ReplyTarget, RequestBatch, Series};
 
 impl<M: Mail> Mesh<M> {
     /// The envelope that collects what goes to `core`.
     #[inline(always)]
     pub(super) fn envelope(&mut self, core: CoreId, content: Content) -> &mut Envelope<M> {
-        if self.links[core.index()].outgoing.is_none() {
-            self.begin_envelope(core, content);
-        }
-        self.links[core.index()].outgoing.as_mut().expect("the envelope has been begun")
-    }
-
-    #[inline(never)]
-    fn begin_envelope(&mut self, core: CoreId, content: Content) {
-        self.addressed.insert(core);
-        self.links[core.index()].outgoing = Some(self.spares.take(content));
+        self.links[core.index()].outgoing.get_or_insert_with(|| {
+            self.addressed.insert(core);
+            self.spares.take(content)
+        })
     }
 
     /// Whether `forward` can take another request for `core` in this turn.
@@ -40,16 +34,23 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
-    #[inline]
-    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, admission: Admission) -> bool {
+    #[inline(never)]
+    pub fn forward(
+        &mut self,
+        core: CoreId,
+        call: &Call<'_>,
+        sequence: u32,
+        admission: Admission,
+        series: Series,
+    ) -> bool {
         let position = Position { sequence, place: self.order.next_place(), step: 0, admission };
-        let bytes = self.requests_for(core).push(call, position);
+        let bytes = self.requests_for(core).push(call, position, series);
         self.count(core, bytes)
     }
 
     /// Adds a part of a split request to the batch for `core`: the call with only these of its arguments.
     pub fn forward_part(&mut self, core: CoreId, call: &Call<'_>, arguments: Range<usize>, position: Position) {
-        let bytes = self.requests_for(core).push_some(call, arguments, position);
+        let bytes = self.requests_for(core).push_part(call, arguments, position);
         self.count(core, bytes);
     }
 

@@ -220,17 +220,11 @@ impl WriteLog {
         !(self.outbox.lsns.is_empty() & self.outbox.to_wake.is_empty()) | self.journal.has_records()
     }
 
-    /// Takes the LSNs for clients of other cores. They must leave no later than the replies.
+    /// Takes the LSNs for clients of other cores. They must leave no later than the replies. Returns the cores that must be
+    /// woken, because a position has advanced that their replies wait for.
     #[inline]
-    pub fn send_lsns(&mut self, send: impl FnMut(ClientLsn)) {
-        if !self.outbox.lsns.is_empty() {
-            self.outbox.lsns.drain(..).for_each(send);
-        }
-    }
-
-    /// Takes the cores that must be woken, because a position has advanced that their replies wait for.
-    #[inline]
-    pub fn take_cores_to_wake(&mut self) -> CoreSet {
+    pub fn empty_outbox(&mut self, send: impl FnMut(ClientLsn)) -> CoreSet {
+        self.outbox.lsns.drain(..).for_each(send);
         std::mem::take(&mut self.outbox.to_wake)
     }
 

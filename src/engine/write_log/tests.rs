@@ -55,7 +55,7 @@ impl Rig {
         let client = ClientRef { core: CoreId::new(1), index: 0, id: client_id };
         self.0.dependencies().end_request(client, scope, std::iter::empty());
         let mut awaited = None;
-        self.0.log.send_lsns(|lsn| awaited = lsn.file);
+        self.0.log.empty_outbox(|lsn| awaited = lsn.file);
         awaited
     }
 

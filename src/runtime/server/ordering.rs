@@ -109,11 +109,11 @@ impl CoreServer {
         if self.mesh.order.linked_slots().is_linker() || self.core.keyspace.has_new_links() {
             self.publish_links();
         }
-        self.core.log.send_lsns(|lsn| self.mesh.send_lsn(lsn));
+        let to_wake = self.core.log.empty_outbox(|lsn| self.mesh.send_lsn(lsn));
+        self.mesh.to_wake.extend(to_wake);
         if self.core.log.journal.has_records() {
             self.mesh.publish_records(self.core.log.journal.take_records());
         }
-        self.mesh.to_wake.extend(self.core.log.take_cores_to_wake());
     }
 
     /// Shows all cores the slots that compaction rules have linked here, and whether more may follow.

@@ -16,6 +16,7 @@
 //! Only this module is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
 
 mod deadlines;
+mod pacing;
 mod polling;
 mod receiving;
 
@@ -25,6 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::deadlines::DeadlineTimers;
+use self::pacing::Pacing;
 use self::polling::Polling;
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
@@ -101,6 +103,7 @@ struct Idle {
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
     polling: Polling,
+    pacing: Pacing,
     /// The ticks since the core began to rest.
     rested_ticks_count: u32,
 }
@@ -194,6 +197,9 @@ impl<B: Backend> Worker<B> {
         }
         if !self.timers.is_ticking {
             self.set_ticking(true);
+        }
+        if let Some(index) = self.idle.pacing.paused.take() {
+            self.end_pause(index)?;
         }
         let phase = self.phase.0;
         self.backend.reap(if phase == Phase::Loan { &mut self.later } else { &mut self.completions });
@@ -354,6 +360,9 @@ impl<B: Backend> Worker<B> {
     /// Submits all operations, and sleeps if the core has nothing else to do.
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
+        if self.idle.pacing.paused.is_some() && !self.timers.is_napping {
+            self.start_nap_timer(pacing::PAUSE);
+        }
         let sends = std::mem::take(&mut self.sends);
         // A send may find its socket full, so the core must soon look at the results. Frequent sends share a nap for that.
         // A rare one gets another turn at once, which costs less than a wake-up.

@@ -249,6 +249,25 @@ fn half_a_transaction_is_not_applied() {
     }
 }
 
+/// Between such writes a replica pauses its receives, and then sees the end of the link only after the pause.
+#[test]
+fn a_replica_applies_all_of_many_small_writes_before_its_link_ends() {
+    const WRITES_COUNT: usize = 3000;
+    let replica = node(Kind::Slotcore, &["--cores", "1", "--repl-timeout", "3600"]);
+    let primary = FakePrimary::start();
+    follow(&replica, primary.port);
+    let mut link = primary.synchronised("k", "v", 100);
+    wait_for_key(&replica, "k", "v");
+    let write = encode(&["INCR", "count"]);
+    for _ in 0..WRITES_COUNT {
+        link.send(&write);
+        std::thread::sleep(std::time::Duration::from_micros(20));
+    }
+    link.end_output();
+    let _next = primary.asked();
+    assert_eq!(replica.connect().line("GET count").to_string(), format!("'{WRITES_COUNT}'"));
+}
+
 /// The replica's acknowledgement takes the error from the socket, and no further event comes for its receive.
 #[test]
 fn a_reset_behind_unread_bytes_ends_the_link() {

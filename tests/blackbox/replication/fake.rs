@@ -98,6 +98,11 @@ impl Link {
         let _ = self.stream.write_all(bytes);
     }
 
+    /// Ends the stream behind all that was sent. Unlike a drop, this causes no reset if acknowledgements are unread.
+    pub fn end_output(&self) {
+        self.stream.shutdown(std::net::Shutdown::Write).expect("a socket can be shut down");
+    }
+
     /// Sends as much of `bytes` as the socket takes at once, and ends the connection with a reset.
     pub fn reset_after(mut self, bytes: &[u8]) {
         self.stream.set_nonblocking(true).expect("a socket can be made non-blocking");

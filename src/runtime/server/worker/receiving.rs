@@ -74,12 +74,14 @@ impl<B: Backend> Worker<B> {
         if in_place_bytes > 0 {
             self.server.received_in_place(index, in_place_bytes);
         }
-        let needs_buffers = room.is_none();
+        let room_bytes = room.as_ref().map(|room| room.capacity());
         if let Some(room) = room {
             self.server.received_in_room(index, room);
         }
         match -completion.result {
-            ..0 if !needs_buffers => self.resume_receiving(index),
+            ..0 if let Some(room_bytes) = room_bytes => {
+                self.resume_stream(index, completion.result as usize, room_bytes)
+            }
             libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
             libc::ENOBUFS => self.starved.add_refused(index),
             // The core had stopped receiving from this client.
@@ -114,7 +116,7 @@ impl<B: Backend> Worker<B> {
         }
     }
 
-    fn resume_receiving(&mut self, index: u32) {
+    pub(super) fn resume_receiving(&mut self, index: u32) {
         if self.server.connections.may_receive(&self.server.core, index)
             && !features::pauses_receiving(&self.server, index)
             && self.server.connections.get(index).is_some_and(|c| !c.is_shut && !c.receiving)

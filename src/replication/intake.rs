@@ -118,6 +118,7 @@ impl Intake {
     }
 
     /// Whether some cores have flushed, and others have not. The log says nothing of it yet.
+    #[inline]
     pub fn has_flushes(&self) -> bool {
         !self.flushes.is_empty()
     }
@@ -154,11 +155,16 @@ impl Intake {
     }
 
     /// Bytes that the log will have beyond its end, from what has come so far.
+    #[inline]
     pub fn held_bytes(&self) -> u64 {
-        let held = self.flushes.iter().flat_map(|flush| flush.held.iter().map(|(_, bytes)| bytes.len()));
         let cut = self.cut.as_ref().map_or(0, |cut| cut.held.len());
-        let commands = self.flushes.iter().map(|flush| flush.command.len());
-        (held.chain(commands).sum::<usize>() + cut) as u64
+        (cut + if self.has_flushes() { self.flushes_bytes() } else { 0 }) as u64
+    }
+
+    #[cold]
+    fn flushes_bytes(&self) -> usize {
+        let held = self.flushes.iter().flat_map(|flush| flush.held.iter().map(|(_, bytes)| bytes.len()));
+        held.chain(self.flushes.iter().map(|flush| flush.command.len())).sum()
     }
 }
 

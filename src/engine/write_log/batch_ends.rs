@@ -39,6 +39,8 @@ struct Source {
     checkpoints: Checkpoints,
     /// Those that are not safe, the oldest first.
     pending: VecDeque<Pending>,
+    /// The LSN of the newest batch.
+    last: u64,
     /// The LSN that was last published as safe.
     safe: u64,
 }
@@ -56,14 +58,17 @@ impl BatchEnds {
     /// Notes that the next batch of `core` has this file LSN, and ends at or before `end`.
     pub fn add(&mut self, core: CoreId, lsn: u64, end: FilePoint, now_ms: u64) {
         let index = self.sources.binary_search_by_key(&core, |source| source.core).unwrap_or_else(|index| {
-            let source = Source { core, checkpoints: Checkpoints::default(), pending: VecDeque::new(), safe: 0 };
+            let source =
+                Source { core, checkpoints: Checkpoints::default(), pending: VecDeque::new(), last: 0, safe: 0 };
             self.sources.insert(index, source);
             index
         });
-        let Source { checkpoints, pending, .. } = &mut self.sources[index];
+        let Source { checkpoints, pending, last, .. } = &mut self.sources[index];
         self.published_position.take_if(|published| checkpoints.last_offset() <= *published);
         // The LSNs since its last batch belong to other cores, and need not wait for this one.
-        checkpoints.push(lsn - 1, checkpoints.last_offset());
+        if std::mem::replace(last, lsn) != lsn - 1 {
+            checkpoints.push(lsn - 1, checkpoints.last_offset());
+        }
         checkpoints.push(lsn, end.position);
         match pending.back_mut().filter(|last| last.end == end) {
             Some(last) => last.lsns = *last.lsns.start()..=lsn,
@@ -102,6 +107,7 @@ impl BatchEnds {
     }
 
     /// Whether a batch with at most this LSN is not safe.
+    #[inline]
     pub fn has_pending_up_to(&self, lsn: u64) -> bool {
         self.sources.iter().filter_map(|source| source.pending.front()).any(|batches| *batches.lsns.start() <= lsn)
     }

@@ -185,13 +185,15 @@ impl<F> Backlog<F> {
 
     /// Appends bytes that end at this position.
     pub fn gather(&mut self, slices: impl IntoIterator<Item = Bytes>, position: u64) {
-        let mut slices = slices.into_iter().filter(|slice| !slice.is_empty()).peekable();
-        while let Some(slice) = slices.next() {
-            self.gathered.count += slice.len() as u64;
-            if slices.peek().is_none() {
-                self.gathered.position = position;
+        let earlier_count = self.gathered.count;
+        slices.into_iter().for_each(|slice| {
+            if !slice.is_empty() {
+                self.gathered.count += slice.len() as u64;
+                self.slices.push_back((self.gathered, slice));
             }
-            self.slices.push_back((self.gathered, slice));
+        });
+        if let Some((end, _)) = self.slices.back_mut().filter(|(end, _)| end.count > earlier_count) {
+            (end.position, self.gathered.position) = (position, position);
         }
     }
 
@@ -302,7 +304,7 @@ impl<F> Backlog<F> {
 
     /// The index of the part that has the byte behind this count.
     fn part_at(&self, count: u64) -> usize {
-        self.parts.iter().rposition(|part| part.begin.count <= count).unwrap_or(0)
+        (1..self.parts.len()).rfind(|index| self.parts[*index].begin.count <= count).unwrap_or(0)
     }
 
     /// The end of the part with this index.

@@ -27,6 +27,7 @@ impl Timestamps {
     }
 
     /// Returns the annotations that must precede records of the Unix second `now_s`. Mostly there are none.
+    #[inline]
     pub fn take_due(&mut self, is_enabled: bool, now_s: i64) -> String {
         let change = match (std::mem::replace(&mut self.are_on, is_enabled), is_enabled) {
             (false, true) => TIMESTAMPS_ON,

@@ -51,6 +51,9 @@ impl Waits {
     /// The batch with this number has come whole.
     pub fn batch_arrived(&mut self, number: u64) {
         let Some(index) = (number.saturating_sub(self.arrived) as usize).checked_sub(1) else { return };
+        if index == 0 && self.early.is_empty() {
+            return self.arrived = number;
+        }
         if self.early.len() <= index {
             self.early.resize(index + 1, false);
         }
@@ -72,12 +75,12 @@ impl Waits {
     }
 
     fn place_batches(&mut self, books: &mut Replication) {
-        books.lineage.last_write_end = books.place_of_data();
+        let offset = books.place_of_data();
+        books.lineage.last_write_end = offset;
         // During a cut or a flush, bytes that come later can still enter the log before these.
         if books.intake.last_ended_cut().is_none() {
             return;
         }
-        let offset = books.place_of_data();
         self.checkpoints.push(self.arrived, offset);
         // An earlier question stands before these batches.
         books.replicas.must_be_asked |= books.replicas.awaited_batch.is_some();

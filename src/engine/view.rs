@@ -71,6 +71,7 @@ pub struct NodeState {
 /// One core's read-only copy of the node's state.
 pub struct NodeView {
     state: NodeState,
+    version: u64,
 }
 
 impl Deref for NodeView {
@@ -84,7 +85,13 @@ impl Deref for NodeView {
 
 impl NodeView {
     pub fn new(state: NodeState) -> NodeView {
-        NodeView { state }
+        NodeView { state, version: 0 }
+    }
+
+    /// Counts the state updates of the settings, the cluster, replication and the data files.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     /// Whether data are being loaded, and clients must not use the keyspace meanwhile. A primary never serves data that
@@ -146,13 +153,18 @@ impl NodeView {
 
 /// State updates and relocations. Only the engine applies them, because other parts of the core must follow.
 impl NodeView {
+    fn next_version(&mut self) -> &mut NodeState {
+        self.version += 1;
+        &mut self.state
+    }
+
     pub(super) fn set_config(&mut self, config: Box<Config>) {
-        self.state.config = config;
+        self.next_version().config = config;
     }
 
     /// Returns the view before.
     pub(super) fn replace_cluster(&mut self, cluster: ClusterView) -> ClusterView {
-        replace(&mut self.state.cluster, cluster)
+        replace(&mut self.next_version().cluster, cluster)
     }
 
     /// Returns the users that have changed. `None` if this core has these changes already.
@@ -165,11 +177,11 @@ impl NodeView {
     }
 
     pub(super) fn set_replication(&mut self, replication: ReplicationView) {
-        self.state.replication = replication;
+        self.next_version().replication = replication;
     }
 
     pub(super) fn set_disk(&mut self, disk: DiskView) {
-        self.state.disk = disk;
+        self.next_version().disk = disk;
     }
 
     pub(super) fn set_owners(&mut self, owners: SlotOwners) {

@@ -238,6 +238,8 @@ pub struct Gap {
 pub struct Replicas {
     /// Where the log ended when they were last given its new bytes.
     pub fed_offset: u64,
+    /// All were online then, and their sockets had taken everything.
+    pub were_fed: bool,
     pub write_limit: WriteLimit,
     /// The dialect of the last snapshot for replicas.
     pub snapshot_dialect: Dialect,

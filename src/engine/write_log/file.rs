@@ -219,6 +219,13 @@ impl WriteLog {
         }
     }
 
+    /// Whether anything has been recorded, or a batch has ended, since the end of the last loop iteration.
+    #[inline]
+    pub fn has_new_records(&self) -> bool {
+        let is_taken = self.journal.is_empty() && self.journal.recorded_bytes() == self.file.budget.taken_bytes;
+        !(is_taken && self.file.new_batches.is_empty())
+    }
+
     /// Whether any output waits for records that are not written.
     #[inline]
     pub fn is_write_awaited(&self, view: &NodeView) -> bool {
@@ -356,6 +363,12 @@ impl FileState {
     #[inline]
     pub fn has_work(&self) -> bool {
         !(self.orders.is_empty() && self.actions.is_empty() && self.new_batches.is_empty())
+    }
+
+    /// Whether the passing of time matters no sooner than at the next tick: no batch waits, and the disk has nothing to do.
+    #[inline]
+    pub fn may_rest(&self) -> bool {
+        self.writer.is_idle() && !self.has_work() && !self.batch_ends.has_pending_up_to(u64::MAX)
     }
 
     /// Whether the core records for its own file, and has not been told to end.

@@ -357,6 +357,12 @@ impl<F> Writer<F> {
         self.duty != Duty::None
     }
 
+    /// Whether the core records, and no operation is under way or has failed.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.duty == Duty::Records && self.writing.is_none() && self.syncing.is_none() && self.failure.is_none()
+    }
+
     /// Whether what is recorded now must wait for more than a write: for another file, or for a disk that is behind.
     pub fn is_delayed(&self) -> bool {
         self.is_open() && (self.lag.holds_writes() || self.backlog.awaits_file())

@@ -60,11 +60,21 @@ pub trait Outputs {
 }
 
 /// The limit for what waits for one replica, in its connection and in the log.
+#[inline]
 pub fn output_limit(config: &Config) -> OutputLimit {
     let limit = config.client_output_buffer_limit.replica;
     // The log is kept for the size of the backlog whatever replicas do, so a lower limit would save nothing.
     let raised = |bytes: u64| if bytes > 0 { bytes.max(config.repl_backlog_size) } else { 0 };
     OutputLimit { hard_bytes: raised(limit.hard_bytes), soft_bytes: raised(limit.soft_bytes), ..limit }
+}
+
+/// Whether [`feed`] would change nothing, unless the settings have changed.
+#[inline]
+pub fn are_fed(Replication { log, replicas, .. }: &Replication) -> bool {
+    replicas.were_fed
+        && replicas.fed_offset == log.end()
+        && !replicas.must_be_asked
+        && replicas.list.iter().all(|replica| replica.place == log.end() && !replica.is_synchronising())
 }
 
 /// Gives the replicas what is new in the log, as far as they take it. The log must have everything that core 0 has
@@ -81,7 +91,10 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
     let throttles = config.repl_throttle_writes && upstream.is_none();
     let mut limits = Limits::default();
     let mut gaps = Vec::new();
-    let mut least_unsent = None;
+    let limit = output_limit(config);
+    // The least place that a replica or its connection still needs.
+    let mut wanted = u64::MAX;
+    let mut fed_count = 0;
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
         if replica.reads_log() {
@@ -95,8 +108,9 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                     received_offset: || sent_offset.saturating_sub(outputs.socket_bytes(replica.client) as u64),
                     acked_offset: replica.acked,
                 };
-                let rate = replica.drain.update(now, reading, output_limit(config));
-                limits.lag = limits.lag.into_iter().chain(rate).min();
+                if let Some(rate) = replica.drain.update(now, reading, limit) {
+                    limits.lag = Some(limits.lag.map_or(rate, |other| other.min(rate)));
+                }
             }
             let is_relayed = upstream.is_some() || history.is_inherited(begin);
             if !kind.needs_screening(is_relayed)
@@ -109,7 +123,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                 gaps.push(Gap { kind, command, history: history.id, end, found: now });
             }
             unsent_bytes += (replica.place - begin) as usize;
-            least_unsent = least_unsent.into_iter().chain([replica.place.saturating_sub(unsent_bytes as u64)]).min();
+            wanted = wanted.min(replica.place.saturating_sub(unsent_bytes as u64));
         }
         let snapshot_bytes = if replica.state == ReplicaState::Receives { outputs.snapshot_bytes() } else { 0 };
         let stream_bytes = if replica.needs_log() { log.end() - replica.place + unsent_bytes as u64 } else { 0 };
@@ -119,20 +133,26 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
             replicas.overflows.forget(&replica.host, replica.facts.port);
         }
         if throttles && let Some(throttle) = &mut replica.sync.throttle {
-            let rate = throttle.update(now, waiting.offset, waiting.bytes(), output_limit(config));
+            let rate = throttle.update(now, waiting.offset, waiting.bytes(), limit);
             limits.full_sync = limits.full_sync.into_iter().chain(rate).min();
         }
+        fed_count += usize::from(stream_bytes == 0 && !replica.is_synchronising());
         outputs.note_waiting(replica, waiting);
     }
-    gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
+    replicas.were_fed = fed_count == replicas.list.len() && limits == Limits::default();
+    for gap in gaps {
+        replicas.note_gap(gap);
+    }
     // A connection keeps the blocks allocated of which it has unsent slices. So the log keeps them too, and counts them.
-    log.trim(config.repl_backlog_size, replicas.least_place().into_iter().chain(least_unsent).min());
+    log.trim(config.repl_backlog_size, Some(replicas.least_place().map_or(wanted, |place| place.min(wanted))));
     replicas.write_limit.update(now, limits)
 }
 
 /// Gives a replica the log up to the place `until`.
 fn send(log: &Log, replica: &mut Replica, until: u64, outputs: &mut impl Outputs) {
-    while let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize) {
+    while replica.place < until
+        && let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize)
+    {
         replica.place += piece.len() as u64;
         outputs.push(replica, piece);
     }
@@ -225,6 +245,28 @@ mod tests {
         [5000, 5001].into_iter().for_each(|now| _ = feed(books, config, MonotonicMillis(now), &mut Sent::default()));
         let limits = books.replicas.write_limit.current;
         assert!(limits.full_sync.is_some() && limits.full_sync < limits.lag, "{limits:?}");
+    }
+
+    #[test]
+    fn replicas_count_as_fed_only_when_nothing_waits_for_any() {
+        let (books, config) = (&mut Replication::new(&mut Random::new(1), 1), &Config::default());
+        let feeds = |books: &mut Replication| {
+            [(); 2].map(|()| {
+                assert!(!are_fed(books));
+                feed(books, config, MonotonicMillis(0), &mut Sent::default());
+                are_fed(books)
+            })
+        };
+        books.log.keep();
+        let facts = PeerFacts { kind: ReplicaKind::Complete, modules: PeerModules::ALL, ..PeerFacts::default() };
+        let replica = Replica::waiting(facts, String::new(), ClientRef::default(), MonotonicMillis(0));
+        books.replicas.add(Replica { state: ReplicaState::Online, acked: Some(0), ..replica.clone() });
+        for _ in 0..2 {
+            books.log.append(b"write");
+            assert_eq!(feeds(books), [false, true]);
+        }
+        books.replicas.add(replica);
+        assert_eq!(feeds(books), [false, false]);
     }
 
     #[test]

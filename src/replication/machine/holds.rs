@@ -38,6 +38,12 @@ pub struct CoreHolds {
 }
 
 impl CoreHolds {
+    /// Whether core 0 waits for a message of this core.
+    #[inline]
+    pub fn owes_message(&self) -> bool {
+        !(self.asked.is_empty() && self.still_after_script.is_empty())
+    }
+
     /// `EndMoves` has come.
     pub fn end_moves(&mut self, number: u64, hold: Hold) {
         self.asked.push((number, hold));

@@ -20,7 +20,7 @@ mod waits;
 
 pub use applying::{Applying, Ticket};
 pub use commit::{Commit, CommitPoint, CommitStage, CommitTerm, common_offset};
-pub use feeding::{Outputs, Waiting, feed, output_limit};
+pub use feeding::{Outputs, Waiting, are_fed, feed, output_limit};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
 pub use serving::{Delivery, Serving};

@@ -117,7 +117,8 @@ pub enum NodeEvent<'a> {
     NoReplicasToAwait,
 }
 
-/// Delivers an event to the driver that handles it.
+/// Delivers an event to the driver that handles it. Each caller knows its event, so only that arm remains of the match.
+#[inline(always)]
 pub fn emit(host: &mut impl Host, event: Event) {
     match event {
         Event::JournalBoundary => {

@@ -65,9 +65,11 @@ impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
     #[inline]
     pub(super) fn review_held_output(&mut self) {
-        if self.core.log.is_sync_primary()
-            || self.core.log.journal.has_file()
-            || !(self.awaiting.indexes.is_empty() && self.core.log.file_waiters().is_empty())
+        let CoreServer { core, connections, awaiting, .. } = &*self;
+        let has_pushes = |index: &u32| core.clients.get(*index as usize).is_some_and(gets_pushes);
+        if core.log.is_sync_primary()
+            || !(awaiting.indexes.is_empty() && core.log.file_waiters().is_empty())
+            || core.log.journal.has_file() && connections.dirty.iter().any(has_pushes)
         {
             self.with_held_output(|held| held.hold_and_release());
         }
@@ -111,6 +113,9 @@ impl HeldOutput<'_> {
             self.hold_new_output(self.core.log.file_waiters()[place], point);
         }
         self.core.log.clear_file_waiters();
+        if self.awaiting.indexes.is_empty() {
+            return;
+        }
         self.release_output(point);
         if !self.awaiting.indexes.is_empty() {
             self.core.log.positions().await_commit_point();
@@ -300,6 +305,7 @@ impl HeldOutput<'_> {
 }
 
 /// Whether output that is no reply may be on its way to a client.
+#[inline]
 fn gets_pushes(client: &Client) -> bool {
     listens(client) || client.was_listening
 }

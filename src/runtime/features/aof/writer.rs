@@ -47,6 +47,9 @@ pub struct WriterDriver {
     /// This core's answers to itself: the ticket, and whether there are files.
     own_answers: Vec<(u32, bool)>,
     offset_marks: OffsetMarks,
+    /// While this is the version of the view, the write log needs the end of a loop iteration only for new records. Each event
+    /// and each tick ends such a rest.
+    rests_in: Option<u64>,
 }
 
 impl Feature for WriterDriver {
@@ -65,6 +68,10 @@ impl Feature for WriterDriver {
             }
             FileMessage::Answer { ticket, has_files } => on_answer(host, ticket, has_files),
         }
+    }
+
+    fn begin_tick(host: &mut impl Host) {
+        state_mut(host).rests_in = None;
     }
 
     /// Tells core 0 how large this core's file is, if that has changed. Core 0 reads its own size itself.
@@ -113,7 +120,7 @@ impl Feature for WriterDriver {
         host.carry_out_effects();
     }
 
-    #[inline]
+    #[inline(always)]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         host.core().log.file().has_work()
@@ -127,7 +134,10 @@ impl Feature for WriterDriver {
             Operation::DiskWrite => Ended::Write(result),
             Operation::DiskSync => Ended::Sync(result),
             // If the write is still not due, it gets another timer.
-            Operation::Timer(Timer::Append) => return state_mut(host).due = Due::Now,
+            Operation::Timer(Timer::Append) => {
+                let own = state_mut(host);
+                return (own.due, own.rests_in) = (Due::Now, None);
+            }
             _ => return,
         };
         state_mut(host).disk.note_completion(ended);
@@ -202,6 +212,7 @@ pub(super) fn offset_marks(host: &mut impl Host) -> &mut OffsetMarks {
 
 #[inline(always)]
 fn step(host: &mut impl Host, event: FileEvent) {
+    state_mut(host).rests_in = None;
     let (log, inputs) = host.core_mut().log_with_inputs();
     log.step(event, inputs);
 }
@@ -333,10 +344,13 @@ fn is_active(host: &impl Host) -> bool {
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this loop iteration on.
 pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
     if !host.core().view.relays_records() {
-        state_mut(host).faults.push(fault);
+        let own = state_mut(host);
+        own.faults.push(fault);
+        own.rests_in = None;
     }
 }
 
+#[inline]
 fn end_iteration(host: &mut impl Host, backend: &mut dyn Backend) {
     let journal = &mut host.core_mut().log.journal;
     if !journal.has_file() {
@@ -344,17 +358,23 @@ fn end_iteration(host: &mut impl Host, backend: &mut dyn Backend) {
     }
     emit(host, Event::AppendDue);
     offset_marks::end_turn(host);
-    let WriterDriver { faults, disk, .. } = state_mut(host);
-    faults.drain(..).for_each(|fault| disk.inject(backend, fault));
-    write_records(host, backend);
+    if state(host).rests_in != Some(host.core().view.version()) || host.core().log.has_new_records() {
+        write_records(host, backend);
+    }
 }
 
 /// Gives the write log the end of a loop iteration, and begins its writes and fsyncs.
+#[inline(never)]
 fn write_records(host: &mut impl Host, backend: &mut dyn Backend) {
-    let spares_disk = host.core().view.config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
-    step(host, FileEvent::IterationEnded { spares_disk });
+    let WriterDriver { faults, disk, .. } = state_mut(host);
+    if !faults.is_empty() {
+        faults.drain(..).for_each(|fault| disk.inject(backend, fault));
+    }
+    let follows_snapshots = host.core().view.config.no_appendfsync_on_rewrite;
+    step(host, FileEvent::IterationEnded { spares_disk: follows_snapshots && snapshots::is_walk_under_way(host) });
 
-    let (core, WriterDriver { tail, due, offset_marks, .. }) = host.split();
+    let (core, WriterDriver { tail, due, offset_marks, rests_in, .. }) = host.split();
+    *rests_in = Some(core.view.version());
     let (was_due, now_us) = (std::mem::take(due), core.time.clock.monotonic_us());
     let is_awaited = (offset_marks.take_urgency() || core.log.is_write_awaited(&core.view))
         && !(core.view.config.aof_tail && core.log.copy_unwritten(|unwritten| tail.copy(unwritten, now_us)));
@@ -365,6 +385,9 @@ fn write_records(host: &mut impl Host, backend: &mut dyn Backend) {
         backend.start_timer(Timer::Append, Duration::from_micros(due_us - now_us));
     }
     carry_out(host);
+    if follows_snapshots || !host.core().log.file().may_rest() {
+        state_mut(host).rests_in = None;
+    }
 }
 
 /// Begins a write or an fsync. Returns false if none is due. With `is_awaited`, replies wait for the next write.

@@ -6,7 +6,7 @@
 use slab::Slab;
 
 use super::sending::Sending;
-use super::{ReplicationDriver, ReplicationMessage, state_mut, step, stream, throttle, waits};
+use super::{ReplicationDriver, ReplicationMessage, state, state_mut, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -109,7 +109,9 @@ pub(super) fn flush_passed(host: &mut impl FirstHost, cores: CoreSet, term: u64,
 #[inline]
 pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
     let books = &host.node().replication;
-    if !books.replicas.list.is_empty() || books.log.is_kept() || throttle::is_on(host) {
+    if (!books.replicas.list.is_empty() || books.log.is_kept() || throttle::is_on(host))
+        && !(machine::are_fed(books) && state(host).fed_version == host.core().view.version())
+    {
         send_to_replicas_now(host);
     }
 }
@@ -122,7 +124,9 @@ pub(super) fn has_unsent_log(host: &impl Host) -> bool {
     })
 }
 
+#[inline(never)]
 fn send_to_replicas_now(host: &mut impl FirstHost) {
+    state_mut(host).fed_version = host.core().view.version();
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let mut sending = std::mem::take(&mut state_mut(host).transfers.sending);
     let (core, connections) = host.outputs();

@@ -39,13 +39,12 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
 }
 
 /// Whether core 0 must be told that this core moves no keys any more, and has closed the clients of `group-port`.
-#[inline]
+#[inline(never)]
 pub(super) fn have_moves_ended(host: &impl Host) -> bool {
     state(host).core_holds.have_moves_ended(key_moves::moves_keys(host), host.core().scripting.parked.is_busy())
         && !group::is_dismissing(host)
 }
 
-#[inline]
 pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
     if have_moves_ended(host) {
         for number in state_mut(host).core_holds.take_asked() {
@@ -56,7 +55,7 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
 
 /// Whether core 0 must be told that this core writes no more. A half-done script still writes, and so do the blocked
 /// clients that wait for its end, and the rest of a transaction at the barrier.
-#[inline]
+#[inline(never)]
 pub(super) fn is_still(host: &impl Host) -> bool {
     !state(host).core_holds.still_after_script.is_empty()
         && !host.core().scripting.parked.is_any_script_half_done()
@@ -64,7 +63,6 @@ pub(super) fn is_still(host: &impl Host) -> bool {
         && !host.has_pending(Pending::Backlog)
 }
 
-#[inline]
 pub(super) fn tell_if_still(host: &mut impl Host) {
     if is_still(host) {
         for number in std::mem::take(&mut state_mut(host).core_holds.still_after_script) {

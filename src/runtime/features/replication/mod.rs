@@ -126,6 +126,8 @@ pub struct ReplicationDriver {
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
+    /// The version of the view when the replicas were last given the log.
+    fed_version: u64,
     link: primary::Link,
     dealer: stream::Dealer,
     /// The first commit point of a term has been entered, and the cluster has not been told.
@@ -185,8 +187,10 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         // What the last turn has answered of moves has left by now.
-        holds::tell_if_moves_have_ended(host);
-        holds::tell_if_still(host);
+        if state(host).core_holds.owes_message() {
+            holds::tell_if_moves_have_ended(host);
+            holds::tell_if_still(host);
+        }
         let poll = |host: &mut First<'_, _>| {
             replicas::poll(host) | stream::poll(host) | primary::poll(host) | commit::poll(host)
         };
@@ -228,16 +232,14 @@ impl Feature for ReplicationDriver {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.machines.waits.are_receipts_stale
             || host.core().log.has_open_batch()
             || own.arrivals.has_work()
-            || own.dealer.queue.has_work()
-            || stream::has_buffered_work(host)
-            || holds::have_moves_ended(host)
-            || holds::is_still(host)
+            || own.dealer.has_had_stream() && (own.dealer.queue.has_work() || stream::has_buffered_work(host))
+            || own.core_holds.owes_message() && (holds::have_moves_ended(host) || holds::is_still(host))
             || commit::has_news(host)
     }
 

@@ -111,6 +111,7 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     host.node().replication.upstream.is_some() && poll_now(host)
 }
 
+#[inline(never)]
 fn poll_now(host: &mut impl FirstHost) -> bool {
     let mut worked = false;
     while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(|attempt| attempt.thread.report()) {

@@ -292,9 +292,11 @@ pub fn lost_during_snapshot(host: &mut impl FirstHost, client_id: u64) {
 #[inline]
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let own = &state_mut(host).transfers;
-    if own.ready.is_none() && own.files.is_empty() {
-        return false;
-    }
+    (own.ready.is_some() || !own.files.is_empty()) && poll_files(host)
+}
+
+#[cold]
+fn poll_files(host: &mut impl FirstHost) -> bool {
     let mut worked = send_ready_file(host);
     for stream in std::mem::take(&mut state_mut(host).transfers.files) {
         let mut has_ended = false;

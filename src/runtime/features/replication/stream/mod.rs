@@ -72,6 +72,12 @@ pub(super) struct Dealer {
 }
 
 impl Dealer {
+    /// Whether this node has ever followed a primary. Until then no bytes wait here. Only valid between two commands.
+    #[inline]
+    pub fn has_had_stream(&self) -> bool {
+        self.routes.is_some()
+    }
+
     fn routes_mut(&mut self, has_loan: bool) -> &mut Option<Routes> {
         if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
     }
@@ -239,6 +245,11 @@ pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
 /// Deals what has waited for an index, or for more input in this turn or the one before. Returns true if anything is queued.
 #[inline]
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    dealer(host).has_had_stream() && poll_now(host)
+}
+
+#[inline(never)]
+fn poll_now(host: &mut impl FirstHost) -> bool {
     let is_buffered = has_buffered_work(host);
     if !dealer(host).buffered.inbox.is_empty() {
         buffered::apply_slice(host);

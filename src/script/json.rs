@@ -11,9 +11,10 @@ mod number;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, Table, Value};
 
-use super::native::{Arguments, Failure, add, until_nul};
+use super::native::{Arguments, Failure, Progress, add, until_nul};
+use super::stack::{self, Item, Stack};
 
 /// What scripts can change, with the values it begins with in Redis.
 #[derive(Clone, Copy)]
@@ -39,6 +40,9 @@ struct Settings {
 
 /// A table whose metatable has this field is encoded as an array, as in Redis 8.2.
 const ARRAY_MARK: &str = "__is_cjson_array";
+
+/// Most documents are not nested more deeply.
+const FIRST_DEPTH: usize = 8;
 
 /// What `encode` does with numbers that JSON does not have.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,10 +70,10 @@ pub fn cjson(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let settings = Rc::new(Cell::new(DEFAULTS));
 
-    let shared = settings.clone();
-    add(lua, &library, "encode", move |arguments| encode(arguments, &shared.get()))?;
-    let shared = settings.clone();
-    add(lua, &library, "decode", move |arguments| decode(arguments, &shared.get()))?;
+    let (shared, progress) = (settings.clone(), Progress::new(lua));
+    library.raw_set("encode", stack::function(lua, move |stack| encode(stack, &shared.get(), &progress))?)?;
+    let (shared, progress) = (settings.clone(), Progress::new(lua));
+    library.raw_set("decode", stack::function(lua, move |stack| decode(stack, &shared.get(), &progress))?)?;
     for (name, arguments_max, set) in SETTERS {
         let shared = settings.clone();
         add(lua, &library, name, move |arguments| {
@@ -170,27 +174,27 @@ fn choice(arguments: &Arguments<'_>, position: usize, words: &[&str]) -> Result<
     words.iter().position(|choice| choice.as_bytes() == word).map(Some).ok_or_else(invalid)
 }
 
-fn only_argument<'a>(arguments: &'a Arguments<'_>) -> Result<&'a Value, Failure> {
-    match arguments.value(1) {
-        Some(value) if arguments.count() == 1 => Ok(value),
-        _ => Err(Failure::argument(1, "expected 1 argument")),
-    }
+fn check_one_argument(stack: &Stack<'_>) -> Result<(), Failure> {
+    if stack.count() == 1 { Ok(()) } else { Err(Failure::argument(1, "expected 1 argument")) }
 }
 
-fn encode(arguments: &Arguments<'_>, settings: &Settings) -> Result<LuaString, Failure> {
-    let text = encode::encode(arguments.lua, only_argument(arguments)?, settings)?;
-    Ok(arguments.lua.create_string(&text)?)
+fn encode(stack: &mut Stack<'_>, settings: &Settings, progress: &Progress) -> Result<(), Failure> {
+    check_one_argument(stack)?;
+    let text = encode::encode(stack, settings, progress)?;
+    stack.push(Item::String(&text));
+    Ok(())
 }
 
-fn decode(arguments: &Arguments<'_>, settings: &Settings) -> Result<Value, Failure> {
-    only_argument(arguments)?;
-    let text = arguments.string(1)?;
-    let text = text.as_bytes();
-    // A document begins with an ASCII character, which is enough to tell.
-    if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
-        return Err(Failure::message("JSON parser does not support UTF-16 or UTF-32"));
-    }
-    decode::decode(arguments.lua, until_nul(&text), settings)
+fn decode(stack: &mut Stack<'_>, settings: &Settings, progress: &Progress) -> Result<(), Failure> {
+    check_one_argument(stack)?;
+    let decoded = stack.with_text(|text, stack| {
+        // A document begins with an ASCII character, which is enough to tell.
+        if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
+            return Err(Failure::message("JSON parser does not support UTF-16 or UTF-32"));
+        }
+        decode::decode(stack, until_nul(text), settings, progress)
+    });
+    decoded.map_err(|found| Failure::argument(1, format!("string expected, got {found}")))?
 }
 
 #[cfg(test)]
@@ -301,6 +305,23 @@ mod tests {
                     "31 -inf 1 1",
                 ),
                 (r#"local t = cjson.decode('{"a":1,"a":2}') return t.a"#, "2"),
+                (
+                    r#"for length = 0, 80 do
+                        local text = ('x'):rep(length)
+                        local t = cjson.decode('["' .. text .. '" , "' .. text .. '\\n" ]')
+                        assert(t[1] == text and t[2] == text .. '\n' and #t == 2)
+                    end
+                    return true"#,
+                    "true",
+                ),
+                (
+                    r#"cjson.decode_array_with_array_mt(true)
+                    local one, other = cjson.decode('[[], {"a": []}]'), cjson.decode('[]')
+                    local marks = getmetatable(one)
+                    return cjson.encode(one), marks == getmetatable(one[2].a), marks == getmetatable(other)"#,
+                    r#"[[],{"a":[]}] true false"#,
+                ),
+                ("return coroutine.wrap(function() return cjson.encode(cjson.decode('[1,[2]]')) end)()", "[1,[2]]"),
                 (r"local t = cjson.decode(('['):rep(1000) .. (']'):rep(1000)) return t", "table"),
             ],
         );

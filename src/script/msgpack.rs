@@ -50,10 +50,13 @@ fn pack(arguments: &Arguments<'_>) -> Result<LuaString, Failure> {
     let mut stack = Stack::new(arguments.lua);
     // A table, a key and a value for each level, and the argument.
     stack.reserve(3 * NESTING_MAX as i32 + 2).then_some(()).ok_or(mlua::Error::StackError)?;
-    let mut packer =
-        Packer { stack, packed: Vec::with_capacity(FIRST_CAPACITY_BYTES), visits: Visits::new(arguments.lua) };
+    let mut packer = Packer {
+        stack,
+        packed: Vec::with_capacity(FIRST_CAPACITY_BYTES),
+        visits: Visits::new(Progress::new(arguments.lua)),
+    };
     for position in 1..=arguments.count() {
-        packer.stack.push_value(arguments.value(position).unwrap_or(&Value::Nil))?;
+        packer.stack.push_value(arguments.lua, arguments.value(position).unwrap_or(&Value::Nil))?;
         packer.value(0, NESTING_MAX)?;
         packer.stack.pop(1);
     }
@@ -216,7 +219,8 @@ fn unpack(arguments: &Arguments<'_>, window: Option<Window>) -> Result<MultiValu
     }
     let mut unpacked = 0;
     while !reader.rest.is_empty() && unpacked < limit {
-        let value = reader.value(held + unpacked as usize).map_err(|failure| failure.or_stack(TOO_MANY))?;
+        let value =
+            reader.value(arguments.lua, held + unpacked as usize).map_err(|failure| failure.or_stack(TOO_MANY))?;
         results.push(value);
         unpacked += 1;
     }
@@ -272,7 +276,7 @@ enum Front<'a> {
 
 impl<'a> Unpacker<'a> {
     /// The next value with all that is in it. `used` slots are taken; collections take more of them as they nest.
-    fn value(&mut self, mut used: usize) -> Result<Value, Failure> {
+    fn value(&mut self, lua: &Lua, mut used: usize) -> Result<Value, Failure> {
         let mut open: Vec<Open> = Vec::new();
         loop {
             self.progress.step()?;
@@ -296,7 +300,7 @@ impl<'a> Unpacker<'a> {
                 used += collection.slots();
                 open.push(collection);
             } else if self.close(&mut open, &mut used)? {
-                return Ok(self.stack.pop_value()?);
+                return Ok(self.stack.pop_value(lua)?);
             }
         }
     }

@@ -23,6 +23,7 @@ pub const STACK_SLOTS: usize = 8000;
 pub const RESULT_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 512 << 20 };
 
 /// Reports the steps of a long loop to the machine's watchdog, so that the script can be killed meanwhile.
+#[derive(Clone)]
 pub struct Progress(Option<Rc<Watchdog>>);
 
 impl Progress {
@@ -35,6 +36,7 @@ impl Progress {
     ///
     /// # Errors
     /// The script was killed. It does not see this failure, because it runs no further instruction.
+    #[inline]
     pub fn step(&self) -> Result<(), Failure> {
         let answer = self.0.as_ref().map_or(Ok(()), |watchdog| watchdog.spend_instruction());
         answer.map_err(|_| Failure::message("killed"))
@@ -54,14 +56,15 @@ impl Visits {
     /// What a table costs besides the one for each element.
     const TABLE: usize = 8;
 
-    pub fn new(lua: &Lua) -> Visits {
-        Visits { left: Visits::MAX, progress: Progress::new(lua) }
+    pub fn new(progress: Progress) -> Visits {
+        Visits { left: Visits::MAX, progress }
     }
 
     pub fn table(&mut self) -> Result<(), Failure> {
         self.elements(Visits::TABLE)
     }
 
+    #[inline]
     pub fn elements(&mut self, count: usize) -> Result<(), Failure> {
         self.left = self.left.checked_sub(count).ok_or_else(Failure::memory)?;
         self.progress.step()
@@ -80,6 +83,7 @@ pub enum Failure {
 }
 
 impl Failure {
+    #[cold]
     pub fn message(text: impl Into<Vec<u8>>) -> Failure {
         Failure::Message(text.into())
     }
@@ -89,6 +93,7 @@ impl Failure {
     }
 
     /// What Lua raises when it cannot allocate; it names no place in the script.
+    #[cold]
     pub fn memory() -> Failure {
         Failure::Lua(mlua::Error::MemoryError("not enough memory".to_owned()))
     }
@@ -308,6 +313,8 @@ pub(super) mod testing {
             let results = lua.load(*snippet).set_name("@user_script").eval::<MultiValue>();
             let shown: Vec<String> = match &results {
                 Ok(values) => values.iter().map(show).collect(),
+                // mlua appends a traceback to an error that is a string.
+                Err(mlua::Error::RuntimeError(text)) => vec![format!("error: {}", text.lines().next().unwrap_or(""))],
                 Err(error) => vec![format!("error: {}", printable(&super::text_of(error)))],
             };
             assert_eq!(shown.join(" "), *expected, "{snippet}");

@@ -20,13 +20,13 @@ const BUCKETS_MAX: c_int = (c_int::MAX - 2) / 2;
 
 /// What stands in front of a string's bytes, behind which there is a zero (`TString`).
 #[repr(C)]
-struct Header {
+pub(super) struct Header {
     next: *mut Header,
     kind: u8,
     marked: u8,
     reserved: u8,
     hash: u32,
-    len: usize,
+    pub len: usize,
 }
 
 /// The beginning of `global_State`.

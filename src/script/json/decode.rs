@@ -3,20 +3,33 @@
 //! Called by the table's `decode`. The text ends at its first NUL; the caller has cut it there. No recursion, and nothing
 //! is allocated that the text does not pay for.
 
-use mlua::{Lua, Value};
-
-use super::{ARRAY_MARK, Settings, number};
+use super::{ARRAY_MARK, FIRST_DEPTH, Settings, number};
 use crate::script::native::{Failure, Progress, STACK_SLOTS};
 use crate::script::stack::{Item, Stack};
 
-/// The value of a whole document.
-pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Value, Failure> {
+/// Pushes the value of a whole document. The stack must be empty, and have room for three values.
+pub(super) fn decode(
+    stack: &mut Stack<'_>,
+    text: &[u8],
+    settings: &Settings,
+    progress: &Progress,
+) -> Result<(), Failure> {
     let reader =
         Tokenizer { text, at: 0, start: 0, invalid_numbers: settings.decode_invalid_numbers, string: Vec::new() };
-    // Scripts can change a metatable, so no two documents share one.
-    let marks = settings.marks_arrays.then(|| lua.create_table_from([(ARRAY_MARK, true)])).transpose()?;
-    let (array_metatable, depth_max) = (marks.map(Value::Table), settings.decode_max_depth);
-    Parser { stack: Stack::new(lua), reader, open: Vec::new(), used: 1, depth_max, array_metatable }.document(lua)
+    if settings.marks_arrays {
+        // The metatable of arrays stays at the bottom. Scripts can change it, so no two documents share one.
+        [Item::Table, Item::String(ARRAY_MARK.as_bytes()), Item::Boolean(true)]
+            .into_iter()
+            .for_each(|item| stack.push(item));
+        stack.set_pair(1)?;
+    }
+    let mut parser = Parser { stack, reader, open: Vec::with_capacity(FIRST_DEPTH), used: 1, settings };
+    loop {
+        progress.step()?;
+        if parser.begin_value()? && parser.end_value()? {
+            return Ok(());
+        }
+    }
 }
 
 /// A piece of the text.
@@ -72,12 +85,53 @@ struct Tokenizer<'a> {
 }
 
 impl<'a> Tokenizer<'a> {
-    fn next(&mut self) -> Token<'a> {
-        while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
-            self.at += 1;
+    /// The next byte that is no white space.
+    #[inline(always)]
+    fn peek(&mut self) -> Option<u8> {
+        loop {
+            match *self.text.get(self.at)? {
+                byte @ b'!'.. => return Some(byte),
+                b' ' | b'\t' | b'\n' | b'\r' => self.at += 1,
+                byte => return Some(byte),
+            }
         }
+    }
+
+    /// Takes the next token if it is this mark of punctuation.
+    #[inline(always)]
+    fn takes(&mut self, mark: u8) -> bool {
+        let is_next = self.peek() == Some(mark);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    /// Takes the next token if it is a short string without escapes. For these, a call of `memchr` costs too much.
+    #[inline(always)]
+    fn short_string(&mut self) -> Option<&'a [u8]> {
+        const WORDS_MAX: usize = 4;
+        const ONES: u64 = u64::from_ne_bytes([1; 8]);
+        // The lowest bit that this sets is in the first such byte.
+        let find = |word: u64, byte: u8| {
+            let others = word ^ (ONES * u64::from(byte));
+            others.wrapping_sub(ONES) & !others & (ONES << 7)
+        };
+        self.peek().filter(|byte| *byte == b'"')?;
+        let rest = &self.text[self.at + 1..];
+        let len = rest.as_chunks().0.iter().take(WORDS_MAX).enumerate().find_map(|(place, bytes)| {
+            let word = u64::from_le_bytes(*bytes);
+            let found = find(word, b'"') | find(word, b'\\');
+            (found != 0).then(|| 8 * place + found.trailing_zeros() as usize / 8)
+        })?;
+        (rest[len] == b'"').then(|| {
+            self.at += len + 2;
+            &rest[..len]
+        })
+    }
+
+    fn next(&mut self) -> Token<'a> {
+        let first = self.peek();
         self.start = self.at;
-        let Some(&byte) = self.text.get(self.at) else {
+        let Some(byte) = first else {
             return Token::End;
         };
         match byte {
@@ -222,123 +276,120 @@ impl Open {
     fn slots(&self) -> usize {
         1 + usize::from(self.is_object)
     }
+
+    fn end(&self) -> u8 {
+        if self.is_object { b'}' } else { b']' }
+    }
 }
 
-struct Parser<'a> {
-    stack: Stack<'a>,
+struct Parser<'a, 'lua> {
+    stack: &'a mut Stack<'lua>,
     reader: Tokenizer<'a>,
     open: Vec<Open>,
     /// How many slots of the stack the original would have taken by now.
     used: usize,
-    depth_max: i32,
-    array_metatable: Option<Value>,
+    settings: &'a Settings,
 }
 
-impl<'a> Parser<'a> {
-    fn document(mut self, lua: &Lua) -> Result<Value, Failure> {
-        let progress = Progress::new(lua);
-        self.stack.reserve(3).then_some(()).ok_or(mlua::Error::StackError)?;
-        let mut token = self.reader.next();
-        loop {
-            progress.step()?;
-            if !self.begin(&mut token)? {
-                continue;
-            }
-            // The value is whole; so may be what it ends.
-            while self.put()? {}
-            token = self.reader.next();
-            match (self.open.last(), &token) {
-                (None, Token::End) => return Ok(self.stack.pop_value()?),
-                (None, other) => return Err(self.expected("the end", other)),
-                (Some(Open { is_object: true, .. }), _) => token = self.key(&token)?,
-                (Some(_), _) => {}
-            }
+impl Parser<'_, '_> {
+    /// Pushes the next value. Returns false if that has opened something, whose first value comes next.
+    #[inline(always)]
+    fn begin_value(&mut self) -> Result<bool, Failure> {
+        if let Some(text) = self.reader.short_string() {
+            self.stack.push(Item::String(text));
+            return Ok(true);
         }
-    }
-
-    /// Pushes the value that `token` begins. Returns false if that has opened something, whose first value `token` then
-    /// begins.
-    fn begin(&mut self, token: &mut Token<'a>) -> Result<bool, Failure> {
-        match token {
+        match self.reader.next() {
             Token::Plain(text) => self.stack.push(Item::String(text)),
             Token::Escaped => self.stack.push(Item::String(&self.reader.string)),
-            Token::Number(number) => self.stack.push(Item::Number(*number)),
-            Token::Boolean(value) => self.stack.push(Item::Boolean(*value)),
+            Token::Number(number) => self.stack.push(Item::Number(number)),
+            Token::Boolean(value) => self.stack.push(Item::Boolean(value)),
             Token::Null => self.stack.push(Item::Null),
-            Token::ArrayBegin | Token::ObjectBegin => {
-                let open = Open { is_object: matches!(token, Token::ObjectBegin), values_count: 0 };
-                self.descend(&open)?;
-                *token = self.reader.next();
-                if !ends(token, &open) {
-                    if open.is_object {
-                        *token = self.key(token)?;
-                    }
-                    self.used += open.slots();
-                    self.open.push(open);
-                    return Ok(false);
-                }
+            token @ (Token::ArrayBegin | Token::ObjectBegin) => {
+                return self.descend(Open { is_object: matches!(token, Token::ObjectBegin), values_count: 0 });
             }
-            other => return Err(self.expected("value", other)),
+            other => return Err(self.expected("value", &other)),
         }
         Ok(true)
     }
 
-    /// Pushes a table for what is nested once more, unless that is too deep: by the setting, or for the stack.
-    fn descend(&mut self, open: &Open) -> Result<(), Failure> {
+    /// Pushes a table for what is nested once more, unless that is too deep: by the setting, or for the stack. Returns
+    /// true if it is empty, and has ended.
+    #[inline(always)]
+    fn descend(&mut self, open: Open) -> Result<bool, Failure> {
         let depth = self.open.len() + 1;
-        if depth > self.depth_max as usize || self.used + open.slots() >= STACK_SLOTS || !self.stack.reserve(3) {
+        if depth > self.settings.decode_max_depth as usize
+            || self.used + open.slots() >= STACK_SLOTS
+            || !self.stack.reserve(3)
+        {
             let at = self.reader.at;
             return Err(Failure::message(format!("Found too many nested data structures ({depth}) at character {at}")));
         }
-        self.stack.push(Item::Table);
-        if let Some(metatable) = self.array_metatable.as_ref().filter(|_| !open.is_object) {
-            self.stack.push_value(metatable)?;
+        let is_empty = self.reader.takes(open.end());
+        match is_empty {
+            true => self.stack.push(Item::Table),
+            false => self.stack.push_table_for_one(open.is_object),
+        }
+        if self.settings.marks_arrays && !open.is_object {
+            self.stack.push_copy(self.stack.count() as i32 - 1);
             self.stack.set_metatable();
         }
-        Ok(())
+        if !is_empty {
+            if open.is_object {
+                self.key()?;
+            }
+            self.used += open.slots();
+            self.open.push(open);
+        }
+        Ok(is_empty)
     }
 
-    /// Pushes the key that `token` is. Returns the token behind the colon, with which its value begins.
-    fn key(&mut self, token: &Token<'_>) -> Result<Token<'a>, Failure> {
-        match token {
+    /// Pushes the next key, and takes its colon.
+    #[inline(always)]
+    fn key(&mut self) -> Result<(), Failure> {
+        match self.reader.short_string().map_or_else(|| self.reader.next(), Token::Plain) {
             Token::Plain(text) => self.stack.push(Item::String(text)),
             Token::Escaped => self.stack.push(Item::String(&self.reader.string)),
-            other => return Err(self.expected("object key string", other)),
+            other => return Err(self.expected("object key string", &other)),
         }
-        match self.reader.next() {
-            Token::Colon => Ok(self.reader.next()),
-            other => Err(self.expected("colon", &other)),
-        }
+        if self.reader.takes(b':') { Ok(()) } else { Err(self.expected_next("colon")) }
     }
 
-    /// Puts the value on top into the open table, if there is one. Returns true if that completes the table.
-    fn put(&mut self) -> Result<bool, Failure> {
-        let Some(open) = self.open.last_mut() else { return Ok(false) };
-        open.values_count += 1;
-        match open.is_object {
-            true => self.stack.set_pair(open.values_count)?,
-            false => self.stack.set_element(open.values_count)?,
-        }
-        match self.reader.next() {
-            Token::Comma => Ok(false),
-            token if ends(&token, open) => {
-                self.used -= open.slots();
-                self.open.pop();
-                Ok(true)
+    /// Puts the value on top into its table, and so each table that this completes. Returns true if the document has
+    /// ended, and false if a value comes next.
+    #[inline(always)]
+    fn end_value(&mut self) -> Result<bool, Failure> {
+        while let Some(open) = self.open.last_mut() {
+            open.values_count += 1;
+            match open.is_object {
+                true => self.stack.set_pair(open.values_count)?,
+                false => self.stack.set_element(open.values_count)?,
             }
-            token => {
+            if self.reader.takes(b',') {
+                if open.is_object {
+                    self.key()?;
+                }
+                return Ok(false);
+            }
+            if !self.reader.takes(open.end()) {
                 let wanted = if open.is_object { "comma or object end" } else { "comma or array end" };
-                Err(self.expected(wanted, &token))
+                return Err(self.expected_next(wanted));
             }
+            self.used -= open.slots();
+            self.open.pop();
         }
+        if self.reader.peek().is_none() { Ok(true) } else { Err(self.expected_next("the end")) }
     }
 
+    #[cold]
+    fn expected_next(&mut self, what: &str) -> Failure {
+        let found = self.reader.next();
+        self.expected(what, &found)
+    }
+
+    #[cold]
     fn expected(&self, what: &str, found: &Token<'_>) -> Failure {
         let (name, at) = (found.name(), self.reader.start + 1);
         Failure::message(format!("Expected {what} but found {name} at character {at}"))
     }
-}
-
-fn ends(token: &Token<'_>, open: &Open) -> bool {
-    matches!((token, open.is_object), (Token::ArrayEnd, false) | (Token::ObjectEnd, true))
 }

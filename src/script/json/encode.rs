@@ -3,10 +3,8 @@
 //! Called by the table's `encode`. No recursion, and no more than `RESULT_BYTES_MAX` and `Visits` allow: tables that
 //! name each other can stand for any amount of text.
 
-use mlua::{Lua, Value};
-
-use super::{ARRAY_MARK, InvalidNumbers, Settings, number};
-use crate::script::native::{Failure, RESULT_BYTES_MAX, STACK_SLOTS, Visits, to_i32};
+use super::{ARRAY_MARK, FIRST_DEPTH, InvalidNumbers, Settings, number};
+use crate::script::native::{Failure, Progress, RESULT_BYTES_MAX, STACK_SLOTS, Visits, to_i32};
 use crate::script::stack::{Item, Stack};
 
 /// Most texts need no more room.
@@ -14,12 +12,10 @@ const FIRST_CAPACITY_BYTES: usize = 256;
 /// A table, a key and a value.
 const SLOTS_WANTED: i32 = 3;
 
-/// The text of a value.
-pub(super) fn encode(lua: &Lua, value: &Value, settings: &Settings) -> Result<Vec<u8>, Failure> {
-    let (mut stack, out) = (Stack::new(lua), Vec::with_capacity(FIRST_CAPACITY_BYTES));
-    stack.reserve(SLOTS_WANTED).then_some(()).ok_or(mlua::Error::StackError)?;
-    stack.push_value(value)?;
-    let mut encoder = Encoder { stack, settings, out, open: Vec::new(), used: 1, visits: Visits::new(lua) };
+/// Removes the value on top of the stack, and returns its text.
+pub(super) fn encode(stack: &mut Stack<'_>, settings: &Settings, progress: &Progress) -> Result<Vec<u8>, Failure> {
+    let (out, open) = (Vec::with_capacity(FIRST_CAPACITY_BYTES), Vec::with_capacity(FIRST_DEPTH));
+    let mut encoder = Encoder { stack, settings, out, open, used: 1, visits: Visits::new(progress.clone()) };
     loop {
         encoder.begin_value()?;
         while !encoder.push_next()? {
@@ -51,8 +47,8 @@ impl Open {
     }
 }
 
-struct Encoder<'a> {
-    stack: Stack<'a>,
+struct Encoder<'a, 'lua> {
+    stack: &'a mut Stack<'lua>,
     settings: &'a Settings,
     out: Vec<u8>,
     open: Vec<Open>,
@@ -61,7 +57,7 @@ struct Encoder<'a> {
     visits: Visits,
 }
 
-impl Encoder<'_> {
+impl Encoder<'_, '_> {
     /// Writes and removes the value on top, or opens it if it is a table.
     fn begin_value(&mut self) -> Result<(), Failure> {
         let value = self.stack.get(0);
@@ -102,7 +98,9 @@ impl Encoder<'_> {
             None => return Ok(false),
             Some(Open::Array { len, written_count }) if *written_count < *len => {
                 self.visits.progress.step()?;
-                self.out.extend((*written_count > 0).then_some(b','));
+                if *written_count > 0 {
+                    self.out.push(b',');
+                }
                 *written_count += 1;
                 self.stack.push_element(*written_count);
                 return Ok(true);
@@ -111,7 +109,9 @@ impl Encoder<'_> {
             Some(Open::Object { is_empty }) => {
                 if self.stack.next_pair() {
                     self.visits.elements(1)?;
-                    self.out.extend((!std::mem::take(is_empty)).then_some(b','));
+                    if !std::mem::take(is_empty) {
+                        self.out.push(b',');
+                    }
                     return put_key(self.stack.get(1), self.settings, &mut self.out).map(|()| true);
                 }
                 self.out.push(b'}');
@@ -133,7 +133,7 @@ impl Encoder<'_> {
         while self.stack.next_pair() {
             self.visits.progress.step()?;
             match self.stack.get(1) {
-                Item::Number(index) if index >= 1.0 && index.floor() == index => {
+                Item::Number(index) if is_index(index) => {
                     last = if index > f64::from(last) { to_i32(index) } else { last };
                     items = items.wrapping_add(1);
                     self.stack.pop(1);
@@ -157,10 +157,18 @@ impl Encoder<'_> {
     }
 }
 
+/// Whether a number is whole and positive. `floor` is a call on most processors, so it is left for huge numbers.
+#[inline]
+fn is_index(number: f64) -> bool {
+    number >= 1.0 && (f64::from(number as i32) == number || number.floor() == number)
+}
+
+#[cold]
 fn cannot(value: Item<'_>, why: &str) -> Failure {
     Failure::message(format!("Cannot serialise {}: {why}", value.type_name()))
 }
 
+#[inline(always)]
 fn put_key(key: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
     match key {
         Item::Number(_) => {
@@ -176,6 +184,7 @@ fn put_key(key: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), 
 }
 
 /// Appends anything but a table, so that `out` has at most some bytes more than `RESULT_BYTES_MAX`.
+#[inline(always)]
 fn put_scalar(value: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
     match value {
         Item::String(bytes) => put_string(bytes, out)?,
@@ -188,6 +197,7 @@ fn put_scalar(value: Item<'_>, settings: &Settings, out: &mut Vec<u8>) -> Result
     if out.len() > RESULT_BYTES_MAX { Err(Failure::memory()) } else { Ok(()) }
 }
 
+#[inline(never)]
 fn put_number(number: f64, settings: &Settings, out: &mut Vec<u8>) -> Result<(), Failure> {
     match settings.encode_invalid_numbers {
         InvalidNumbers::Refuse if !number.is_finite() => {
@@ -221,13 +231,26 @@ const ESCAPES: [u8; 256] = {
     escapes
 };
 
+#[inline(always)]
 fn put_string(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
     if out.len().saturating_add(bytes.len()) > RESULT_BYTES_MAX {
         return Err(Failure::memory());
     }
     out.push(b'"');
-    let mut rest = bytes;
+    match bytes.iter().position(|&byte| ESCAPES[usize::from(byte)] != 0) {
+        None => out.extend_from_slice(bytes),
+        Some(plain) => {
+            out.extend_from_slice(&bytes[..plain]);
+            put_escaped(&bytes[plain..], out)?;
+        }
+    }
+    out.push(b'"');
+    Ok(())
+}
+
+#[inline(never)]
+fn put_escaped(mut rest: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
     while let Some(plain) = rest.iter().position(|&byte| ESCAPES[usize::from(byte)] != 0) {
         let byte = rest[plain];
         out.extend_from_slice(&rest[..plain]);
@@ -244,6 +267,5 @@ fn put_string(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
         }
     }
     out.extend_from_slice(rest);
-    out.push(b'"');
     Ok(())
 }

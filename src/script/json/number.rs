@@ -7,11 +7,22 @@ use std::io::Write;
 use crate::base::number::{hexadecimal_f64, split_sign};
 use crate::script::tokens::count_while;
 
+/// The powers of ten up to the most digits that a double always holds.
+const POWERS_OF_TEN: [u64; 16] = {
+    let mut powers = [1; _];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = 10 * powers[exponent - 1];
+        exponent += 1;
+    }
+    powers
+};
+
 /// Appends a number as `%.{precision}g` does; `precision` is 1 to 14.
 pub fn write(number: f64, precision: usize, out: &mut Vec<u8>) {
     let exact = number as i64;
     if exact as f64 == number
-        && exact.unsigned_abs() < 10_u64.pow(precision as u32)
+        && exact.unsigned_abs() < POWERS_OF_TEN[precision]
         && (exact != 0 || number.is_sign_positive())
     {
         out.extend_from_slice(itoa::Buffer::new().format(exact).as_bytes());
@@ -34,7 +45,7 @@ fn short_decimal(number: f64, precision: usize) -> Option<(u64, i32)> {
     [10.0, 100.0, 1000.0].into_iter().zip(1..).find_map(|(scale, decimals_count)| {
         let digits = (number.abs() * scale + 0.5) as u64;
         let is_exact = digits as f64 / scale == number.abs() && !digits.is_multiple_of(10);
-        (is_exact && digits < 10_u64.pow(precision as u32)).then_some((digits, decimals_count))
+        (is_exact && digits < POWERS_OF_TEN[precision]).then_some((digits, decimals_count))
     })
 }
 
@@ -95,7 +106,9 @@ fn place_point(digits: &[u8], exponent: i32, precision: usize, out: &mut Vec<u8>
 /// The number at the start of `text` and how many bytes it takes, as `strtod` reads it; nothing where none stands.
 pub fn read(text: &[u8]) -> Option<(f64, usize)> {
     let (negative, rest) = split_sign(text);
-    let (number, len) = if starts_with_word(rest, b"inf") {
+    let (number, len) = if let Some(short) = read_short_decimal(rest) {
+        short
+    } else if starts_with_word(rest, b"inf") {
         (f64::INFINITY, if starts_with_word(rest, b"infinity") { 8 } else { 3 })
     } else if starts_with_word(rest, b"nan") {
         (f64::NAN, 3 + nan_payload(&rest[3..]))
@@ -118,6 +131,24 @@ fn nan_payload(text: &[u8]) -> usize {
     }
     let len = 1 + count_while(&text[1..], |byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if text.get(len) == Some(&b')') { len + 1 } else { 0 }
+}
+
+/// Up to 15 digits, perhaps with a point, and no letter behind them. They and their power of ten are exact as doubles, so
+/// the division rounds but once.
+#[inline]
+fn read_short_decimal(text: &[u8]) -> Option<(f64, usize)> {
+    let (mut digits, mut len, mut point) = (0_i64, 0, None);
+    for &byte in text {
+        match byte {
+            b'0'..=b'9' if len < POWERS_OF_TEN.len() - 1 => digits = digits * 10 + i64::from(byte - b'0'),
+            b'.' if point.is_none() && len > 0 => point = Some(len),
+            _ if byte.is_ascii_alphanumeric() => return None,
+            _ => break,
+        }
+        len += 1;
+    }
+    let number = point.map_or(digits as f64, |at| digits as f64 / POWERS_OF_TEN[len - at - 1] as f64);
+    (len > 0).then_some((number, len))
 }
 
 /// Digits, perhaps with a point and an exponent; of an exponent without digits nothing is taken.
@@ -284,6 +315,15 @@ mod tests {
         }
         for text in ["", "-", "+", ".", "e5", "in", "x", "-.e1"] {
             assert_eq!(read(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn short_decimals_are_read_as_long_ones_are() {
+        for digits in ["1", "305", "000000000000007", "123456789012345", "999999999999999", "9007199254740993"] {
+            for text in (0..=digits.len()).map(|at| format!("{}.{},", &digits[..at], &digits[at..])) {
+                assert_eq!(read(text.as_bytes()), read_decimal(text.as_bytes()), "{text}");
+            }
         }
     }
 

@@ -1,10 +1,20 @@
 //! The name of a script: the SHA-1 of its code.
 
+use std::hash::{Hash, Hasher};
+
 use sha1::{Digest as _, Sha1};
 
 /// A SHA-1 as 40 hexadecimal digits in lower case.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Digest([u8; Digest::CHARACTERS]);
+
+impl Hash for Digest {
+    /// The first 64 bits of a SHA-1 tell scripts apart well enough.
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u128(u128::from_ne_bytes(self.0.as_chunks().0[0]));
+    }
+}
 
 impl Digest {
     /// The length of the text.

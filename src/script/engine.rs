@@ -45,7 +45,7 @@ pub struct Command {
 
 /// What the machine is given.
 pub enum Supply {
-    Start(Box<Job>),
+    Start(Job),
     /// The command with its reply.
     Reply(Box<Command>),
     /// The command was not run, for this reason (without an error code).
@@ -77,7 +77,7 @@ impl Engine {
             let mut machine = LuaState::new(edge, seed, counter).expect("the machine is built of parts that are there");
             let mut supply = first;
             while let Supply::Start(job) = supply {
-                let outcome = machine.run(*job);
+                let outcome = machine.run(job);
                 supply = edge.ask(Demand::Done { outcome, memory_bytes: machine.memory_bytes() });
             }
         });

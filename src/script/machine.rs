@@ -13,12 +13,11 @@ use super::digest::Digest;
 use super::engine::{Demand, Edge, Supply};
 use super::library::{FunctionFacts, Registered, Registry, key_of};
 use super::memory::{self, Apart};
-use super::reply::{ReplyFormat, Stopped};
-use super::running::{Callee, Inputs, Runner};
+use super::reply::Stopped;
+use super::running::{Callee, Exchange, Runner};
 use super::watchdog::{Kill, Watchdog};
 use super::{compiler, native, stdlib, values};
 use crate::base::block_size::Counter;
-use crate::resp::ReplyBuffer;
 
 /// After so many scripts the machine collects garbage for a while, rather than all of it at once some time.
 const COLLECT_PERIOD: u32 = 50;
@@ -32,7 +31,7 @@ pub enum Job {
     /// Free a script that was compiled.
     Forget { digest: Digest },
     /// Run a script that was compiled.
-    Run { digest: Digest, inputs: Inputs, format: ReplyFormat },
+    Run { digest: Digest, exchange: Box<Exchange> },
     /// Run the code of a library, which registers functions; they are kept under `generation`.
     Load { generation: u64, code: Vec<u8> },
     /// Forget what a library has registered.
@@ -40,7 +39,7 @@ pub enum Job {
     /// Free all garbage.
     Collect,
     /// Call a function of a library.
-    Call { generation: u64, function: Vec<u8>, inputs: Inputs, format: ReplyFormat },
+    Call { generation: u64, function: Vec<u8>, exchange: Box<Exchange> },
 }
 
 /// How a job ended.
@@ -53,11 +52,20 @@ pub enum Outcome {
     Loaded(Vec<FunctionFacts>),
     /// What the script has returned, or the error that has ended it. `is_counted`: the error is one that a command was answered
     /// with, and in the books already.
-    Reply { reply: ReplyBuffer, failed: bool, is_counted: bool },
+    Reply { exchange: Box<Exchange>, failed: bool, is_counted: bool },
     /// The script has ended, but its reply is longer than its `ReplyFormat` allows.
     ReplyTooLong,
     /// The reply exceeds the answer to `Demand::ReplyBudget`, or the core has killed the script for its memory.
     OverBudget,
+}
+
+impl Outcome {
+    /// The error reply with this line.
+    fn error(line: &[u8], is_counted: bool) -> Outcome {
+        let mut exchange = Box::<Exchange>::default();
+        exchange.reply = values::error_reply(line);
+        Outcome::Reply { exchange, failed: true, is_counted }
+    }
 }
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
@@ -129,11 +137,11 @@ impl LuaState {
         let outcome = match job {
             Job::Compile { digest, code } => self.compile(digest, &code),
             Job::Forget { digest } => self.forget(digest),
-            Job::Run { digest, inputs, format } => self.run_script(digest, &inputs, format),
+            Job::Run { digest, exchange } => self.run_script(digest, exchange),
             Job::Load { generation, code } => self.load(generation, &code),
             Job::Unload { generation } => self.libraries.raw_set(generation, Value::Nil).map(|()| Outcome::Done),
             Job::Collect => self.lua.gc_collect().map(|()| Outcome::Done),
-            Job::Call { generation, function, inputs, format } => self.call(generation, &function, &inputs, format),
+            Job::Call { generation, function, exchange } => self.call(generation, &function, exchange),
         };
         // A script that does not compile, or a lack of memory.
         outcome.unwrap_or_else(|error| Outcome::Failed(native::text_of(&error)))
@@ -162,20 +170,20 @@ impl LuaState {
     }
 
     /// The script must have been compiled.
-    fn run_script(&mut self, digest: Digest, inputs: &Inputs, format: ReplyFormat) -> mlua::Result<Outcome> {
+    fn run_script(&mut self, digest: Digest, exchange: Box<Exchange>) -> mlua::Result<Outcome> {
         match self.scripts.get(&digest) {
-            Some(script) => self.execute(format, digest.as_bytes(), Callee::Script(script, inputs)),
+            Some(script) => self.execute(digest.as_bytes(), Callee::Script(script), exchange),
             None => Ok(Outcome::Failed(b"the script is not there".to_vec())),
         }
     }
 
-    fn call(&mut self, generation: u64, name: &[u8], inputs: &Inputs, format: ReplyFormat) -> mlua::Result<Outcome> {
+    fn call(&mut self, generation: u64, name: &[u8], exchange: Box<Exchange>) -> mlua::Result<Outcome> {
         let library: Option<Table> = self.libraries.raw_get(generation)?;
         let function = library.map_or(Ok(None), |functions| functions.raw_get::<Option<Function>>(key_of(name)))?;
         let Some(function) = function else {
             return Ok(Outcome::Failed(b"the function is not there".to_vec()));
         };
-        self.execute(format, name, Callee::Function(&function, inputs))
+        self.execute(name, Callee::Function(&function), exchange)
     }
 
     fn load(&mut self, generation: u64, code: &[u8]) -> mlua::Result<Outcome> {
@@ -187,7 +195,8 @@ impl LuaState {
         self.registry.begin(self.lua.create_table()?);
         self.context.is_loading.set(true);
         self.switch_library.call::<()>(true)?;
-        let (ended, kill) = self.apart.watch(|| self.runner.run(&self.lua, Callee::Library(&function)));
+        let (ended, kill) =
+            self.apart.watch(|| self.runner.run(&self.lua, Callee::Library(&function), &Exchange::default()));
         let result = ended.and_then(|ended| Ok((ended.has_returned, ended.value()?)));
         self.context.is_loading.set(false);
         self.switch_library.call::<()>(false)?;
@@ -201,9 +210,9 @@ impl LuaState {
     }
 
     /// Calls a script or function, and makes a reply of what comes back. `name` is for error messages.
-    fn execute(&self, format: ReplyFormat, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
+    fn execute(&self, name: &[u8], callee: Callee<'_>, exchange: Box<Exchange>) -> mlua::Result<Outcome> {
         self.context.begin_run();
-        let (outcome, kill) = self.apart.watch(|| self.call_and_reply(format, name, callee));
+        let (outcome, kill) = self.apart.watch(|| self.call_and_reply(name, callee, exchange));
         self.runs_count.set(self.runs_count.get().wrapping_add(1));
         if self.runs_count.get().is_multiple_of(COLLECT_PERIOD) && self.memory_bytes() >= COLLECT_FROM_BYTES {
             memory::collect_some(&self.lua)?;
@@ -213,27 +222,28 @@ impl LuaState {
         if let Some(position) = position {
             api::append_position(&mut line, name, &position.source, position.line.to_string().as_bytes());
         }
-        Ok(Outcome::Reply { reply: values::error_reply(&line), failed: true, is_counted: false })
+        Ok(Outcome::error(&line, false))
     }
 
     /// The outcome has no meaning if the script was killed.
     #[inline]
-    fn call_and_reply(&self, format: ReplyFormat, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
-        let ended = self.runner.run(&self.lua, callee)?;
+    fn call_and_reply(&self, name: &[u8], callee: Callee<'_>, mut exchange: Box<Exchange>) -> mlua::Result<Outcome> {
+        let ended = self.runner.run(&self.lua, callee, &exchange)?;
         if ended.has_returned {
-            let reply = match ended.reply(self.apart.watchdog(), &self.context, format) {
-                Ok(reply) => reply,
+            match ended.reply(self.apart.watchdog(), &self.context, &mut exchange) {
+                Ok(()) => {}
                 Err(Stopped::OverBudget) => return Ok(Outcome::OverBudget),
                 Err(Stopped::TooLong | Stopped::Killed) => return Ok(Outcome::ReplyTooLong),
-            };
-            let failed = reply.slices(1).next().is_some_and(|bytes| bytes.first() == Some(&b'-'));
+            }
+            let first = exchange.reply.as_slice().or_else(|| exchange.reply.slices(1).next());
+            let failed = first.is_some_and(|bytes| bytes.starts_with(b"-"));
             let is_counted = failed && api::error_line(&self.lua, &ended.value()?)?.1;
-            return Ok(Outcome::Reply { reply, failed, is_counted });
+            return Ok(Outcome::Reply { exchange, failed, is_counted });
         }
         let value = ended.value()?;
         let (mut line, is_counted) = api::error_line(&self.lua, &value)?;
         api::add_position(&self.lua, &mut line, &value, name)?;
-        Ok(Outcome::Reply { reply: values::error_reply(&line), failed: true, is_counted })
+        Ok(Outcome::error(&line, is_counted))
     }
 }
 
@@ -241,7 +251,7 @@ impl LuaState {
 mod tests {
     use super::*;
     use crate::resp::{ArgsBuf, Reply, RespVersion};
-    use crate::script::Engine;
+    use crate::script::{Engine, ReplyFormat};
 
     fn format(version: RespVersion) -> ReplyFormat {
         ReplyFormat { version, bytes_max: None }
@@ -249,7 +259,7 @@ mod tests {
 
     /// Does a job on an engine whose commands answer how many words they had, and returns what it came to.
     fn run(engine: &mut Engine, job: Job) -> Outcome {
-        let mut supply = Supply::Start(Box::new(job));
+        let mut supply = Supply::Start(job);
         loop {
             supply = match engine.resume(supply) {
                 Demand::Done { outcome, .. } => return outcome,
@@ -263,10 +273,10 @@ mod tests {
     }
 
     fn reply(engine: &mut Engine, digest: &str, argv: Vec<Vec<u8>>) -> String {
-        let inputs = Inputs::new(&argv.iter().collect::<ArgsBuf>().as_args(), 0, 0);
-        let job = Job::Run { digest: Digest::of(digest.as_bytes()), inputs, format: format(RespVersion::V3) };
-        let Outcome::Reply { reply, .. } = run(engine, job) else { panic!("a script that is there has a reply") };
-        String::from_utf8(reply.to_vec()).unwrap()
+        let exchange = Exchange::new(&argv.iter().collect::<ArgsBuf>().as_args(), 0, format(RespVersion::V3), None);
+        let job = Job::Run { digest: Digest::of(digest.as_bytes()), exchange };
+        let Outcome::Reply { exchange, .. } = run(engine, job) else { panic!("a script that is there has a reply") };
+        String::from_utf8(exchange.reply.to_vec()).unwrap()
     }
 
     fn compile(engine: &mut Engine, digest: &str, code: &str) {
@@ -309,9 +319,8 @@ mod tests {
             panic!("the library is right")
         };
         assert_eq!(facts.len(), 9000);
-        let inputs = Inputs::default();
-        let job = Job::Call { generation: 1, function: b"F8999".to_vec(), inputs, format: format(RespVersion::V2) };
-        let Outcome::Reply { reply, .. } = run(engine, job) else { panic!("the function is there") };
-        assert_eq!(reply.to_vec(), b":8999\r\n");
+        let job = Job::Call { generation: 1, function: b"F8999".to_vec(), exchange: Box::default() };
+        let Outcome::Reply { exchange, .. } = run(engine, job) else { panic!("the function is there") };
+        assert_eq!(exchange.reply.to_vec(), b":8999\r\n");
     }
 }

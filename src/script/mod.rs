@@ -48,5 +48,5 @@ pub use engine::{Command, Demand, Engine, Supply};
 pub use library::{FunctionFacts, FunctionFlags, Shebang};
 pub use machine::{Job, Outcome};
 pub use reply::ReplyFormat;
-pub use running::Inputs;
+pub use running::Exchange;
 pub use values::error_reply;

@@ -18,8 +18,6 @@ const DEPTH_MAX: usize = 1000;
 /// After so many tables that were nested too deeply, no other table is entered. A table that contains itself twice
 /// has 2^1000 of them.
 const TOO_DEEP_MAX: usize = 1000;
-/// Enough for the reply of most scripts, so that its buffer does not grow.
-const ROOM_BYTES: usize = 256;
 
 /// A reply up to this size is written whatever the output limit is. As for other commands, the connection judges it.
 const UNCHECKED_BYTES: usize = 256 << 10;
@@ -27,7 +25,7 @@ const UNCHECKED_BYTES: usize = 256 << 10;
 const UNLIMITED_BYTES_MAX: usize = 1 << 30;
 
 /// What the client of a script expects of the reply.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct ReplyFormat {
     pub version: RespVersion,
     /// The client's output limit, if it has one. A reply that exceeds it by far is given up.
@@ -59,31 +57,14 @@ pub(super) unsafe fn write(
     watchdog: &Watchdog,
     context: &Context,
     format: ReplyFormat,
-) -> Result<ReplyBuffer, Stopped> {
-    let mut buffer = ReplyBuffer::new();
-    buffer.append(|bytes| bytes.reserve(ROOM_BYTES));
-    let bytes_max = match format.bytes_max {
-        Some(bytes) => bytes,
-        // SAFETY: as above. This only reads a counter, in KiB.
-        None => UNLIMITED_BYTES_MAX + 2 * 1024 * unsafe { ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) } as usize,
-    };
-    let version = format.version;
-    let mut writer = Writer {
-        state,
-        watchdog,
-        context,
-        version,
-        bytes_max,
-        budget_bytes: None,
-        buffer: &mut buffer,
-        too_deep_count: 0,
-    };
+    buffer: &mut ReplyBuffer,
+) -> Result<(), Stopped> {
+    let mut writer = Writer { state, watchdog, context, format, budget_bytes: None, buffer, too_deep_count: 0 };
     // SAFETY: as above. A writer that stops leaves values on the stack, above those that were there.
     unsafe {
         let top = ffi::lua_gettop(state);
-        writer.write(0).inspect_err(|_| ffi::lua_settop(state, top))?;
+        writer.write(0).inspect_err(|_| ffi::lua_settop(state, top))
     }
-    Ok(buffer)
 }
 
 /// Each method works on the value on top of the stack, and leaves the stack as it was unless it stops.
@@ -91,8 +72,7 @@ struct Writer<'a> {
     state: *mut lua_State,
     watchdog: &'a Watchdog,
     context: &'a Context,
-    version: RespVersion,
-    bytes_max: usize,
+    format: ReplyFormat,
     /// The core is asked for this once the reply is large.
     budget_bytes: Option<usize>,
     buffer: &'a mut ReplyBuffer,
@@ -102,7 +82,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn reply(&mut self) -> Reply<'_> {
-        Reply::new(self.buffer, self.version)
+        Reply::new(self.buffer, self.format.version)
     }
 
     /// The reply, if it has room for `bytes` more.
@@ -118,7 +98,9 @@ impl Writer<'_> {
 
     #[cold]
     fn check_length(&mut self, bytes: usize) -> Result<(), Stopped> {
-        if bytes > self.bytes_max {
+        // SAFETY: the state is the machine's. This only reads a counter, in KiB.
+        let machine_bytes = || 1024 * unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOUNT, 0) } as usize;
+        if bytes > self.format.bytes_max.unwrap_or_else(|| UNLIMITED_BYTES_MAX + 2 * machine_bytes()) {
             return Err(Stopped::TooLong);
         }
         let budget_bytes = *self.budget_bytes.get_or_insert_with(|| self.context.reply_budget_bytes());

@@ -4,7 +4,6 @@
 //! ask for no block that is refused, and a lack of memory ends the process.
 
 use std::ffi::c_int;
-use std::ops::Range;
 
 use mlua::{Function, Lua, RegistryKey, Table, Value, ffi};
 
@@ -15,43 +14,72 @@ use super::values;
 use super::watchdog::Watchdog;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 
-/// The keys and the other arguments of a script or function.
+/// The memory of a script's inputs that is kept for the next one.
+const KEPT_BYTES: usize = 4 << 10;
+
+/// The inputs of a script or function, and its reply. It goes to the machine and back, and the next script uses its
+/// buffers again.
 #[derive(Default)]
-pub struct Inputs {
+pub struct Exchange {
+    /// The keys, and then the other arguments.
     words: ArgsBuf,
     keys_count: usize,
+    pub(super) format: ReplyFormat,
+    /// Empty until the script has ended.
+    pub reply: ReplyBuffer,
 }
 
-impl Inputs {
-    /// Copies the words of a request from `first` on. The first `keys_count` of them are keys.
+impl Exchange {
+    /// Copies the inputs, of which the first `keys_count` are keys. `spare` must have been [cleared](Exchange::clear).
     #[inline]
-    pub fn new(request: &Args<'_>, first: usize, keys_count: usize) -> Inputs {
-        let words = ArgsBuf::from(&request.skip(first));
-        assert!(keys_count <= words.as_args().len(), "the number of keys was checked");
-        Inputs { words, keys_count }
+    pub fn new(
+        words: &Args<'_>,
+        keys_count: usize,
+        format: ReplyFormat,
+        spare: Option<Box<Exchange>>,
+    ) -> Box<Exchange> {
+        assert!(keys_count <= words.len(), "the number of keys was checked");
+        let mut exchange = spare.unwrap_or_default();
+        (exchange.keys_count, exchange.format) = (keys_count, format);
+        match words.shared_buffers().is_empty() && words.total_bytes() + words.len() <= KEPT_BYTES {
+            true => words.iter().for_each(|word| exchange.words.push(word)),
+            false => exchange.words = ArgsBuf::from(words),
+        }
+        exchange
     }
 
-    /// Whether Lua can take them.
-    fn fit(&self) -> bool {
+    /// Removes the inputs and the reply. Small buffers stay.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.words.clear(KEPT_BYTES);
+        self.reply.clear();
+    }
+
+    /// Whether Lua can take the inputs.
+    fn fits(&self) -> bool {
         let words = self.words.as_args();
         words.len() <= PUSHED_ELEMENTS_MAX && words.iter().all(|word| word.len() <= PUSHED_BYTES_MAX)
     }
 
-    /// Pushes a table of the keys, and then one of the other arguments.
-    ///
-    /// # Safety
-    /// `machine` has room for three more values.
-    unsafe fn push(&self, machine: *mut ffi::lua_State) {
+    /// The keys, and the other arguments.
+    fn inputs(&self) -> [Args<'_>; 2] {
         let words = self.words.as_args();
-        for Range { start, end } in [0..self.keys_count, self.keys_count..words.len()] {
-            // SAFETY: as above. A request has fewer than 2^31 words.
-            unsafe {
-                ffi::lua_createtable(machine, (end - start) as c_int, 0);
-                for (place, word) in (1..).zip(words.skip(start).iter().take(end - start)) {
-                    values::push_text(machine, word);
-                    ffi::lua_rawseti_(machine, -2, place);
-                }
-            }
+        [words.range(0..self.keys_count), words.skip(self.keys_count)]
+    }
+}
+
+/// Pushes a table of these words.
+///
+/// # Safety
+/// `machine` has room for two more values.
+#[inline]
+unsafe fn push_table(machine: *mut ffi::lua_State, words: Args<'_>) {
+    // SAFETY: as above. A request has fewer than 2^31 words.
+    unsafe {
+        ffi::lua_createtable(machine, words.len() as c_int, 0);
+        for (place, word) in (1..).zip(words.iter()) {
+            values::push_text(machine, word);
+            ffi::lua_rawseti_(machine, -2, place);
         }
     }
 }
@@ -60,9 +88,9 @@ impl Inputs {
 #[derive(Clone, Copy)]
 pub(super) enum Callee<'a> {
     /// Finds its inputs in KEYS and ARGV.
-    Script(&'a RegistryKey, &'a Inputs),
+    Script(&'a RegistryKey),
     /// Gets its inputs as two arguments.
-    Function(&'a Function, &'a Inputs),
+    Function(&'a Function),
     Library(&'a Function),
 }
 
@@ -72,6 +100,8 @@ pub(super) struct Runner {
     explain: RegistryKey,
     /// The globals behind those that scripts see.
     globals: RegistryKey,
+    /// The strings KEYS and ARGV.
+    input_names: [RegistryKey; 2],
 }
 
 /// A call has ended. Its result, or what it has raised, is on top of the machine's stack until this is dropped.
@@ -83,39 +113,43 @@ pub(super) struct Ended<'a> {
 
 impl Runner {
     pub fn new(lua: &Lua, explain: Function, globals: Table) -> mlua::Result<Runner> {
-        Ok(Runner { explain: lua.create_registry_value(explain)?, globals: lua.create_registry_value(globals)? })
+        Ok(Runner {
+            explain: lua.create_registry_value(explain)?,
+            globals: lua.create_registry_value(globals)?,
+            input_names: [lua.create_registry_value("KEYS")?, lua.create_registry_value("ARGV")?],
+        })
     }
 
     /// Calls a function of `lua`, in which nothing else runs now.
-    pub fn run<'a>(&self, lua: &'a Lua, callee: Callee<'_>) -> mlua::Result<Ended<'a>> {
-        if let Callee::Script(_, inputs) | Callee::Function(_, inputs) = callee
-            && !inputs.fit()
-        {
+    pub fn run<'a>(&self, lua: &'a Lua, callee: Callee<'_>, exchange: &Exchange) -> mlua::Result<Ended<'a>> {
+        if !exchange.fits() {
             return Err(mlua::Error::MemoryError("not enough memory".to_owned()));
         }
         // SAFETY: the stack of a machine at rest has room for 20 values. Six are used at most, and two stay for `Ended`.
-        // The globals have no `__newindex`.
         lua.exec_raw_lua(|raw| unsafe {
             let machine = raw.state();
             let push_kept = |key: &RegistryKey| ffi::lua_rawgeti_(machine, ffi::LUA_REGISTRYINDEX, key.id());
-            match callee {
-                Callee::Script(script, _) => push_kept(script),
-                Callee::Function(function, _) | Callee::Library(function) => raw.push(function)?,
-            }
             push_kept(&self.explain);
-            ffi::lua_insert(machine, -2);
-            push_kept(&self.globals);
             match callee {
-                Callee::Script(_, inputs) => inputs.push(machine),
-                // A function could find the inputs of the last script.
-                _ => (0..2).for_each(|_| ffi::lua_pushnil(machine)),
+                Callee::Script(script) => push_kept(script),
+                Callee::Function(function) | Callee::Library(function) => {
+                    raw.push(function).inspect_err(|_| ffi::lua_pop(machine, 1))?;
+                }
             }
-            ffi::lua_setfield(machine, -3, c"ARGV".as_ptr());
-            ffi::lua_setfield(machine, -2, c"KEYS".as_ptr());
+            push_kept(&self.globals);
+            for (name, words) in self.input_names.iter().zip(exchange.inputs()) {
+                push_kept(name);
+                match callee {
+                    Callee::Script(_) => push_table(machine, words),
+                    // A function could find the inputs of the last script.
+                    _ => ffi::lua_pushnil(machine),
+                }
+                ffi::lua_rawset(machine, -3);
+            }
             ffi::lua_pop(machine, 1);
             let arguments_count = match callee {
-                Callee::Function(_, inputs) => {
-                    inputs.push(machine);
+                Callee::Function(_) => {
+                    exchange.inputs().into_iter().for_each(|words| push_table(machine, words));
                     2
                 }
                 _ => 0,
@@ -128,9 +162,9 @@ impl Runner {
 
 impl Ended<'_> {
     /// Writes the value as a reply.
-    pub fn reply(&self, watchdog: &Watchdog, context: &Context, format: ReplyFormat) -> Result<ReplyBuffer, Stopped> {
+    pub fn reply(&self, watchdog: &Watchdog, context: &Context, exchange: &mut Exchange) -> Result<(), Stopped> {
         // SAFETY: the value is on top of the stack.
-        unsafe { reply::write(self.machine, watchdog, context, format) }
+        unsafe { reply::write(self.machine, watchdog, context, exchange.format, &mut exchange.reply) }
     }
 
     pub fn value(&self) -> mlua::Result<Value> {

@@ -1,7 +1,7 @@
 //! Scripts that try to end the process, to outlast a kill, or to reach the scripts of other users.
 
-use super::{Demand, Digest, Engine, Inputs, Job, Outcome, ReplyFormat, Supply};
-use crate::resp::{Reply, RespVersion};
+use super::{Demand, Digest, Engine, Exchange, Job, Outcome, ReplyFormat, Supply};
+use crate::resp::{ArgsBuf, Reply, RespVersion};
 
 /// Makes `sparse`, a table with 30 elements and a length of 2^29.
 const SPARSE: &str = "local fields = '' for n = 29, 0, -1 do fields = fields .. '[2^' .. n .. '] = 1,' end \
@@ -21,12 +21,12 @@ impl Bench {
 
     /// Does a job, and kills it at the tick with this number. Commands answer 1.
     fn run(&mut self, job: Job, kill_at: usize) -> String {
-        let mut supply = Supply::Start(Box::new(job));
+        let mut supply = Supply::Start(job);
         self.ticks_count = 0;
         loop {
             supply = match self.engine.resume(supply) {
-                Demand::Done { outcome: Outcome::Reply { reply, .. }, .. } => {
-                    return String::from_utf8_lossy(&reply.to_vec()).trim_end().to_owned();
+                Demand::Done { outcome: Outcome::Reply { exchange, .. }, .. } => {
+                    return String::from_utf8_lossy(&exchange.reply.to_vec()).trim_end().to_owned();
                 }
                 Demand::Done { outcome: Outcome::Failed(text), .. } => return String::from_utf8(text).unwrap(),
                 Demand::Done { outcome: Outcome::ReplyTooLong, .. } => return "too long".to_owned(),
@@ -49,7 +49,8 @@ impl Bench {
         let digest = Digest::of(code.as_bytes());
         assert_eq!(self.run(Job::Compile { digest, code: code.into() }, usize::MAX), "done", "{code}");
         let format = ReplyFormat { version: RespVersion::V2, bytes_max: self.reply_bytes_max };
-        self.run(Job::Run { digest, inputs: Inputs::default(), format }, kill_at)
+        let exchange = Exchange::new(&ArgsBuf::default().as_args(), 0, format, None);
+        self.run(Job::Run { digest, exchange }, kill_at)
     }
 
     fn eval(&mut self, code: &str) -> String {

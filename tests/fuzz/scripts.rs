@@ -11,7 +11,7 @@ use slotcore::engine::scripts::reach::Reach;
 use slotcore::engine::table;
 use slotcore::resp::{Args, ArgsBuf, Reply, RespVersion};
 use slotcore::script::tokens::{Token, tokens};
-use slotcore::script::{Demand, Digest, Engine, Inputs, Job, Outcome, ReplyFormat, Shebang, Supply};
+use slotcore::script::{Demand, Digest, Engine, Exchange, Job, Outcome, ReplyFormat, Shebang, Supply};
 
 const FORMAT: ReplyFormat = ReplyFormat { version: RespVersion::V2, bytes_max: Some(1 << 20) };
 const KILLED: &[u8] = b"killed by the check";
@@ -22,7 +22,7 @@ fn new_engine() -> Engine {
 
 /// Runs a job to its end, or kills it at tick `ticks_max`. `on_call` sees each command, and each is answered with 1.
 fn run(engine: &mut Engine, job: Job, ticks_max: usize, on_call: &dyn Fn(&Args<'_>)) -> Outcome {
-    let mut supply = Supply::Start(Box::new(job));
+    let mut supply = Supply::Start(job);
     let mut ticks_count = 0;
     loop {
         let demand = engine.resume(supply);
@@ -65,12 +65,13 @@ impl Script {
 
     /// Returns the reply in RESP2, or `None` if the script was killed. Panics if the script raises an error.
     fn call(&self, argv: &[&[u8]], ticks_max: usize) -> Option<Vec<u8>> {
-        let inputs = Inputs::new(&argv.iter().collect::<ArgsBuf>().as_args(), 0, 0);
-        let job = Job::Run { digest: self.digest, inputs, format: FORMAT };
-        let Outcome::Reply { reply, failed, .. } = run(&mut self.engine.borrow_mut(), job, ticks_max, &|_| ()) else {
+        let exchange = Exchange::new(&argv.iter().collect::<ArgsBuf>().as_args(), 0, FORMAT, None);
+        let job = Job::Run { digest: self.digest, exchange };
+        let Outcome::Reply { exchange, failed, .. } = run(&mut self.engine.borrow_mut(), job, ticks_max, &|_| ())
+        else {
             panic!("the script has no reply")
         };
-        let reply = reply.to_vec();
+        let reply = exchange.reply.to_vec();
         let was_killed = reply.strip_prefix(b"-ERR ").is_some_and(|text| text.starts_with(KILLED));
         assert!(!failed || was_killed, "{}", reply.escape_ascii());
         (!was_killed).then_some(reply)
@@ -158,7 +159,7 @@ fn check_script(engine: &mut Engine, code: &[u8]) {
     let reach = Reach::of_script(code);
     let digest = Digest::of(code);
     run(engine, Job::Compile { digest, code: code.to_vec() }, SOURCE_TICKS_MAX, &|_| ());
-    let job = Job::Run { digest, inputs: inputs(KEYS), format: FORMAT };
+    let job = Job::Run { digest, exchange: exchange(KEYS) };
     run(engine, job, SOURCE_TICKS_MAX, &|args| assert_within(reach, KEYS, args));
     run(engine, Job::Forget { digest }, usize::MAX, &|_| ());
 }
@@ -171,15 +172,15 @@ fn check_library(engine: &mut Engine, code: &[u8]) {
     // The second round has other keys, so that a key kept from an earlier call is noticed.
     for keys in [KEYS, [b"third", b"fourth"]] {
         for (facts, reach) in functions.iter().zip(&reaches) {
-            let job = Job::Call { generation: 1, function: facts.name.clone(), inputs: inputs(keys), format: FORMAT };
+            let job = Job::Call { generation: 1, function: facts.name.clone(), exchange: exchange(keys) };
             run(engine, job, SOURCE_TICKS_MAX, &|args| assert_within(*reach, keys, args));
         }
     }
     run(engine, Job::Unload { generation: 1 }, usize::MAX, &|_| ());
 }
 
-fn inputs(keys: [&[u8]; 2]) -> Inputs {
-    Inputs::new(&keys.into_iter().chain(ARGV).collect::<ArgsBuf>().as_args(), 0, keys.len())
+fn exchange(keys: [&[u8]; 2]) -> Box<Exchange> {
+    Exchange::new(&keys.into_iter().chain(ARGV).collect::<ArgsBuf>().as_args(), keys.len(), FORMAT, None)
 }
 
 /// Panics if the command `args` uses more than `reach` allows with these `declared` keys.

@@ -6,11 +6,11 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::cache::{add, prepare_run};
-use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
+use crate::engine::scripting::run::{Invocation, exchange, keys_count, run};
 use crate::engine::scripts::NO_SCRIPT;
 use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::resp::Args;
-use crate::script::{Digest, Inputs, Job};
+use crate::script::{Digest, Job};
 
 /// EVAL and EVAL_RO: script numkeys [key ...] [arg ...].
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
@@ -37,7 +37,7 @@ fn run_known(
     reads_only: bool,
 ) -> CommandResult {
     let flags = prepare_run(cx.core, digest)?;
-    let job = Job::Run { digest, inputs: Inputs::new(args, 3, keys_count), format: reply_format(cx) };
+    let job = Job::Run { digest, exchange: exchange(cx, args, keys_count) };
     run(cx, args, Invocation { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }
 

@@ -8,12 +8,12 @@ use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::scripting::libraries::{self, compile};
-use crate::engine::scripting::run::{Invocation, keys_count, reply_format, run};
+use crate::engine::scripting::run::{Invocation, exchange, keys_count, run};
 use crate::engine::scripts::{LibraryChange, RestorePolicy, Running};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
-use crate::script::{Inputs, Job};
+use crate::script::Job;
 
 /// FCALL and FCALL_RO: function numkeys [key ...] [arg ...].
 fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
@@ -26,8 +26,7 @@ fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResul
     if !cx.core.scripting.has_loaded(generation) {
         compile(cx.core, generation, &code).map_err(failed)?;
     }
-    let inputs = Inputs::new(args, 3, keys_count);
-    let job = Job::Call { generation, function: name.clone(), inputs, format: reply_format(cx) };
+    let job = Job::Call { generation, function: name.clone(), exchange: exchange(cx, args, keys_count) };
     run(cx, args, Invocation { job, name: &name, is_function: true, flags: Some(flags), reads_only })
 }
 

@@ -11,7 +11,7 @@ use crate::engine::accounts::AccountRef;
 use crate::engine::accounts::log::RefusalContext;
 use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::is_word;
-use crate::engine::call::{Call, Caller};
+use crate::engine::call::{Call, Caller, NO_DESCRIPTOR};
 use crate::engine::client::{Client, Endpoint};
 use crate::engine::context::Context;
 use crate::engine::core::Core;
@@ -80,6 +80,8 @@ pub(super) struct Run {
     account: Option<AccountRef>,
     /// Its client while it stands still, and the client of a transaction that it is part of while it runs.
     other_guest: Option<Box<Client>>,
+    /// It has called more than data commands, which may have changed its client.
+    has_used_client: bool,
     used_slots: UsedSlots,
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
@@ -87,10 +89,10 @@ pub(super) struct Run {
     unit: Unit,
     /// The node became a replica while the script was suspended.
     is_demoted: bool,
-    allows_oom: bool,
     allows_cross_slot: bool,
     impact: Impact,
-    /// The node was above `maxmemory` when the script or its transaction began, and nothing could go.
+    /// The node was above `maxmemory` when the script or its transaction began, and nothing could go. Never set with
+    /// `allow-oom`.
     lacks_memory: bool,
     /// There are other cores, and the script can wait for them. That of a file or of another node cannot.
     may_wait: bool,
@@ -124,6 +126,7 @@ impl Run {
     ///
     /// # Errors
     /// Redis's, for what the script may not do now.
+    #[inline]
     pub fn begin(
         cx: &mut Context<'_>,
         order: &Invocation<'_>,
@@ -136,13 +139,16 @@ impl Run {
         judge(core, origin, order, lacks_memory && !is_in_transaction)?;
         let flags = order.flags;
         let has = |flag| flags.is_some_and(|flags: FunctionFlags| flags.has(flag));
-        let caller = Caller { origin, must_not_wait: true, wants_reply: false, is_slot_open: false, ..cx.caller };
-        let client = script_client(&caller, core);
-        let has_rules = origin.applies(Check::Rights) && !core.view.accounts.trusts(caller.user);
+        let client = script_client(&cx.caller, core);
+        let user = cx.caller.user;
+        let has_rules = origin.applies(Check::Rights) && !core.view.accounts.trusts(user);
+        let mut caller = cx.caller;
+        (caller.origin, caller.must_not_wait, caller.wants_reply, caller.is_slot_open) = (origin, true, false, false);
         Ok(Run {
             caller,
-            account: has_rules.then(|| core.view.accounts.get(caller.user).clone()),
+            account: has_rules.then(|| core.view.accounts.get(user).clone()),
             other_guest: Some(client),
+            has_used_client: false,
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
@@ -152,10 +158,9 @@ impl Run {
                 () => Unit::Own,
             },
             is_demoted: false,
-            allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.view.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             impact: Impact::None,
-            lacks_memory,
+            lacks_memory: lacks_memory && !has(FunctionFlags::ALLOW_OOM),
             may_wait: core.view.facts.cores_count > 1 && core.scripting.may_park && origin.applies(Check::ScriptReach),
             attempt_slot,
             needs_loan: false,
@@ -176,11 +181,16 @@ impl Run {
     }
 
     /// The script is done, and has left. Its client is kept for the next one.
+    #[inline]
     pub fn end(self, core: &mut Core) {
         if self.named_slot.is_none() && core.observed.slot_usage.is_measured() {
             core.scripting.undeclared_slot = self.slot();
         }
-        core.scripting.spare_client = self.other_guest;
+        let mut client = self.other_guest;
+        if let Some(used) = client.as_deref_mut().filter(|_| self.has_used_client) {
+            *used = new_client(std::mem::take(&mut used.peer), std::mem::take(&mut used.local));
+        }
+        core.scripting.spare_client = client;
     }
 
     /// The node has become a replica: the script's writes get `READONLY` from now on, which clients know how to handle.
@@ -273,13 +283,14 @@ impl Run {
             return Ok(refuse(core, "Unknown Redis command called from script".to_owned()));
         };
         core.scripting.attempt.note_command(&mut core.stats, command);
+        self.has_used_client |= !matches!(command.spec().run, RunKind::OnKeys);
         let slot = match self.admit(core, command, &args) {
             Ok(slot) => slot,
             Err(halt) => return self.halt(core, command, called, halt),
         };
         core.scripting.has_muted_calls |= is_muted;
-        let db = self.db(core);
-        let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
+        let mut call = Call { command, caller: self.caller, slot, args };
+        (call.caller.db, call.caller.resp, call.caller.is_muted) = (self.db(core), version, is_muted);
         core.memory.work.begin_part(self.may_be_refused());
         match command.spec().run {
             RunKind::OnEveryCore | RunKind::OnFirstCoreAfterAll => execute::run_alone(core, &call, reply),
@@ -341,7 +352,7 @@ impl Run {
         }
         self.judge_rights(core, command, args).map_err(Halt::Refused)?;
         self.judge_write(core, spec).map_err(Halt::Refused)?;
-        let is_full = self.lacks_memory && !self.allows_oom && !self.has_written() && origin.applies(Check::MaxMemory);
+        let is_full = self.lacks_memory && !self.has_written() && origin.applies(Check::MaxMemory);
         if is_full && spec.flags.has(Flags::DENYOOM) {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
@@ -541,19 +552,19 @@ fn judge(core: &Core, origin: Origin, order: &Invocation<'_>, lacks_memory: bool
 /// The client of a script's commands: found in place of the one that has sent the script. Nothing of the last one is left
 /// in it but its addresses.
 fn script_client(caller: &Caller, core: &mut Core) -> Box<Client> {
-    let now = core.time.clock.monotonic();
-    let new = |peer, local| Client::new(caller.client.id, caller.client.index, -1, peer, local, now);
     let nowhere = || Endpoint::Unix(monitor::SCRIPT_SOURCE.to_owned());
-    let mut client = match core.scripting.spare_client.take() {
-        Some(mut spare) => {
-            *spare = new(spare.peer, spare.local);
-            spare
-        }
-        None => Box::new(new(nowhere(), nowhere())),
-    };
+    let mut client = core.scripting.spare_client.take().unwrap_or_else(|| Box::new(new_client(nowhere(), nowhere())));
+    let now = core.time.clock.monotonic();
+    (client.id, client.index, client.created, client.last_interaction) =
+        (caller.client.id, caller.client.index, now, now);
     (client.db, client.authenticated, client.no_touch) = (caller.db, true, caller.no_touch);
     (client.user, client.routing, client.asking) = (caller.user, caller.routing, caller.asking);
     client
+}
+
+#[cold]
+fn new_client(peer: Endpoint, local: Endpoint) -> Client {
+    Client { peer, local, descriptor: NO_DESCRIPTOR, ..Client::default() }
 }
 
 /// Whether a script must ask the other cores for the reply to this command. A loan brings only their keys.

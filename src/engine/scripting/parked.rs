@@ -120,7 +120,7 @@ pub fn go_on_with_script(core: &mut Core, stretch: Stretch) {
             let outcome = match is_given_up {
                 true if can_retry => Err(Failure { error: CommandError::Loading, is_counted: false }),
                 true => Err(Failure { error: CommandError::STATE_CHANGED, is_counted: false }),
-                false => reply_of(core, &caller, outcome),
+                false => reply_of(core, &caller, outcome).map(|exchange| exchange.reply),
             };
             let reply = outcome.unwrap_or_else(|Failure { error, is_counted }| {
                 let line = error.line();

@@ -12,8 +12,8 @@ use crate::engine::memory_limit;
 use crate::engine::origin::Check;
 use crate::engine::scripts::reach;
 use crate::engine::scripts::{Detour, Ending, Held, Interpreter, NO_SCRIPT, Running, ScriptMessage};
-use crate::resp::{Args, ArgsBuf, ReplyBuffer};
-use crate::script::{Demand, Digest, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
+use crate::resp::{Args, ArgsBuf};
+use crate::script::{Demand, Digest, Engine, Exchange, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
 /// How long the code of a library may run (FUNCTION LOAD).
 const LOAD_LIMIT_US: u64 = 500_000;
@@ -56,7 +56,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     let mut is_late = || now_us().saturating_sub(*begun_us.get_or_insert_with(now_us)) > limit_us;
     // The libraries of a snapshot are compiled outside of any command.
     let has_limit = core.running.origin.applies(Check::WorkLimits) && !core.view.hides_data();
-    let mut supply = Supply::Start(Box::new(job));
+    let mut supply = Supply::Start(job);
     let outcome = loop {
         supply = match machine.engine.resume(supply) {
             Demand::Done { outcome, .. } => break outcome,
@@ -195,7 +195,7 @@ impl Script {
     #[cold]
     fn kill_for_memory(&mut self) -> Came {
         self.run_until_killed(Supply::Kill(Vec::new()), &[]);
-        self.machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
+        self.machine.engine.resume(Supply::Start(Job::Collect));
         Came::ToAnEnd(Outcome::OverBudget)
     }
 
@@ -241,7 +241,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Invocation<'_>) -> Resu
     let begun_us = now_us();
     let until_us =
         may_park.then(|| begun_us.saturating_add(core.view.config.busy_reply_threshold.saturating_mul(1000)));
-    let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
+    let came = script.go_on(core, Supply::Start(job), until_us);
     if let Some((digest, _)) = unproven {
         note_ending(core, digest, ending_of(core, &script.run, begun_us));
     }
@@ -259,11 +259,13 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Invocation<'_>) -> Resu
     if has_failed {
         return Err(CommandError::Undone);
     }
-    let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
+    let mut exchange = reply_of(core, &cx.caller, outcome).map_err(|failure| {
         cx.is_error_counted = failure.is_counted;
         failure.error
     })?;
-    cx.reply.append(&mut reply);
+    cx.reply.append(&mut exchange.reply);
+    exchange.clear();
+    core.scripting.spare_exchange = Some(exchange);
     Ok(())
 }
 
@@ -317,15 +319,16 @@ pub(super) struct Failure {
 ///
 /// # Errors
 /// The error reply, whether the script has failed with it or returned it.
-pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Result<ReplyBuffer, Failure> {
+#[inline]
+pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Result<Box<Exchange>, Failure> {
     match outcome {
-        Outcome::Reply { reply, failed: true, is_counted } => {
-            let bytes = reply.into_vec();
+        Outcome::Reply { exchange, failed: true, is_counted } => {
+            let bytes = exchange.reply.into_vec();
             let line = bytes.trim_ascii_end();
             let error = CommandError::Text(line.strip_prefix(b"-").unwrap_or(line).to_vec().into());
             Err(Failure { error, is_counted })
         }
-        Outcome::Reply { reply, .. } => Ok(reply),
+        Outcome::Reply { exchange, .. } => Ok(exchange),
         Outcome::Failed(text) => {
             Err(Failure { error: CommandError::Text([b"ERR ", &*text].concat().into()), is_counted: false })
         }
@@ -356,9 +359,12 @@ pub fn keys_count(args: &Args<'_>, not_a_number: CommandError) -> Result<usize, 
     }
 }
 
-/// The version of the protocol and the output limit of the script's client.
-pub fn reply_format(cx: &Context<'_>) -> ReplyFormat {
-    ReplyFormat { version: cx.reply.version(), bytes_max: memory_limit::reply_bytes_max(cx.core, &cx.caller) }
+/// The inputs of the script or function that the request `args` runs, and what its client expects of the reply.
+#[inline]
+pub fn exchange(cx: &mut Context<'_>, args: &Args<'_>, keys_count: usize) -> Box<Exchange> {
+    let bytes_max = memory_limit::reply_bytes_max(cx.core, &cx.caller);
+    let format = ReplyFormat { version: cx.reply.version(), bytes_max };
+    Exchange::new(&args.skip(3), keys_count, format, cx.core.scripting.spare_exchange.take())
 }
 
 /// Counts a call of the script with this digest, and tells the other cores if its habit changes.

@@ -115,7 +115,7 @@ impl Scripting {
             return;
         };
         if remove(machine) {
-            machine.engine.resume(Supply::Start(Box::new(job)));
+            machine.engine.resume(Supply::Start(job));
             machine.has_run = true;
         }
     }
@@ -129,7 +129,7 @@ impl Scripting {
             .as_mut()
             .filter(|machine| machine.has_run && machine.engine.memory_bytes() <= SMALL_BYTES)
         {
-            machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
+            machine.engine.resume(Supply::Start(Job::Collect));
             machine.has_run = false;
         }
     }

@@ -15,7 +15,7 @@ use super::spec::{CommandSpec, Flags, Trait};
 use crate::base::clock::monotonic_us;
 use crate::base::slot::Slot;
 use crate::resp::{Args, ArgsBuf};
-use crate::script::{Digest, FunctionFlags, Shebang};
+use crate::script::{Digest, Exchange, FunctionFlags, Shebang};
 use machine::Machines;
 use reach::Profile;
 
@@ -36,6 +36,8 @@ pub struct Scripting {
     cache: ScriptCache,
     /// The client of the last script's commands, whose memory the next script uses again.
     pub(super) spare_client: Option<Box<Client>>,
+    /// The same for its inputs and its reply.
+    pub(super) spare_exchange: Option<Box<Exchange>>,
     libraries: Libraries,
     /// For the next library (core 0).
     next_generation: u64,
@@ -61,6 +63,7 @@ impl Scripting {
             machines: Machines::default(),
             cache: ScriptCache::default(),
             spare_client: None,
+            spare_exchange: None,
             libraries: Libraries::default(),
             next_generation: 0,
             parked: ParkedScripts::new(),
@@ -152,6 +155,7 @@ impl Scripting {
     /// Forgets all scripts, and the machine with all that they have left in it.
     pub fn flush(&mut self) {
         self.cache.flush();
+        self.spare_exchange = None;
         self.discard_machine();
     }
 }

@@ -432,3 +432,23 @@ fn info_shows_the_memory_of_a_small_machine_without_its_garbage() {
     });
     assert!(sizes.iter().all(|bytes| bytes.abs_diff(sizes[0]) < 8 << 10), "{sizes:?}");
 }
+
+#[test]
+fn a_script_finds_nothing_of_the_inputs_and_the_client_of_the_last_one() {
+    let long = "x".repeat(10_000);
+    same(&[
+        ("redis.call('select', 1) redis.call('set', KEYS[1], 1) return ARGV", &["1", "key", "one", "two"]),
+        ("return {#KEYS, #ARGV, redis.call('exists', 'key')}", &["0"]),
+        ("return #ARGV[1]", &["0", &long]),
+        ("return {KEYS, ARGV}", &["2", "{a}1", "{a}2", ""]),
+    ]);
+}
+
+#[test]
+fn decoded_objects_have_the_order_of_keys_that_they_have_in_redis() {
+    let script = "local t = cjson.decode(ARGV[1]) local text = cjson.encode(t) t[1] = 0 return {text, cjson.encode(t)}";
+    let fields: Vec<String> = (0..10).map(|number| format!("\"field{}\":[{number}.5]", number * 37)).collect();
+    let documents = [0, 1, 2, 3, 5, 10].map(|count| format!("{{{}}}", fields[..count].join(",")));
+    let words = documents.each_ref().map(|document| ["0", document]);
+    same(&words.each_ref().map(|words| (script, &words[..])));
+}

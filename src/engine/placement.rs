@@ -104,6 +104,11 @@ pub(super) fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> R
     if let Keys::At(at, _) = spec.keys {
         return Ok(args.get(at).map(key_slot));
     }
+    if let Keys::Counted { count_at, .. } = spec.keys
+        && keys::keys_count(args, count_at) == Some(1)
+    {
+        return bound(key_slot(&args[count_at + 1])).map(Some);
+    }
     let mut common = None;
     for_each_key(spec, args, &mut |key| {
         let slot = key_slot(key);

@@ -298,10 +298,13 @@ fn end_http(core: &mut Core, index: u32) -> Verdict {
 }
 
 /// Finds the row of a client's request and checks the number of arguments.
-#[inline]
+#[inline(always)]
 pub(super) fn find(args: &Args<'_>) -> Result<CommandId, Verdict> {
-    let command = |name| table().find(name).or_else(|| table().find_for_nodes(name, args.get(1)));
-    find_sub(args, args.get(0).and_then(command))
+    let Some(name) = args.get(0) else { return find_sub(args, None) };
+    match table().find(name) {
+        Some(command) if !command.spec().run.is_container() && command.spec().arity.accepts(args.len()) => Ok(command),
+        found => find_sub(args, found.or_else(|| table().find_for_nodes(name, args.get(1)))),
+    }
 }
 
 /// Like [`find`], for commands that another node sends.

@@ -75,7 +75,7 @@ impl PipelineOrder {
     fn of_command(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> PipelineOrder {
         match () {
             () if spec.flags.has(Flags::UNORDERED) => PipelineOrder::Unordered,
-            () if spec.flags.has(Flags::ADMIN) => PipelineOrder::FenceAfterReplies,
+            () if is_fence_after_replies(spec) => PipelineOrder::FenceAfterReplies,
             () if !spec.run.is_for_owner() => PipelineOrder::Fence,
             () if core.view.are_slots_spread() => PipelineOrder::with_spread_slots(core, spec, args),
             () => PipelineOrder::ByKeys,
@@ -109,6 +109,17 @@ impl PipelineOrder {
     pub fn is_fence(self) -> bool {
         matches!(self, PipelineOrder::Fence | PipelineOrder::FenceAfterReplies)
     }
+}
+
+#[inline]
+fn is_fence_after_replies(spec: &CommandSpec) -> bool {
+    spec.flags.has(Flags::ADMIN) && !spec.flags.has(Flags::UNORDERED)
+}
+
+/// Whether this request of `client` has the order [`PipelineOrder::FenceAfterReplies`].
+#[inline]
+pub fn follows_replies(client: &Client, args: &Args<'_>) -> bool {
+    !client.is_node() && find(args).is_ok_and(|command| is_fence_after_replies(command.spec()))
 }
 
 /// Whether a request waits for a loan with the one before it, if that one has not run yet.

@@ -32,7 +32,7 @@ use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::engine::split::{self, Join};
 use crate::engine::{fieldsets, monitor, scripting};
 use crate::keyspace::Key;
-use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
+use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Admission, ReplyTarget, Series};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
@@ -121,14 +121,14 @@ impl CoreServer {
         note_begun(&mut self.begun_requests, client);
         let own = &mut self.core.clients[client.index as usize];
         let wants_reply = own.reply_mode.advance();
-        let caller = Caller { origin, wants_reply, ..own.caller(self.core.view.id) };
+        // A caller has many small fields. They are set in place, because a copy with changes takes them one by one.
+        let mut caller = own.caller(self.core.view.id);
+        (caller.origin, caller.wants_reply) = (origin, wants_reply);
         let may_write = match verdict {
             Verdict::Run { command, place, slot, is_slot_open } => {
-                self.run_request(
-                    Call { command, caller: Caller { is_slot_open, ..caller }, slot, args: *args },
-                    place,
-                    way,
-                );
+                let mut call = Call { command, caller, slot, args: *args };
+                call.caller.is_slot_open = is_slot_open;
+                self.run_request(&mut call, place, way);
                 command.spec().flags.has_any(Flags::REPLICATES)
             }
             verdict => {
@@ -210,9 +210,9 @@ impl CoreServer {
     }
 
     /// Completes the call of a request that the gate has accepted for `place`, and begins it.
-    #[inline(always)]
-    fn run_request(&mut self, call: Call<'_>, place: RunsOn, way: Way) {
-        let Call { command, mut caller, slot, args } = call;
+    #[inline(never)]
+    fn run_request(&mut self, call: &mut Call<'_>, place: RunsOn, way: Way) {
+        let Call { command, caller, args, .. } = call;
         let spec = command.spec();
         let own = &self.core.clients[caller.client.index as usize];
         let has_running = self.connections.at(caller.client.index).pending.has_running();
@@ -222,15 +222,15 @@ impl CoreServer {
         caller.lsn = if has_running { Lsn::UNKNOWN } else { own.writes.lsn() };
         caller.needs_all_keys = matches!(way, Way::WithLoan(_));
         caller.must_not_wait = caller.origin.is_migration();
-        let bound = fieldsets::is_bound(spec).then(|| own.fieldsets.bind(&args));
-        if place == RunsOn::AllKeys && split::join_of(spec, &args).is_none() {
+        let bound = fieldsets::is_bound(spec).then(|| own.fieldsets.bind(args));
+        if place == RunsOn::AllKeys && split::join_of(spec, args).is_none() {
             self.core.stats.requests_for_all_keys += 1;
         }
         if caller.origin.is_migration() && matches!(way, Way::Whole(Runner::Batch(_))) {
             throttle::count_imported(self, args.wire_bytes());
         }
-        let args = bound.as_ref().map_or(args, ArgsBuf::as_args);
-        self.begin(&Call { command, caller, slot, args }, place, way);
+        let bound_call = bound.as_ref().map(|args| Call { args: args.as_args(), ..*call });
+        self.begin(bound_call.as_ref().unwrap_or(call), place, way);
     }
 
     /// Runs a call at once, or sends it on its way. If later requests must not begin yet, the client waits.

@@ -50,8 +50,7 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
     if pending.is_empty() {
         let client = &core.clients[index as usize];
         let awaits_file = client.writes.awaits_file() || held.as_ref().is_some_and(|held| held.awaits_file());
-        let must_wait = awaits_file && order::conflict(core, client, args) == Some(PipelineOrder::FenceAfterReplies);
-        return must_wait.then_some(Until::OutputIsReleased);
+        return (awaits_file && order::follows_replies(client, args)).then_some(Until::OutputIsReleased);
     }
     // Whether a command may be queued, or run, depends on the memory that earlier ones free.
     let is_queued = core.clients[index as usize].transaction.is_some();

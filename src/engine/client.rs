@@ -317,6 +317,11 @@ impl Client {
         traffic.query_buffer_bytes + traffic.query_buffer_free_bytes + traffic.output_memory_bytes + queue_bytes
     }
 
+    /// The database in which its next command will run. A SELECT may be queued before that.
+    pub fn db_of_next_command(&self) -> u16 {
+        self.transaction.as_ref().and_then(|transaction| transaction.selected_db).unwrap_or(self.db)
+    }
+
     /// The origin of the requests that arrive on this connection. The stream of a primary does not arrive as requests.
     #[inline]
     pub fn origin(&self) -> Origin {

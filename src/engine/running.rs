@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::long_reads::{LongRead, LongReads};
 use super::origin::Origin;
+use super::transaction_queue::SpareQueues;
 use super::waiters::Wait;
 
 /// What is known about the command that runs now, beside its `Call`.
@@ -18,6 +19,7 @@ pub struct RunningCommand {
     pub(super) long_read: Option<LongRead>,
     /// The origin of the running command, for code that does not get its call. `Client` in background work.
     pub(super) origin: Origin,
+    pub(super) spare_queues: SpareQueues,
     /// Reads that go on between other requests.
     pub long_reads: LongReads,
     is_at_barrier: bool,
@@ -32,6 +34,7 @@ impl RunningCommand {
             may_read_long: false,
             long_read: None,
             origin: Origin::default(),
+            spare_queues: SpareQueues::default(),
             long_reads: LongReads::new(),
             is_at_barrier: false,
         }

@@ -6,7 +6,15 @@ use super::spec::{Flags, Trait};
 use super::table::CommandId;
 use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
-use crate::resp::ArgsBuf;
+use crate::resp::{Args, ArgsBuf};
+
+/// A new queue has room for so many requests.
+const FIRST_CAPACITY: usize = 4;
+/// A core keeps the buffers of so many requests, if each has at most so many bytes.
+const SPARE_REQUESTS_MAX: usize = 16;
+const SPARE_REQUEST_BYTES_MAX: usize = 1024;
+/// A request with more arguments gets a buffer of its own.
+const SPARE_ARGUMENTS_MAX: usize = 32;
 
 /// A request that was queued.
 #[derive(Clone)]
@@ -62,13 +70,17 @@ impl Transaction {
     }
 
     /// Queues a request, on a node with this many databases.
-    pub fn add(&mut self, queued: Queued, databases_count: u32) {
+    #[inline]
+    pub fn add(&mut self, queued: Queued, spare: &mut SpareQueues, databases_count: u32) {
         if let Some(db) = queued.selected_db(databases_count) {
             self.selected_db = Some(db);
         }
         let bytes = queued.args.as_args().total_bytes();
         self.requests_bytes += bytes;
         self.largest_bytes = self.largest_bytes.max(bytes);
+        if self.queue.capacity() == 0 {
+            self.queue = spare.queue.take().unwrap_or_else(|| Vec::with_capacity(FIRST_CAPACITY));
+        }
         self.queue.push(queued);
     }
 
@@ -93,6 +105,40 @@ impl Transaction {
     }
 }
 
+/// The memory of transactions that have run on a core, so that the next ones need not allocate.
+#[derive(Default)]
+pub struct SpareQueues {
+    queue: Option<Vec<Queued>>,
+    requests: Vec<ArgsBuf>,
+}
+
+impl SpareQueues {
+    /// Copies a request, into a buffer that is kept if there is one.
+    #[inline]
+    pub fn copy(&mut self, args: &Args<'_>) -> ArgsBuf {
+        // Such a copy includes the bytes between the arguments.
+        let is_short = args.len() <= SPARE_ARGUMENTS_MAX && args.shared_buffers().is_empty();
+        let Some(mut copy) = self.requests.pop_if(|_| is_short) else { return ArgsBuf::from(args) };
+        copy.push_all(args);
+        copy
+    }
+
+    /// Takes what is worth keeping of a queue that has run.
+    #[inline]
+    pub fn keep(&mut self, mut queue: Vec<Queued>) {
+        while self.requests.len() < SPARE_REQUESTS_MAX
+            && let Some(Queued { mut args, .. }) = queue.pop()
+        {
+            args.clear(SPARE_REQUEST_BYTES_MAX);
+            self.requests.push(args);
+        }
+        // The capacity of a queue counts for its client's memory, so it must not depend on earlier transactions.
+        if queue.is_empty() && queue.capacity() == FIRST_CAPACITY {
+            self.queue = Some(queue);
+        }
+    }
+}
+
 /// Why a core does not let a transaction run at the barrier. Later variants are stronger.
 #[derive(Clone)]
 pub enum Objection {
@@ -102,4 +148,22 @@ pub enum Objection {
     Refused(CommandError),
     /// MIGRATE or RESTORE has locked keys that the transaction writes. It must try again later.
     KeysLocked,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_that_is_used_again_has_only_the_new_request() {
+        let mut spare = SpareQueues::default();
+        let long = "x".repeat(2 * SPARE_REQUEST_BYTES_MAX);
+        for words in [&["hset", "key", "field", "value"][..], &["get", ""], &["set", "key", &long], &["incr", "key"]] {
+            let request: ArgsBuf = words.iter().collect();
+            let mut copy = spare.copy(&request.as_args());
+            assert!(copy.as_args().iter().eq(words.iter().map(|word| word.as_bytes())));
+            copy.clear(SPARE_REQUEST_BYTES_MAX);
+            spare.requests.push(copy);
+        }
+    }
 }

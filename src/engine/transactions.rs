@@ -27,9 +27,10 @@ use super::spec::footprint::Links;
 use super::spec::{CommandSpec, Flags, Group, Keys, RunKind, Trait};
 use super::table::CommandId;
 use super::transaction_queue::{Objection, Queued, Transaction};
+use super::write_log::KeyScope;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
-use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
+use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
 
 /// Where a transaction runs.
 pub enum Plan {
@@ -221,6 +222,28 @@ pub struct Exec {
 }
 
 impl Exec {
+    /// The transaction of data commands that EXEC with these arguments runs. Its client watches nothing.
+    #[inline]
+    pub fn new(command: CommandId, caller: Caller, args: &Args<'_>, queue: Vec<Queued>) -> Exec {
+        Exec {
+            caller,
+            command,
+            spelling: args[0].try_into().unwrap_or(*b"exec"),
+            queue,
+            guest: None,
+            uses_client: false,
+            watch_cores: CoreSet::default(),
+            may_be_undone: false,
+            has_written: false,
+        }
+    }
+
+    /// The keys that its reply tells about if it runs.
+    #[inline]
+    pub fn keys(&self) -> KeyScope {
+        if self.caller.is_slot_open || self.may_write() { KeyScope::Write(None) } else { KeyScope::Read(None) }
+    }
+
     /// Whether a queued command is about the connection.
     pub fn needs_client(queue: &[Queued]) -> bool {
         queue.iter().any(|queued| is_about_connection(queued.command.spec()))
@@ -326,7 +349,7 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
         refuse_late(core, exec, &error, output);
         return Ran::ToItsEnd;
     }
-    if !exec.end_watches(core) {
+    if !exec.watch_cores.is_empty() && !exec.end_watches(core) {
         write_aborted(core, exec, output);
         return Ran::ToItsEnd;
     }
@@ -383,6 +406,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     }
     let Some(place) = stands_at.filter(|_| !is_aborted) else {
         feed_exec(core, exec);
+        core.running.spare_queues.keep(std::mem::take(&mut exec.queue));
         return Ran::ToItsEnd;
     };
     exec.queue.drain(..=place);
@@ -390,15 +414,17 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
 }
 
 fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyBuffer) {
-    let mut caller = exec.caller;
-    // Otherwise the client may have gone on to its next requests, such as SELECT.
-    if let Some(client) = core.own_client(exec.caller.client).filter(|_| exec.uses_client) {
-        let tracks = caller.tracks || client.tracks();
-        caller =
-            Caller { user: client.user, db: client.db, resp: client.resp, no_touch: client.no_touch, tracks, ..caller };
-    }
+    let mut call =
+        Call { command: queued.command, caller: exec.caller, slot: queued.slot, args: queued.args.as_args() };
+    let caller = &mut call.caller;
     caller.must_not_wait = true;
-    let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
+    // Otherwise the client may have gone on to its next requests, such as SELECT.
+    if exec.uses_client
+        && let Some(client) = core.own_client(exec.caller.client)
+    {
+        (caller.user, caller.db, caller.resp, caller.no_touch) = (client.user, client.db, client.resp, client.no_touch);
+        caller.tracks |= client.tracks();
+    }
     if core.scripting.attempt.is_on() && !attempt::allows(core, call.command, &call.args) {
         return;
     }
@@ -426,7 +452,11 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
 ///
 /// # Errors
 /// The reply to that command. The rest of the transaction still runs.
+#[inline]
 pub fn admit_queued(core: &mut Core, call: &Call<'_>) -> Result<(), CommandError> {
+    if core.view.accounts.trusts(call.caller.user) {
+        return Ok(());
+    }
     let request = Request::new(call.command, call.args, call.caller.db, &core.view.config);
     access::admit(core, &call.caller, &request, RefusalContext::Transaction).map_err(|denial| denial.error_at_exec())
 }

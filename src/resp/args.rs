@@ -98,8 +98,13 @@ impl<'a> Args<'a> {
     }
 
     /// Bytes of all arguments together.
+    #[inline]
     pub fn total_bytes(&self) -> usize {
-        self.iter().map(<[u8]>::len).sum()
+        let length = |span: &Span| match span.start {
+            Span::LARGE => self.large[span.length as usize].len(),
+            _ => span.length as usize,
+        };
+        self.spans.iter().map(length).sum()
     }
 
     /// Bytes of the request as the protocol has it: an array of bulk strings.
@@ -176,6 +181,7 @@ impl ArgsBuf {
     }
 
     /// Removes all arguments. Up to `kept_bytes` of memory stay for the next ones.
+    #[inline]
     pub fn clear(&mut self, kept_bytes: usize) {
         if !self.large.is_empty() || self.data.capacity() + self.spans.capacity() * size_of::<Span>() > kept_bytes {
             *self = ArgsBuf::default();
@@ -183,6 +189,12 @@ impl ArgsBuf {
         self.data.clear();
         self.spans.clear();
         self.large.clear();
+    }
+
+    /// Appends arguments as [`Args::copy_at_once`] does. This buffer must have no large ones.
+    #[inline]
+    pub fn push_all(&mut self, args: &Args<'_>) {
+        args.copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
     }
 
     /// Appends an argument.

@@ -254,6 +254,34 @@ fn a_pipelined_transaction_answers_in_order() {
     });
 }
 
+/// The fast path and the whole gate take turns, and the buffers of one transaction serve the next.
+#[test]
+fn pipelined_transactions_of_any_length_keep_their_commands_apart() {
+    on_both(|server| {
+        let client = &mut server.connect();
+        let mut rows = Vec::new();
+        let mut add = |line: &str, reply: &str| rows.push((line.to_owned(), reply.to_owned()));
+        for (round, count) in [1, 2, 40, 3, 17, 1, 4, 5].into_iter().enumerate() {
+            let value = |at: usize| format!("v{}", "x".repeat((round + at) % 4 * 400));
+            let mut replies = Vec::new();
+            add("MULTI", "+OK");
+            for at in 0..count {
+                add(&format!("SET k{at} {}", value(at)), "+QUEUED");
+                replies.push("+OK");
+                if at == 2 && round % 2 == 0 {
+                    add("PING", "+QUEUED");
+                    replies.push("+PONG");
+                }
+            }
+            add("EXEC", &format!("[{}]", replies.join(", ")));
+            (0..count).for_each(|at| add(&format!("STRLEN k{at}"), &format!(":{}", value(at).len())));
+        }
+        let (lines, expected): (Vec<&str>, Vec<&str>) = rows.iter().map(|(line, reply)| (&**line, &**reply)).unzip();
+        let replies: Vec<String> = client.pipeline(&lines).iter().map(ToString::to_string).collect();
+        assert_eq!(replies, expected);
+    });
+}
+
 #[test]
 fn in_a_cluster_all_keys_of_a_transaction_share_a_slot() {
     on_both_with(&["--cluster-enabled", "yes"], |server| {

@@ -47,6 +47,7 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("engine/search.rs", "del UNLINK PING", "an event, and records that it writes"),
     ("engine/spec.rs", "set readonly module pubsub asking cluster", "flags and groups"),
     ("engine/table.rs", "PING ft._define", "how a definition of indexes is recorded"),
+    ("engine/transactions.rs", "exec", "a request that it shows to monitors"),
     ("runtime/features/aof/check_aof.rs", "incr", "a kind of file"),
     ("runtime/features/aof/folder.rs", "sync", "a part of a file's name"),
     ("runtime/features/bus/credentials.rs", "psync", "a request that it makes up, to ask for a user's rights"),
@@ -67,7 +68,6 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("runtime/net/dial.rs", "AUTH", "a request that it sends"),
     ("runtime/net/listen.rs", "cluster", "a port, in the log"),
     ("runtime/process/log/line.rs", "debug info role", "levels and a field of the log"),
-    ("runtime/server/exec.rs", "exec", "a request that it shows to monitors"),
 ];
 
 /// The files that may compare the name of a command, and why no row can replace that.

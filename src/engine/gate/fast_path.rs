@@ -10,7 +10,7 @@ use crate::base::slot::Slot;
 use crate::engine::accounts::AccountRef;
 use crate::engine::accounts::rights::Request;
 use crate::engine::call::Call;
-use crate::engine::client::ReplyMode;
+use crate::engine::client::{Client, ReplyMode};
 use crate::engine::core::Core;
 use crate::engine::placement::{RunsOn, common_slot};
 use crate::engine::rules;
@@ -40,29 +40,14 @@ impl<'a> FastPath<'a> {
     #[inline(always)]
     pub fn of(core: &Core, index: u32, may_write: bool) -> Option<FastPath<'a>> {
         let client = &core.clients[index as usize];
-        let is_client_ordinary = client.authenticated
-            && client.transaction.is_none()
-            && client.tracking.is_none()
-            && !client.is_receiver
-            && client.migration.is_none()
-            && client.reply_mode == ReplyMode::On
-            && !client.asking
-            && !(client.routing.follows_redirects() && core.view.replication.role.is_replica())
-            && !client.is_in_series
-            && !client.is_listening();
-        let is_node_ordinary = rules::accept_data_commands(core)
-            && !core.stalls.has_pause_or_migration(&core.view, &core.time.clock)
-            && !core.memory.work.screens_requests()
-            && core.clients.monitors().is_empty()
-            && !core.key_users.key_moves.is_active();
-        if !is_client_ordinary || !is_node_ordinary {
+        if client.transaction.is_some() {
             return None;
         }
-        let may_write = may_write && !rules::is_read_only(core) && !core.keyspace.is_in_snapshot();
+        let left_out = left_out(core, client, may_write)?;
         let (commands, args) = (table(), Args::from_parts(&[], &[], &[]));
         Some(FastPath {
             call: Call { command: commands.rows().next()?.0, caller: client.caller(core.view.id), slot: None, args },
-            left_out: if may_write { SPECIAL } else { SPECIAL.and(Flags::WRITE) },
+            left_out,
             account: (!core.view.accounts.trusts(client.user)).then(|| core.view.accounts.get(client.user).clone()),
             commands,
         })
@@ -103,6 +88,30 @@ impl<'a> FastPath<'a> {
         (self.call.command, self.call.slot) = (command, slot);
         Some((&self.call, owner))
     }
+}
+
+/// If the client and the node are ordinary, returns the flags of the data commands that are still left to the gate.
+#[inline(always)]
+pub(super) fn left_out(core: &Core, client: &Client, may_write: bool) -> Option<Flags> {
+    let is_client_ordinary = client.authenticated
+        && client.tracking.is_none()
+        && !client.is_receiver
+        && client.migration.is_none()
+        && client.reply_mode == ReplyMode::On
+        && !client.asking
+        && !(client.routing.follows_redirects() && core.view.replication.role.is_replica())
+        && !client.is_in_series
+        && !client.is_listening();
+    let is_node_ordinary = rules::accept_data_commands(core)
+        && !core.stalls.has_pause_or_migration(&core.view, &core.time.clock)
+        && !core.memory.work.screens_requests()
+        && core.clients.monitors().is_empty()
+        && !core.key_users.key_moves.is_active();
+    if !is_client_ordinary || !is_node_ordinary {
+        return None;
+    }
+    let may_write = may_write && !rules::is_read_only(core) && !core.keyspace.is_in_snapshot();
+    Some(if may_write { SPECIAL } else { SPECIAL.and(Flags::WRITE) })
 }
 
 /// The slot of all keys of a request without cluster mode. Counts a request that has none and cannot be split,

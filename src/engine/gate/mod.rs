@@ -1,10 +1,11 @@
 //! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
 //!
 //! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
-//! that runs later or on another core passes `late` if the node may have changed since. The one exception is
-//! `fast_path`: it accepts most requests with fewer steps, and leaves all others to `check`.
+//! that runs later or on another core passes `late` if the node may have changed since. The exceptions are
+//! `fast_path` and `fast_transaction`: they accept most requests with fewer steps, and leave all others to `check`.
 
 pub mod fast_path;
+pub mod fast_transaction;
 pub mod late;
 pub mod order;
 mod stalled;
@@ -99,44 +100,20 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             }
             verdict
         }
-        Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
-            let restores_series = span::restores_series(core, command.spec(), args);
-            let client = &mut core.clients[index as usize];
-            match !command.spec().has(Trait::NeverQueued) {
-                true => {
-                    let uses_fieldsets = command.spec().flags.has(Flags::FIELDSETS);
-                    let bound = uses_fieldsets.then(|| queue_with_fieldsets(client, command.spec(), args));
-                    let transaction = client.transaction.as_mut().expect("looked at above");
-                    // A transaction that has failed will not run, so it needs no more commands. The slots of later keys
-                    // do not matter either.
-                    if !transaction.failed {
-                        let flags = core.scripting.flags_of(command.spec(), args);
-                        let flushes = flush::drops_all_keys(command.spec()) && !client.port.is_of_core();
-                        let needs_all_keys = *place == RunsOn::AllKeys || flushes || restores_series;
-                        let args = bound.unwrap_or_else(|| ArgsBuf::from(args));
-                        let queued = Queued { command: *command, flags, slot: *slot, needs_all_keys, args };
-                        transaction.add(queued, core.view.config.databases_count());
-                        let is_too_long =
-                            transaction.requests_bytes as u64 > core.view.config.client_query_buffer_limit;
-                        // The source of a migration has run its transaction already.
-                        if is_too_long && client.migration.is_none() {
-                            return end_long_transaction(core, index);
-                        }
-                    }
-                    Verdict::Queued
+        &Verdict::Run { command, place, slot, .. } if client.transaction.is_some() => {
+            let spec = command.spec();
+            let has_failed = client.transaction.as_ref().is_some_and(|transaction| transaction.failed);
+            match () {
+                () if !spec.has(Trait::NeverQueued) => queue(core, index, command, args, place, slot),
+                () if spec.has(Trait::RunsTransaction) && !has_failed => {
+                    let place = RunsOn::Transaction;
+                    or_barrier(core, index, Verdict::Run { command, place, slot, is_slot_open: false })
                 }
-                false
-                    if command.spec().has(Trait::RunsTransaction)
-                        && !client.transaction.as_ref().is_some_and(|t| t.failed) =>
-                {
-                    let (command, place) = (*command, RunsOn::Transaction);
-                    or_barrier(core, index, Verdict::Run { command, place, slot: *slot, is_slot_open: false })
-                }
-                false if command.spec().has(Trait::Watches) => Verdict::Refused {
+                () if spec.has(Trait::Watches) => Verdict::Refused {
                     error: CommandError::text_static("ERR WATCH inside MULTI is not allowed"),
-                    command: Some(*command),
+                    command: Some(command),
                 },
-                false => Verdict::Run { command: *command, place: *place, slot: *slot, is_slot_open: *is_slot_open },
+                () => verdict,
             }
         }
         Verdict::Run { command, .. } if command.spec().has(Trait::Watches) => {
@@ -152,6 +129,54 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         }
         _ => verdict,
     }
+}
+
+/// Adds an accepted request to its client's transaction, and applies `client-query-buffer-limit`.
+fn queue(
+    core: &mut Core,
+    index: u32,
+    command: CommandId,
+    args: &Args<'_>,
+    place: RunsOn,
+    slot: Option<Slot>,
+) -> Verdict {
+    let (spec, client) = (command.spec(), &core.clients[index as usize]);
+    // A transaction that has failed will not run, so it needs no more commands. The slots of later keys do not matter
+    // either.
+    if client.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
+        return Verdict::Queued;
+    }
+    let flushes = flush::drops_all_keys(spec) && !client.port.is_of_core();
+    let needs_all_keys = place == RunsOn::AllKeys || flushes || span::restores_series(core, spec, args);
+    let requests_bytes = enqueue(core, index, command, args, slot, needs_all_keys);
+    let is_too_long = requests_bytes as u64 > core.view.config.client_query_buffer_limit;
+    // The source of a migration has run its transaction already.
+    if is_too_long && core.clients[index as usize].migration.is_none() {
+        return end_long_transaction(core, index);
+    }
+    Verdict::Queued
+}
+
+/// Copies a request into its client's transaction. Returns the size of all requests in it.
+#[inline]
+fn enqueue(
+    core: &mut Core,
+    index: u32,
+    command: CommandId,
+    args: &Args<'_>,
+    slot: Option<Slot>,
+    needs_all_keys: bool,
+) -> usize {
+    let spec = command.spec();
+    let flags = core.scripting.flags_of(spec, args);
+    let (client, spare) = (&mut core.clients[index as usize], &mut core.running.spare_queues);
+    let args = match spec.flags.has(Flags::FIELDSETS) {
+        true => queue_with_fieldsets(client, spec, args),
+        false => spare.copy(args),
+    };
+    let transaction = client.transaction.as_mut().expect("only a transaction queues requests");
+    transaction.add(Queued { command, flags, slot, needs_all_keys, args }, spare, core.view.config.databases_count());
+    transaction.requests_bytes
 }
 
 /// Closes a connection whose queued requests exceed `client-query-buffer-limit`.
@@ -384,8 +409,7 @@ fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandEr
 #[inline(never)]
 fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<'_>) -> Option<CommandError> {
     let client = &core.clients[index as usize];
-    let db = client.transaction.as_ref().and_then(|transaction| transaction.selected_db).unwrap_or(client.db);
-    let (user, request) = (client.user, Request::new(command, *args, db, &core.view.config));
+    let (user, request) = (client.user, Request::new(command, *args, client.db_of_next_command(), &core.view.config));
     let denial = core.view.accounts.get(user).rights.check(&request).err()?;
     let place = if client.transaction.is_some() { RefusalContext::Transaction } else { RefusalContext::Alone };
     let (who, error) = (client.caller(core.view.id).client, denial.error(&core.view.accounts.get(user).name, &request));

@@ -11,7 +11,7 @@ use super::routing::{self, FastRouter, Request};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, listeners, reruns, splitting, tick, writers};
+use super::{CoreServer, PREFETCH_MIN, fast_transactions, listeners, reruns, splitting, tick, writers};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -58,7 +58,12 @@ impl CoreServer {
         let parsed = Parsed { ahead, data, keys };
         let mut next = 0;
         while next < keys.len() && (next == 0 || self.connections.may_run(&self.core, index)) {
-            let end = self.run_fast_path(run, parsed, next);
+            let end = match fast_transactions::is_likely(&self.core, index, &ahead.request(next, data)) {
+                true => {
+                    next + self.run_transactions(run, (next..keys.len()).map(|at| (ahead.request(at, data), keys[at])))
+                }
+                false => self.run_fast_path(run, parsed, next),
+            };
             if end > next {
                 self.core.clients[index as usize].traffic.requests_count += (end - next) as u64;
                 next = end;
@@ -415,7 +420,7 @@ impl CoreServer {
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.
-    fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
+    pub(super) fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
         self.after_request(caller, may_write);
         if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
             self.waiting().begin(run.client, Until::NextTurn);
@@ -495,7 +500,7 @@ fn run_handler(core: &mut Core, call: &Call<'_>, sequence: u32, reply: &mut Repl
 
 /// Notes in a client that it has sent this command.
 #[inline(always)]
-fn note_command(client: &mut Client, spec: &'static CommandSpec) {
+pub(super) fn note_command(client: &mut Client, spec: &'static CommandSpec) {
     client.last_command = Some(spec);
     client.writes.note_command(spec.flags);
 }
@@ -515,7 +520,7 @@ fn note_request(client: &mut Client, call: &Call<'_>, place: RunsOn, way: Way) {
 
 /// Tells a simulation that the client's next request begins: it has left the gate, and will not come back there.
 #[inline(always)]
-fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
+pub(super) fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
     if let Some(begun) = begun_requests {
         std::hint::cold_path();
         begun.push(client.id);

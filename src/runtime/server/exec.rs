@@ -66,7 +66,7 @@ impl Pieces {
 impl CoreServer {
     /// Begins a transaction that the gate has accepted, on its client's core. The client's watches end with it.
     /// `runner` runs it, unless it runs in pieces.
-    #[cold]
+    #[inline(never)]
     pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32, runner: Runner) {
         let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
         let client = &core.clients[target.client.index as usize];
@@ -83,26 +83,24 @@ impl CoreServer {
         let watched = if matches!(plan, Ok(Plan::Pieces)) { CoreSet::default() } else { watch_cores };
         let needs_all_keys = transactions::needs_loan(core, &transaction.queue, watched);
         core.stats.requests_for_all_keys += u64::from(needs_all_keys && !can_be_split);
+        let caller = Caller { is_slot_open: transaction.is_slot_open, lacks_memory, needs_all_keys, ..call.caller };
         let mut exec = Box::new(Exec {
-            caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, needs_all_keys, ..call.caller },
-            command: call.command,
-            spelling: call.args[0].try_into().unwrap_or(*b"exec"),
             uses_client: Exec::needs_client(&transaction.queue),
             may_be_undone: transactions::may_be_undone(core, &transaction.queue),
-            queue: transaction.queue,
-            guest: None,
             watch_cores: watched,
-            has_written: false,
+            ..Exec::new(call.command, caller, &call.args, transaction.queue)
         });
         if plan.is_ok() {
             core.stats.called(call.command, 0, false, false);
+        }
+        if matches!(plan, Ok(Plan::OneCore)) && transaction.objection.is_none() {
+            return self.send_exec(runner, exec, sequence);
         }
         let mut reply = Box::new(ReplyBuffer::new());
         match plan {
             Err(error) => execute::refuse(core, Some(call.command), &error, &mut reply),
             Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
-            Ok(Plan::OneCore) => return self.send_exec(runner, exec, sequence),
-            Ok(Plan::Pieces) => {
+            Ok(_) => {
                 self.departures().unwatch(target.client.id, watch_cores);
                 let pending = &mut self.connections.at(target.client.index).pending;
                 let sequence = pending.reserve_elements(exec.queue.len(), call.caller.wants_reply);
@@ -144,14 +142,9 @@ impl CoreServer {
 
     /// Runs or refuses a transaction on this core. `verdict` is whether its slot is open, or why it must not run.
     pub(super) fn run_exec(&mut self, mut exec: Box<Exec>, sequence: u32, verdict: Result<bool, CommandError>) {
-        let (target, mut reply) = (ReplyTarget { client: exec.caller.client, sequence }, Box::new(ReplyBuffer::new()));
+        let (target, mut reply) = (ReplyTarget { client: exec.caller.client, sequence }, self.replies().new_reply());
         exec.caller.is_slot_open = *verdict.as_ref().unwrap_or(&exec.caller.is_slot_open);
-        let keys = match verdict {
-            _ if exec.caller.is_slot_open => KeyScope::Write(None),
-            Ok(_) if exec.may_write() => KeyScope::Write(None),
-            Ok(_) => KeyScope::Read(None),
-            Err(_) => KeyScope::None,
-        };
+        let keys = if verdict.is_ok() || exec.caller.is_slot_open { exec.keys() } else { KeyScope::None };
         let promotes = |one: &Queued| upstream::is_promotion(&self.core, one.command.spec(), &one.args.as_args());
         if verdict.is_ok() && self.core.view.replication.role.is_replica() && exec.queue.iter().any(promotes) {
             replication::stream::apply_before_leading(self);

@@ -5,7 +5,7 @@
 //!
 //! - `accepting`, `clients`, `connections`, `departures`: who is connected
 //! - `input`: parsing
-//! - `dispatch`: the gate, the beginning of a request, and the step after every request
+//! - `dispatch`, `fast_transactions`: the gate, the beginning of a request, and the step after every request
 //! - `precautions`: what some requests wait for before they begin
 //! - `routing`, `way`: the order among a connection's requests, and which core runs each
 //! - `splitting`: requests whose parts run on the owners of their keys
@@ -37,6 +37,7 @@ mod disk_waits;
 mod dispatch;
 mod effects;
 mod exec;
+mod fast_transactions;
 mod feature_host;
 mod gather;
 mod guards;

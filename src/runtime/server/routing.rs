@@ -151,6 +151,13 @@ impl FastRouter {
             && enter_lane(core, &mut mesh.order, (self.client, connection), Some(owner), self.is_throttled);
         may_go.then_some(Runner::Batch(owner))
     }
+
+    /// Whether [`FastRouter::route`] would let a request for this slot run here and now.
+    #[inline]
+    pub fn runs_here(self, core: &Core, mesh: &Mesh<Message>, connection: &Connection, slot: Slot) -> bool {
+        let must_wait = connection.pending.has_running() || self.has_ties && mesh.tied_slots.contains(slot);
+        core.view.owners.owner(slot) == core.view.id && !(self.is_spread && must_wait)
+    }
 }
 
 /// How many of the requests with these likely keys can run at once. All behind one for another core go through the batch.

@@ -92,11 +92,17 @@ pub fn indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<impl Iterator<Item
 /// scripts. This is right for nearly all pipelined commands.
 #[inline(always)]
 pub fn likely_key<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
-    let is_script = |name: &[u8; 4]| name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal");
-    if args.len() > 3 && args[0].first_chunk().is_some_and(is_script) {
+    if is_likely_script(args) {
         return args.get(3).filter(|_| &args[2] != b"0");
     }
     args.get(1)
+}
+
+/// Whether a request looks like a script or function with arguments, without a look at the command's row.
+#[inline(always)]
+pub fn is_likely_script(args: &Args<'_>) -> bool {
+    let is_script = |name: &[u8; 4]| name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal");
+    args.len() > 3 && args[0].first_chunk().is_some_and(is_script)
 }
 
 /// What the request does with the key at `index`, which [`key_indexes`] has returned.

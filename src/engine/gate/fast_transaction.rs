@@ -48,7 +48,7 @@ impl FastTransaction {
     pub fn admit(self, core: &mut Core, args: &Args<'_>, known: Option<Key<'_>>) -> Option<Step> {
         let command = table().find(args.get(0)?)?;
         let spec = command.spec();
-        if !spec.arity.accepts(args.len()) || !self.has_rights(core, command, args) {
+        if !spec.arity.accepts(args.len()) || !has_rights(core, self.index, command, args) {
             return None;
         }
         let client = &core.clients[self.index as usize];
@@ -69,15 +69,6 @@ impl FastTransaction {
     #[inline]
     fn is_data_command(self, spec: &CommandSpec) -> bool {
         matches!(spec.run, RunKind::OnKeys) && !spec.flags.has_any(self.left_out)
-    }
-
-    #[inline]
-    fn has_rights(self, core: &Core, command: CommandId, args: &Args<'_>) -> bool {
-        let client = &core.clients[self.index as usize];
-        core.view.accounts.trusts(client.user) || {
-            let request = Request::new(command, *args, client.db_of_next_command(), &core.view.config);
-            core.view.accounts.get(client.user).rights.check(&request).is_ok()
-        }
     }
 
     /// Queues a data command whose keys have one slot, unless a limit is near.
@@ -124,7 +115,18 @@ impl FastTransaction {
     }
 }
 
+/// Whether the user of the client at `index` may send this request.
 #[inline]
-fn is_served(core: &Core, slot: Slot) -> bool {
+pub(super) fn has_rights(core: &Core, index: u32, command: CommandId, args: &Args<'_>) -> bool {
+    let client = &core.clients[index as usize];
+    core.view.accounts.trusts(client.user) || {
+        let request = Request::new(command, *args, client.db_of_next_command(), &core.view.config);
+        core.view.accounts.get(client.user).rights.check(&request).is_ok()
+    }
+}
+
+/// Whether this node serves all keys of a slot.
+#[inline]
+pub(super) fn is_served(core: &Core, slot: Slot) -> bool {
     !core.view.cluster.enabled || core.view.cluster.is_settled_here(slot)
 }

@@ -2,9 +2,11 @@
 //!
 //! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
 //! that runs later or on another core passes `late` if the node may have changed since. The exceptions are
-//! `fast_path` and `fast_transaction`: they accept most requests with fewer steps, and leave all others to `check`.
+//! `fast_path`, `fast_transaction` and `fast_script`: they accept most requests with fewer steps, and leave all others
+//! to `check`.
 
 pub mod fast_path;
+pub mod fast_script;
 pub mod fast_transaction;
 pub mod late;
 pub mod order;

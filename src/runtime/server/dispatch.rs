@@ -23,8 +23,8 @@ use crate::engine::core::Core;
 use crate::engine::execute;
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::PipelineOrder;
-use crate::engine::gate::{self, Awaited, Verdict};
-use crate::engine::keys::likely_key;
+use crate::engine::gate::{self, Awaited, Verdict, fast_script};
+use crate::engine::keys::{is_likely_script, likely_key};
 use crate::engine::origin::Origin;
 use crate::engine::placement::RunsOn;
 use crate::engine::span;
@@ -61,6 +61,9 @@ impl CoreServer {
             let end = match fast_transactions::is_likely(&self.core, index, &ahead.request(next, data)) {
                 true => {
                     next + self.run_transactions(run, (next..keys.len()).map(|at| (ahead.request(at, data), keys[at])))
+                }
+                false if is_likely_script(&ahead.request(next, data)) => {
+                    next + usize::from(self.run_fast_script(run, &ahead.request(next, data), keys[next]))
                 }
                 false => self.run_fast_path(run, parsed, next),
             };
@@ -144,6 +147,21 @@ impl CoreServer {
         self.connections.at(client.index).has_caught_up = false;
         self.core.clients[client.index as usize].traffic.requests_count += 1;
         self.after_own_request(run, &caller, may_write);
+        true
+    }
+
+    /// Begins a script, if the fast path admits it. `key` is its likely key.
+    #[inline(never)]
+    fn run_fast_script(&mut self, run: InputRun, args: &Args<'_>, key: Option<Key<'_>>) -> bool {
+        let (index, here) = (run.client.index, self.core.view.id);
+        let must_wait =
+            writers::may_be_slowed(self) || self.connections.at(index).held.as_ref().is_some_and(|held| held.is_full());
+        let admitted = if must_wait { None } else { fast_script::admit(&mut self.core, index, args, key) };
+        let Some((command, slot)) = admitted else { return false };
+        note_begun(&mut self.begun_requests, run.client);
+        let mut call = Call { command, caller: self.core.clients[index as usize].caller(here), slot, args: *args };
+        self.run_request(&mut call, RunsOn::Core(here), Way::Whole(Runner::Here));
+        self.after_own_request(run, &call.caller, command.spec().flags.has_any(Flags::REPLICATES));
         true
     }
 

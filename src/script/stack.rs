@@ -108,13 +108,16 @@ unsafe extern "C-unwind" fn call<F: Fn(&mut Stack<'_>) -> Result<(), Failure>>(s
     // SAFETY: Lua calls this with the upvalues that `function` has given it, which scripts cannot change, and with room
     // for `LUA_MINSTACK` values. Nothing is left to be dropped when the error is raised.
     unsafe {
+        if !entry::has_room_for_call(state) {
+            // Even this allocation may raise an error, so no Rust value exists yet.
+            push_text(state, b"stack overflow");
+            return ffi::lua_error(state);
+        }
         let body = &*ffi::lua_touserdata(state, ffi::lua_upvalueindex(2)).cast::<F>();
         let len = ffi::lua_gettop(state);
         // Lua removes what stands below the result.
         let mut stack = ManuallyDrop::new(Stack { lua: PhantomData, state, len, capacity: len + ffi::LUA_MINSTACK });
-        let result =
-            if entry::has_room_for_call(state) { body(&mut stack) } else { Err(mlua::Error::StackError.into()) };
-        let Err(failure) = result else { return c_int::from(stack.len > 0) };
+        let Err(failure) = body(&mut stack) else { return c_int::from(stack.len > 0) };
         raise(state, failure)
     }
 }

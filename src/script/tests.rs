@@ -93,7 +93,7 @@ fn every_endless_script_ticks_and_ends_at_the_kill() {
             if depth > 0 then return (('a'):gsub('a', function() descend(depth - 1) end)) end
             while true do local _ = {nil, nil, nil, nil, nil, nil, nil, nil} end
         end
-        pcall(cjson.decode, '!') xpcall(function() descend(197) end, function() while true do end end)",
+        pcall(cmsgpack.pack) xpcall(function() descend(197) end, function() while true do end end)",
         // No coroutine runs more than a few instructions.
         "local function f(n) if n > 0 then coroutine.wrap(f)(n - 1) coroutine.wrap(f)(n - 1) end end f(60)",
         "local function f() while true do coroutine.resume(coroutine.create(f)) end end f()",
@@ -302,7 +302,7 @@ fn a_finalizer_at_the_limit_of_nested_calls_leaks_nothing() {
         local before = kilobytes()
         for depth = 195, 199 do
             collectgarbage()
-            for i = 1, 20 do pcall(decode, '!') end
+            for i = 1, 20 do pcall(cmsgpack.pack) end
             pcall(descend, depth)
         end
         return kilobytes() - before < 20";

@@ -90,6 +90,7 @@ impl FastTransaction {
             return None;
         }
         test_assert!(self.gate_agrees(core, args), "the fast path took {command:?}");
+        test_assert!(!span::restores_series(core, spec, args), "RESTORE is left to the gate");
         enqueue(core, self.index, command, args, Some(slot), false);
         Some(Step::Queued)
     }

@@ -446,6 +446,8 @@ impl Scaler {
         }
         match pays == is_spread {
             true => self.lessons.against_gathering = (!is_leap || gain >= BEYOND_DOUBLING).then_some(lesson),
+            // A trial that was cut short may have met only cold caches. Its pause is enough, and a free CPU ends that.
+            false if periods_count < WINDOW_PERIODS => {}
             false => self.lessons.against_spreading = (is_spread || is_saturated).then_some(lesson),
         }
         if is_spread {

@@ -178,7 +178,8 @@ fn beside_a_load_generator_trials_are_short_and_become_rare_but_go_on() {
 fn a_steady_load_without_a_free_cpu_gets_short_trials_for_ever() {
     for idle_cpus in [0.0, 0.6] {
         let steps = World { idle_cpus, ..World::new(2, loses) }.run(1800, 1e9);
-        assert_eq!(counts(&steps), [2, 1].repeat(6));
+        // After 20, 40 and 80 seconds, and then every 160.
+        assert_eq!(counts(&steps), [2, 1].repeat(14));
         assert!(steps.chunks(2).all(|trial| trial[1].0 <= trial[0].0 + 2 * PERIOD_MS), "{steps:?}");
     }
 }
@@ -189,6 +190,17 @@ fn a_free_cpu_is_taken_at_once_after_crowded_trials_have_failed() {
     (0..20).for_each(|_| _ = world.burst());
     (world.idle_cpus, world.capacity) = (1.0, scales);
     assert_eq!(world.burst(), [(200, 2)]);
+}
+
+#[test]
+fn one_bad_period_keeps_a_steady_load_from_more_cores_only_for_a_pause() {
+    for (idle_cpus, latest_ms) in [(0.6, CROWDED_PAUSE_MS), (1.0, 500)] {
+        let mut world = World { idle_cpus: 0.6, ..World::new(2, loses) };
+        assert_eq!(counts(&world.run(1, 1e9)), [2, 1]);
+        (world.idle_cpus, world.capacity) = (idle_cpus, scales);
+        let steps = world.run(60, 1e9);
+        assert!(matches!(steps[..], [(begun_ms, 2)] if begun_ms <= latest_ms), "{steps:?}");
+    }
 }
 
 #[test]

@@ -119,7 +119,8 @@ pub struct Worker<B> {
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
-    /// What has completed during a loan. It is newer than the turn's reading, so it waits for the next turn.
+    /// What waits for the next turn: it has completed during a loan, and is newer than the turn's reading, or it must follow
+    /// what has gathered during a pause (`pacing`).
     later: Vec<Completion>,
     starved: Starved,
     read_budgets: ReadBudgets,
@@ -625,6 +626,8 @@ impl<B: Backend> Worker<B> {
     fn begin_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
         features::begin_stop(&mut self.server, &mut self.backend);
         self.stopping = Some(options);
+        // The end of a pause would put the completions of the disk off until a turn, and none follows.
+        self.idle.pacing = Pacing::default();
         self.await_files(options)
     }
 

@@ -268,6 +268,35 @@ fn a_replica_applies_all_of_many_small_writes_before_its_link_ends() {
     assert_eq!(replica.connect().line("GET count").to_string(), format!("'{WRITES_COUNT}'"));
 }
 
+/// Slow writes let bytes gather, so that the stop begins in a pause. A writable replica keeps its link until then.
+#[test]
+fn a_replica_with_files_stops_between_many_small_writes() {
+    let write = encode(&["INCR", "count"]);
+    let slow: [&[&str]; 3] = [&["SETRANGE", "b", "8000000", "x"], &["BITOP", "NOT", "c", "b"], &["DEL", "b", "c"]];
+    let slow = slow.map(encode).concat();
+    for _ in 0..6 {
+        let mut replica = node(Kind::Slotcore, &["--cores", "1", "--appendonly", "yes", "--replica-read-only", "no"]);
+        let primary = FakePrimary::start();
+        follow(&replica, primary.port);
+        let mut link = primary.synchronised("k", "v", 100);
+        wait_for_key(&replica, "k", "v");
+        let mut client = replica.connect();
+        let has_files = || {
+            let info = client.must("INFO persistence").text();
+            info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
+        };
+        assert!(holds_within(SYNC_LIMIT, has_files), "{}", replica.log());
+        for number in 0..2000 {
+            link.try_send(if [1000, 1010].contains(&number) { &slow } else { &write });
+            if number == 1010 {
+                replica.signal(Signal::SIGTERM);
+            }
+            std::thread::sleep(std::time::Duration::from_micros(10));
+        }
+        assert!(replica.wait_for_exit().success(), "{}", replica.log());
+    }
+}
+
 /// The replica's acknowledgement takes the error from the socket, and no further event comes for its receive.
 #[test]
 fn a_reset_behind_unread_bytes_ends_the_link() {

@@ -1,7 +1,7 @@
 //! Lets a replica take a stream of many small pieces in fewer, larger ones. A wake-up costs both nodes more than a write does.
 //!
 //! During a *pause*, the core sleeps without a receive on the link to its primary, and the bytes gather in the socket. Any event
-//! ends the pause, and is handled only after these bytes. So requests and promotions do not overtake them.
+//! ends the pause, and is handled only after two receives of these bytes. So requests and promotions do not overtake small writes.
 //!
 //! A core pauses only while nobody seems to wait for the stream: it has sent nothing lately, and is in no in-sync set.
 

@@ -31,7 +31,7 @@ impl Keyspace {
     pub fn lend(&mut self) -> Keyspace {
         let mut empty = Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru });
         (empty.expiry_time, empty.stats.dirty) = (self.expiry_time, self.stats.dirty);
-        empty.request_time = self.request_time;
+        (empty.request_time, empty.access) = (self.request_time, self.access);
         std::mem::replace(self, empty)
     }
 

@@ -1,6 +1,6 @@
 //! The periodic visits of a core's clients: idle ones, buffers that have grown, and the sums for INFO.
 //!
-//! A *round* visits all clients in about a second, whatever `hz` is. It does that in small *parts*: one at each tick, and
+//! A *round* visits all clients within a second, whatever `hz` is. It does that in small *parts*: one at each tick, and
 //! with many clients more in between. Clients that something may wait for, such as one with unsent output, are *watched*,
 //! and get a visit at each tick. Only that visit closes a client.
 

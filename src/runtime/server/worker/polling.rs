@@ -25,8 +25,8 @@ const YIELD_MAX_NS: u64 = 8_000;
 /// Polling may lose one in so many parts of the time to other threads. It may be so far ahead of that.
 const LOST_PARTS: u64 = 32;
 const LOST_AHEAD_NS: u64 = 20_000_000;
-/// A thread that keeps the CPU for so long, and again right after the pause, is busy. It will take the CPU at the next offer
-/// too, so the repeated loss counts several times.
+/// A thread that keeps the CPU for so long, before earlier losses are made up for, is busy. It will take the CPU at the next
+/// offer too, so that loss counts several times.
 const TIME_SLICE_NS: u64 = 1_000_000;
 const TIME_SLICE_WEIGHT: u64 = 8;
 

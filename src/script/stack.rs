@@ -111,7 +111,7 @@ unsafe extern "C-unwind" fn call<F: Fn(&mut Stack<'_>) -> Result<(), Failure>>(s
         if !entry::has_room_for_call(state) {
             // Even this allocation may raise an error, so no Rust value exists yet.
             push_text(state, b"stack overflow");
-            return ffi::lua_error(state);
+            ffi::lua_error(state);
         }
         let body = &*ffi::lua_touserdata(state, ffi::lua_upvalueindex(2)).cast::<F>();
         let len = ffi::lua_gettop(state);

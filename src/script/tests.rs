@@ -275,12 +275,13 @@ fn a_function_gets_its_own_arguments_or_refuses_their_number() {
         end"
     );
     assert_eq!(bench.eval(&format!("{call} return call(bit.bor, 9900, 1)")), ":1");
-    for function in
-        ["bit.bor", "math.random", "math.randomseed", "redis.sha1hex", "redis.log", "cjson.encode", "redis.debug"]
-    {
+    for function in ["bit.bor", "math.random", "math.randomseed", "redis.sha1hex", "redis.log", "redis.debug"] {
         let reply = bench.eval(&format!("{call} return call({function}, 10000, 1)"));
         assert!(reply.starts_with("-ERR stack overflow"), "{function}: {reply}");
     }
+    // cjson reads its arguments on Lua's stack, so it sees their number.
+    let reply = bench.eval(&format!("{call} return call(cjson.encode, 10000, 1)"));
+    assert!(reply.contains("expected 1 argument"), "{reply}");
     // mlua can refer to about 8000 strings at a time.
     let sweep = "local t = {} for i = 1, 7998 do t[i] = '1' end
         for _, f in ipairs({bit.bor, math.random, redis.log, struct.pack, cmsgpack.unpack, cjson.new}) do

@@ -10,7 +10,7 @@ use std::fs::File;
 
 use super::WriteLog;
 use super::batch_ends::{BatchEnds, FilePoint};
-use super::journal::JournalReader;
+use super::journal::{Journal, JournalReader};
 use super::positions::SharedPositions;
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -219,13 +219,6 @@ impl WriteLog {
         }
     }
 
-    /// Whether anything has been recorded, or a batch has ended, since the end of the last loop iteration.
-    #[inline]
-    pub fn has_new_records(&self) -> bool {
-        let is_taken = self.journal.is_empty() && self.journal.recorded_bytes() == self.file.budget.taken_bytes;
-        !(is_taken && self.file.new_batches.is_empty())
-    }
-
     /// Whether any output waits for records that are not written.
     #[inline]
     pub fn is_write_awaited(&self, view: &NodeView) -> bool {
@@ -363,6 +356,12 @@ impl FileState {
     #[inline]
     pub fn has_work(&self) -> bool {
         !(self.orders.is_empty() && self.actions.is_empty() && self.new_batches.is_empty())
+    }
+
+    /// Whether anything has been recorded in the core's `journal`, or a batch has ended, since the end of the last loop iteration.
+    #[inline]
+    pub fn has_new_records(&self, journal: &Journal) -> bool {
+        !(journal.is_empty() && journal.recorded_bytes() == self.budget.taken_bytes && self.new_batches.is_empty())
     }
 
     /// Whether the passing of time matters no sooner than at the next tick: no batch waits, and the disk has nothing to do.

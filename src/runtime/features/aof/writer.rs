@@ -358,7 +358,8 @@ fn end_iteration(host: &mut impl Host, backend: &mut dyn Backend) {
     }
     emit(host, Event::AppendDue);
     offset_marks::end_turn(host);
-    if state(host).rests_in != Some(host.core().view.version()) || host.core().log.has_new_records() {
+    let log = &host.core().log;
+    if state(host).rests_in != Some(host.core().view.version()) || log.file().has_new_records(&log.journal) {
         write_records(host, backend);
     }
 }

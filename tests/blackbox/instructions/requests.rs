@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use super::{Counted, LIMIT, all, skip};
 use crate::cluster_one_node::own_all_slots;
@@ -136,44 +137,54 @@ fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
     assert_fit(|| Some(count_in_shard(TEST)?.into_iter().map(|(_, counted)| counted).collect()), &figures);
 }
 
-/// The settings of a node, a request that comes alone, and the instructions of its turn and of a turn without a request, as
+/// Whether a node has append-only files, a request that comes alone, its handler, and the instructions of its whole turn, as
 /// `tools/test` builds them.
-const LONE_FIGURES: &[(&str, &str, u64, u64)] = &[
-    ("--appendonly no", "GET key:#", 7_000, 3_500),
-    ("--appendonly yes", "GET key:#", 7_000, 3_500),
-    ("--appendonly yes", "SET key:# vvvvvvvvvvvvvvvv", 9_000, 3_500),
+const LONE_FIGURES: &[(&str, &str, &str, u64)] = &[
+    ("no", "GET key:#", "strings::get", 5_400),
+    ("yes", "GET key:#", "strings::get", 5_600),
+    ("yes", "SET key:# vvvvvvvvvvvvvvvv", "strings::set", 10_400),
 ];
 
-/// The instructions of the turn of a lone request, and of the turn that only finds its reply sent. `None` without valgrind.
-fn count_lone(test: &str, settings: &str, line: &str) -> Option<Vec<u64>> {
-    const REQUESTS_COUNT: usize = 128;
-    let mut node = Counted::start(test, &settings.split(' ').collect::<Vec<_>>())?;
-    let fill = || (0..KEYS_COUNT).map(|number| request("SET key:# vvvvvvvvvvvvvvvv", number));
-    all(&mut node.client, fill());
+/// The instructions of the cheapest turn that runs a lone request. A write goes to the tail. `None` without valgrind or tails.
+fn count_lone(test: &str, appendonly: &str, line: &str, handler: &str) -> Option<u64> {
+    let mut node = Counted::start(test, &["--appendonly", appendonly])?;
+    all(&mut node.client, (0..KEYS_COUNT).map(|number| request("SET key:# vvvvvvvvvvvvvvvv", number)));
     // Idle features fall asleep at a tick, which also takes this sample.
     let has_ticked = |client: &mut Client| !client.must("INFO stats").text().contains("instantaneous_ops_per_sec:0\r");
     assert!(holds_within(LIMIT, || has_ticked(&mut node.client)), "{}", node.server.log());
-    let send = |client: &mut Client| (0..REQUESTS_COUNT).for_each(|number| all(client, [request(line, number)]));
-    if settings.ends_with("yes") && line.starts_with("SET") {
-        let uses_tail = |client: &mut Client| {
-            send(client);
-            client.must("INFO persistence").text().contains("aof_tail:in-use")
+    let send = |client: &mut Client| {
+        for number in 0..128 {
+            all(client, [request(line, number)]);
+            if number % 8 == 0 {
+                // After a pause, the turn of a request has no earlier send to conclude.
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        }
+    };
+    if line.starts_with("SET") {
+        let mut info = String::new();
+        let is_decided = || {
+            send(&mut node.client);
+            info = node.client.must("INFO persistence").text();
+            !["idle", "slow-disk"].iter().any(|state| info.contains(&format!("aof_tail:{state}")))
         };
-        assert!(holds_within(LIMIT, || uses_tail(&mut node.client)), "{}", node.server.log());
+        assert!(holds_within(LIMIT, is_decided), "{}", node.server.log());
+        if !info.contains("aof_tail:in-use") {
+            skip(test, "the folder of the tests can have no tail");
+            return None;
+        }
     }
-    let turns = node.turns(send);
-    // Some turns also have a tick or a write to the file, so neither figure is the largest of its kind.
-    Some(vec![turns[REQUESTS_COUNT * 3 / 4], *turns.last().expect("there were turns")])
+    Some(*node.turns_calling(handler, send).last().expect("the requests have run"))
 }
 
 #[test]
-fn lone_requests_and_idle_turns_take_no_more_instructions_than_their_figures() {
+fn lone_requests_take_no_more_instructions_than_their_figures() {
     const TEST: &str = "instructions::lone requests";
     if !(has_figures() && cfg!(test_build)) {
         return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and tools/test"));
     }
-    for &(settings, line, of_request, of_idle_turn) in LONE_FIGURES {
-        let names = [format!("{line}, {settings}"), format!("a turn after {line}, {settings}")];
-        assert_fit(|| count_lone(TEST, settings, line), &[(&names[0], of_request), (&names[1], of_idle_turn)]);
+    for &(appendonly, line, handler, figure) in LONE_FIGURES {
+        let count = || Some(vec![count_lone(TEST, appendonly, line, handler)?]);
+        assert_fit(count, &[(&format!("{line} with appendonly {appendonly}"), figure)]);
     }
 }

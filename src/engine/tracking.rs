@@ -131,7 +131,7 @@ fn invalidate_all_here(core: &mut Core) {
 
 /// How many keys this core must forget. `tracking-table-max-keys` is the node's limit. When the node is above it, only
 /// cores with more than an even share forget keys. This also tells the other cores the count.
-#[inline]
+#[inline(always)]
 fn excess(core: &Core) -> usize {
     let (count, max) = (core.keyspace.readers().keys_count() as u64, core.view.config.tracking_table_max_keys);
     core.memory.ledger().enter_tracked_keys(core.keys_owner(), count);

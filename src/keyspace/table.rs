@@ -216,7 +216,11 @@ impl SlotTable {
     #[inline]
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPlace> {
         let bucket = self.bucket_index(hash);
-        let index = self.bucket(bucket).find(tag_of(hash), |entry| is_same_key(entry.key(), key))?;
+        let index = self.bucket(bucket).find(
+            tag_of(hash),
+            #[inline(always)]
+            |entry| is_same_key(entry.key(), key),
+        )?;
         Some(EntryPlace { bucket, index })
     }
 

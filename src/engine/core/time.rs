@@ -179,7 +179,7 @@ impl Core {
     }
 
     /// Lets keys expire by the time of the next request.
-    #[inline]
+    #[inline(always)]
     pub fn reset_time_of_keys(&mut self) {
         let now = self.time.clocks.clock.unix();
         let Some(mut order) = self.time.order else { return self.set_time_of_keys(now) };

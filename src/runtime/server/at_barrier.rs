@@ -80,7 +80,7 @@ pub enum Amid {
 
 impl CoreServer {
     /// Whether this core must call `step_barrier` before it serves clients.
-    #[inline]
+    #[inline(always)]
     pub fn is_barrier_due(&self) -> bool {
         let barrier = &self.mesh.barrier;
         barrier.is_at_meeting() || barrier.is_called() || self.wants_barrier() && !barrier.has_left()

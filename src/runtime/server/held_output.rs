@@ -63,7 +63,7 @@ pub struct HeldOutput<'a> {
 
 impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
-    #[inline]
+    #[inline(always)]
     pub(super) fn review_held_output(&mut self) {
         let CoreServer { core, connections, awaiting, .. } = &*self;
         let has_pushes = |index: &u32| core.clients.get(*index as usize).is_some_and(gets_pushes);

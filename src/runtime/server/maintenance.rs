@@ -152,7 +152,7 @@ pub fn report_dropped_keys(server: &mut CoreServer, slice: TimeSlice) {
 }
 
 /// Reports the first keys of slots that have just left, or all if the core is about to stop. Returns true if it has.
-#[inline]
+#[inline(always)]
 pub fn report_first_dropped_keys(server: &mut CoreServer) -> bool {
     let has_keys = dropped_keys_urgency(server).is_some();
     let had_keys = std::mem::replace(&mut server.maintenance.had_dropped_keys, has_keys);

@@ -206,6 +206,7 @@ impl CoreServer {
 
     /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
     /// invalidations that are collected for a turn.
+    #[inline(always)]
     pub fn settle(&mut self) {
         if let Some(index) = self.ended_link.take() {
             self.remove_if_finished(index);
@@ -263,6 +264,7 @@ impl CoreServer {
     ///
     /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
+    #[inline(always)]
     pub fn begin_wait(&mut self) -> bool {
         if !self.mesh.begin_wait() {
             return false;

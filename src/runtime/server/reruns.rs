@@ -59,7 +59,7 @@ pub(super) fn on_received(server: &mut CoreServer, from: CoreId, work: Work) {
 }
 
 /// Tells the owners which of their reruns have run, were refused, or were dropped with their clients (core 0).
-#[inline]
+#[inline(always)]
 pub(super) fn report_ended(server: &mut CoreServer) {
     if server.lending.reruns.received.is_empty() {
         return;

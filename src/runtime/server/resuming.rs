@@ -69,7 +69,7 @@ impl CoreServer {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn resume_ended_waits(&mut self) {
         while self.waits.has_over()
             && let Some(wait) = self.waits.take_over()

@@ -520,10 +520,13 @@ impl<B: Backend> Worker<B> {
             }
             Err(_) => self.on_send_failed(index),
         }
-        if self.server.connections.get(index).is_some_and(|connection| connection.is_stalled) {
+        let Some(&Connection { is_stalled, is_shut, .. }) = self.server.connections.get(index) else { return };
+        if is_stalled {
             self.server.connections.watch(index);
         }
-        self.server.remove_if_finished(index);
+        if is_shut {
+            self.server.remove_if_finished(index);
+        }
     }
 
     /// Accepts waiting clients and assigns each to a core.

@@ -81,7 +81,7 @@ impl Feature for ManagerDriver {
     }
 
     /// Takes in what the thread has done, and begins or ends the files.
-    #[inline]
+    #[inline(always)]
     fn poll(host: &mut impl Host) -> bool {
         let Some(host) = &mut host.first() else { return false };
         clear_marker_if_complete(host);

@@ -45,7 +45,7 @@ impl Feature for KeyMovesDriver {
         own.mover.time_out(core, &mut own.links);
     }
 
-    #[inline]
+    #[inline(always)]
     fn poll(host: &mut impl Host) -> bool {
         let has_ended = (host.core().key_users.key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
         if has_ended {

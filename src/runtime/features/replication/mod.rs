@@ -184,7 +184,7 @@ impl Feature for ReplicationDriver {
         lag::watch(host);
     }
 
-    #[inline]
+    #[inline(always)]
     fn poll(host: &mut impl Host) -> bool {
         // What the last turn has answered of moves has left by now.
         if state(host).core_holds.owes_message() {
@@ -212,7 +212,7 @@ impl Feature for ReplicationDriver {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn write_journal(host: &mut impl Host, _: &mut dyn Backend) {
         if let Some(host) = &mut host.first() {
             feed::send_to_replicas(host);

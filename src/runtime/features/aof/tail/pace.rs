@@ -29,7 +29,7 @@ enum Progress {
 }
 
 impl Progress {
-    #[inline]
+    #[inline(always)]
     fn before_poll(&mut self, now_us: impl FnOnce() -> u64) {
         *self = match *self {
             Progress::Ended => return,

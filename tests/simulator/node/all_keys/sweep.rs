@@ -170,7 +170,9 @@ impl Stage {
                 self.node.settle();
                 self.node.send_bytes(self.client, bytes);
                 let grown_bytes = (0..4).map(|_| growth_in(|| _ = self.node.step(1))).max().unwrap();
-                let reply = self.node.reply(self.client);
+                let reply = self.node.try_frame(self.client);
+                assert!(reply.is_some() || !is_in_script, "the measured steps have not run {requests:?}");
+                let reply = reply.unwrap_or_else(|| self.node.reply(self.client));
                 assert!(!reply.is_error(), "{requests:?}: {reply}");
                 grown_bytes
             };
@@ -205,7 +207,6 @@ fn a_write_of_one_element_costs_the_same_on_a_large_key_and_stops_no_core() {
         let large_size = if example.value == "vectors" { 10_000 } else { 100_000 };
         for (is_in_script, waiver) in [(false, Waived::Memory), (true, Waived::MemoryInScript)] {
             let [small, large] = [100, large_size].map(|size| stage.cost_bytes(example, size, is_in_script));
-            assert!(small > 0 || !is_in_script, "the measured steps have run {}", example.requests);
             if large > 2 * small + 2048 && waived_for(example.requests) < Some(waiver) {
                 faults
                     .push(format!("{}: {large} bytes against {small}; in a script: {is_in_script}", example.requests));

@@ -61,7 +61,7 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     {
         return run_beside_expired_keys(core, call, output);
     }
-    // The compiler would call `handle` itself through a shim.
+    #[expect(clippy::redundant_closure, reason = "the compiler would call `handle` itself through a shim")]
     timed(
         core,
         call,

@@ -46,7 +46,7 @@ impl<T> Places<T> {
     pub fn remove_first(&mut self, count: usize) {
         assert!(count <= self.len());
         self.removed_count += count;
-        if self.len() == 0 || self.removed_count >= self.len().max(REMOVED_COUNT_MIN) {
+        if self.removed_count == self.items.len() || self.removed_count >= self.len().max(REMOVED_COUNT_MIN) {
             self.drop_removed();
         }
     }

@@ -263,9 +263,10 @@ impl Bucket {
     pub fn prefetch_entry(&self, tag: u16) -> Option<usize> {
         let index = self.find(tag, |_| true)?;
         let pointer = self.words()[index].pointer().as_ptr();
-        prefetch(pointer);
-        // Half of the smallest entries lie across two lines.
-        prefetch(pointer.wrapping_add(40));
+        // Its size is not known before it has come. These lines hold a value of about 100 bytes, wherever it begins.
+        for offset in [0, 56, 120] {
+            prefetch(pointer.wrapping_add(offset));
+        }
         Some(index)
     }
 

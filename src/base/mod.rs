@@ -8,6 +8,7 @@ pub mod assertions;
 pub mod bits;
 pub mod block_size;
 pub mod byte_window;
+pub mod cgroups;
 pub mod checkpoints;
 pub mod client_ref;
 pub mod clock;

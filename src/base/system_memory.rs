@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::unistd::{SysconfVar, sysconf};
+
+use super::cgroups::{self, Reader, Version, read_text};
 
 /// `maxmemory` above this share of the container's limit leaves too little for buffers and fragmentation.
 const MAXMEMORY_MAX_PERCENT: u64 = 80;
@@ -101,16 +103,8 @@ impl AvailableMemory {
     }
 }
 
-/// Returns the text of a file.
-type Reader<'a> = &'a dyn Fn(&Path) -> Option<String>;
-
-fn read_text(path: &Path) -> Option<String> {
-    fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-}
-
 /// The names that one version of cgroups uses.
 struct CgroupNames {
-    controller: &'static str,
     limits: &'static [&'static str],
     usage: &'static str,
     /// The lines of memory.stat with what the kernel can drop. Files in tmpfs are in none of them.
@@ -118,13 +112,11 @@ struct CgroupNames {
 }
 
 const V1_NAMES: CgroupNames = CgroupNames {
-    controller: "memory",
     limits: &["memory.limit_in_bytes"],
     usage: "memory.usage_in_bytes",
     caches: &["total_active_file", "total_inactive_file"],
 };
 const V2_NAMES: CgroupNames = CgroupNames {
-    controller: "",
     limits: &["memory.max", "memory.high"],
     usage: "memory.current",
     caches: &["active_file", "inactive_file", "slab_reclaimable"],
@@ -160,35 +152,17 @@ fn lowest_limit(read: Reader<'_>) -> Option<u64> {
 }
 
 fn cgroups(read: Reader<'_>) -> Option<Vec<Cgroup>> {
-    let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
-    Some(mounts.lines().filter_map(|mount| cgroups_of_mount(mount, &groups)).flatten().collect())
-}
-
-/// The cgroups of this process, if this line of mountinfo is a hierarchy of cgroups that controls memory.
-///
-/// ```text
-/// mountinfo   id parent device root mount-point options ... - type source super-options
-/// cgroup      id:controllers:path
-/// ```
-fn cgroups_of_mount(mount: &str, groups: &str) -> Option<Vec<Cgroup>> {
-    let (place, kind) = mount.split_once(" - ")?;
-    let has = |list: &str, name: &str| list.split(',').any(|item| item == name);
-    let names = match kind.split(' ').collect::<Vec<_>>()[..] {
-        ["cgroup2", ..] => &V2_NAMES,
-        ["cgroup", _, options] if has(options, "memory") => &V1_NAMES,
-        _ => return None,
+    let cgroup = |(folder, version)| match version {
+        Version::V1 => Cgroup { folder, names: &V1_NAMES },
+        Version::V2 => Cgroup { folder, names: &V2_NAMES },
     };
-    let mut paths =
-        place.split(' ').skip(3).map(|path| PathBuf::from(path.replace("\\040", " ").replace("\\134", "\\")));
-    let (root, mount_point) = (paths.next()?, paths.next()?);
-    let mut memberships = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let (_, group) = memberships.find(|(controllers, _)| has(controllers, names.controller))?;
-    let folders = Path::new(group).strip_prefix(root).ok()?.ancestors().map(|level| mount_point.join(level));
-    Some(folders.map(|folder| Cgroup { folder, names }).collect())
+    Some(cgroups::folders(read, "memory")?.into_iter().map(cgroup).collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     const V2: &str = "24 1 0:5 / /proc rw - proc proc rw\n30 24 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw,nsdelegate";

@@ -7,9 +7,10 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, SysconfVar, sysconf};
 
 use super::{forbidden, threads};
+use crate::base::cgroups::may_have_cpu_quota;
 
 /// The calling thread, as the system calls name it.
 const CALLING: Pid = Pid::from_raw(0);
@@ -49,10 +50,16 @@ pub fn usable_cpus_count(cpus: &[usize]) -> usize {
     if cpus.is_empty() { available } else { available.min(BTreeSet::from_iter(cpus).len()) }
 }
 
-/// Whether the process has several CPUs, and no quota that polling would use up. The calling thread must not be pinned.
+/// Whether the machine has CPUs for clients beside a core that polls, and the process has no quota that polling would use up.
+/// The calling thread must not be pinned.
 fn has_cpus_to_spare() -> bool {
     let count = |set: CpuSet| (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).count();
-    sched_getaffinity(CALLING).map(count).is_ok_and(|count| count > 1 && usable_cpus_count(&[]) >= count)
+    match sched_getaffinity(CALLING).map(count) {
+        // The count of usable CPUs is 1 under any quota.
+        Ok(1) => sysconf(SysconfVar::_NPROCESSORS_ONLN).is_ok_and(|online| online > Some(1)) && !may_have_cpu_quota(),
+        Ok(count) => usable_cpus_count(&[]) >= count,
+        Err(_) => false,
+    }
 }
 
 /// Whether the cores may poll for work. False before [`note_cores_cpus`].

@@ -10,7 +10,7 @@ import dataclasses
 from benchmark import programs
 from benchmark.load import WARM_UP_S
 from benchmark.pairs import generated
-from benchmark.pairs.generated import NO_REWRITES, Group, Pace
+from benchmark.pairs.generated import Group, Pace
 from benchmark.pairs.table import Comparison
 from benchmark.pairs.turns import Schedule, Sides
 from benchmark.rounds import Report
@@ -20,6 +20,8 @@ from benchmark.workloads import MIXES, SHARD_MIXES
 
 ROUNDS_COUNT = 10
 ONE_CORE = "one active core"
+# With `auto-aof-rewrite-percentage 0`, a node would spread its slots at the start, and keep them there.
+NO_REWRITES = "--auto-aof-rewrite-min-size 100gb"
 LOADS = {load.name: load for load in (*MIXES, *SHARD_MIXES)}
 
 

@@ -12,11 +12,11 @@ use crate::support::{Client, Server, holds_within};
 const RUSTC: &str = "rustc 1.95.";
 /// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
-    ("GET key:#", 2_270, 1_520),
-    ("SET key:# vvvvvvvvvvvvvvvv", 2_720, 1_910),
-    ("HSET hash field:# vvvvvvvvvvvvvvvv", 3_140, 2_330),
-    ("ZADD zset % member:#", 5_840, 4_440),
-    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 14_500, 11_930),
+    ("GET key:#", 1_960, 1_520),
+    ("SET key:# vvvvvvvvvvvvvvvv", 2_440, 1_910),
+    ("HSET hash field:# vvvvvvvvvvvvvvvv", 2_900, 2_330),
+    ("ZADD zset % member:#", 5_350, 4_440),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 12_150, 11_930),
 ];
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;
@@ -140,9 +140,9 @@ fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
 /// Whether a node has append-only files, a request that comes alone, its handler, and the instructions of its whole turn, as
 /// `tools/test` builds them.
 const LONE_FIGURES: &[(&str, &str, &str, u64)] = &[
-    ("no", "GET key:#", "strings::get", 5_400),
-    ("yes", "GET key:#", "strings::get", 5_600),
-    ("yes", "SET key:# vvvvvvvvvvvvvvvv", "strings::set", 10_400),
+    ("no", "GET key:#", "strings::get", 5_330),
+    ("yes", "GET key:#", "strings::get", 5_440),
+    ("yes", "SET key:# vvvvvvvvvvvvvvvv", "strings::set", 9_150),
 ];
 
 /// The instructions of the cheapest turn that runs a lone request. A write goes to the tail. `None` without valgrind or tails.

@@ -48,20 +48,20 @@ impl Counted {
 
     /// The instructions of each turn while `work` runs, the largest first.
     fn turns(&mut self, work: impl FnOnce(&mut Client)) -> Vec<u64> {
-        self.turns_calling("", work)
+        self.turns_calling(&[], work)
     }
 
-    /// Like [`Counted::turns`], for the turns that call a function with this in its path.
-    fn turns_calling(&mut self, function: &str, work: impl FnOnce(&mut Client)) -> Vec<u64> {
-        self.take_counts(function);
+    /// Like [`Counted::turns`], for the turns that call all of `functions`. Each is a part of a function's path.
+    fn turns_calling(&mut self, functions: &[&str], work: impl FnOnce(&mut Client)) -> Vec<u64> {
+        self.take_counts(functions);
         work(&mut self.client);
-        let mut counts = self.take_counts(function);
+        let mut counts = self.take_counts(functions);
         counts.sort_unstable_by(|one, other| other.cmp(one));
         counts
     }
 
-    /// The counts of the turns up to now that have called `function`. The files of all turns are removed.
-    fn take_counts(&mut self, function: &str) -> Vec<u64> {
+    /// The counts of the turns up to now that have called all of `functions`. The files of all turns are removed.
+    fn take_counts(&mut self, functions: &[&str]) -> Vec<u64> {
         // The file of a turn is written before its replies leave.
         self.client.must("PING");
         let mut counts = Vec::new();
@@ -70,7 +70,7 @@ impl Counted {
                 // A file without its last line is of a later turn.
                 let text = fs::read_to_string(file.path()).expect("a file of counts");
                 if let Some(total) = text.lines().rev().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()) {
-                    counts.extend(text.contains(function).then_some::<u64>(total));
+                    counts.extend(functions.iter().all(|function| text.contains(function)).then_some::<u64>(total));
                     fs::remove_file(file.path()).expect("the file can be removed");
                 }
             }

@@ -23,6 +23,8 @@ pub struct Upstream {
     pub down_since: Option<MonotonicMillis>,
     /// When something came over the link.
     pub last_io: MonotonicMillis,
+    /// When the primary has last asked for an acknowledgement, as it does for `WAIT`.
+    pub last_asked: Option<MonotonicMillis>,
     /// The full synchronisation under way.
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.

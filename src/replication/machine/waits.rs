@@ -28,6 +28,9 @@ pub struct Waits {
     /// The number of the last checkpoint.
     placed: u64,
     checkpoints: Checkpoints,
+    /// Those that a `GETACK` follows. A replica acknowledges exactly there, and then not again for up to a second. So later batches
+    /// must not thin them out.
+    asked: Checkpoints,
     /// What the cores were last told.
     receipts: Vec<Receipt>,
     /// Whether [`Waits::new_receipts`] must be called.
@@ -41,6 +44,7 @@ impl Default for Waits {
             early: VecDeque::new(),
             placed: Lsn::UNRECORDED,
             checkpoints: Checkpoints::default(),
+            asked: Checkpoints::default(),
             receipts: Vec::new(),
             are_receipts_stale: false,
         }
@@ -72,6 +76,9 @@ impl Waits {
         if self.arrived > self.placed {
             self.place_batches(books);
         }
+        if books.replicas.must_be_asked {
+            self.asked.push(self.placed, self.checkpoints.last_offset());
+        }
     }
 
     fn place_batches(&mut self, books: &mut Replication) {
@@ -88,13 +95,18 @@ impl Waits {
         let replicas = &books.replicas.list;
         self.are_receipts_stale |= replicas.iter().any(|replica| replica.acked >= Some(offset));
         if replicas.is_empty() {
-            self.checkpoints.forget_before(offset);
+            self.forget_before(offset);
         }
+    }
+
+    fn forget_before(&mut self, offset: u64) {
+        self.checkpoints.forget_before(offset);
+        self.asked.forget_before(offset);
     }
 
     /// The number up to which a replica at this offset has all batches.
     pub fn number_at(&self, offset: u64) -> u64 {
-        self.checkpoints.number_at(offset)
+        self.checkpoints.number_at(offset).max(self.asked.number_at(offset))
     }
 
     /// Returns the receipts of the online replicas, if they have changed. All cores must be told.
@@ -106,7 +118,7 @@ impl Waits {
             replica.acked_durable.or(replica.acked).into_iter().chain(replica.safe.map(|(_, offset)| offset)).min()
         };
         let least = online().filter_map(least_of).min();
-        self.checkpoints.forget_before(least.unwrap_or(0));
+        self.forget_before(least.unwrap_or(0));
         (receipts != self.receipts).then(|| {
             self.receipts.clone_from(&receipts);
             receipts
@@ -117,7 +129,7 @@ impl Waits {
         let client_id = replica.client.id;
         // The checkpoint at which a replica has stopped may have been thinned out since.
         let before = self.receipts.iter().find(|receipt| receipt.client_id == client_id).copied().unwrap_or_default();
-        let number_at = |offset| self.checkpoints.number_at(offset).max(Lsn::UNRECORDED);
+        let number_at = |offset| self.number_at(offset).max(Lsn::UNRECORDED);
         Receipt {
             client_id,
             applied: replica.acked.map_or(0, number_at).max(before.applied),
@@ -180,6 +192,20 @@ mod tests {
         books.intake.end_cut(&mut books.log);
         waits.end_turn(books);
         assert_eq!([10, 20].map(|offset| applied_at(waits, books, offset)), [Lsn::UNRECORDED, 3]);
+    }
+
+    #[test]
+    fn the_answer_to_a_question_covers_the_awaited_batch_however_many_follow() {
+        for awaited in 2..40 {
+            let (waits, books) = &mut node();
+            (2..=awaited).for_each(|number| feed(waits, books, 0, number));
+            let asked_at = books.log.end();
+            books.replicas.await_batch(awaited);
+            waits.end_turn(books);
+            books.replicas.must_be_asked = false;
+            (awaited + 1..3000).for_each(|number| feed(waits, books, 0, number));
+            assert_eq!(applied_at(waits, books, asked_at), awaited);
+        }
     }
 
     #[test]

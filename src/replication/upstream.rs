@@ -23,8 +23,6 @@ pub struct Upstream {
     pub down_since: Option<MonotonicMillis>,
     /// When something came over the link.
     pub last_io: MonotonicMillis,
-    /// When the primary has last asked for an acknowledgement, as it does for `WAIT`.
-    pub last_asked: Option<MonotonicMillis>,
     /// The full synchronisation under way.
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
@@ -46,6 +44,8 @@ pub struct LinkHistory {
     pub up_since: Option<MonotonicMillis>,
     /// The sum of the outages that are over.
     pub down_ms: i64,
+    /// When the primary has last asked for an acknowledgement, as it does for `WAIT`.
+    pub last_asked: Option<MonotonicMillis>,
 }
 
 /// A command of the primary that this node could not apply. Both texts are one line of printable ASCII.

@@ -68,7 +68,7 @@ impl<B: Backend> Worker<B> {
     /// Receives from the primary again, now or after a pause. The last receive has brought `bytes` into a room of `room_bytes`.
     pub(super) fn resume_stream(&mut self, index: u32, bytes: usize, room_bytes: usize) {
         let core = &self.server.core;
-        let last_asked = core.node.as_ref().and_then(|node| node.replication.upstream.as_ref()?.last_asked);
+        let last_asked = core.node.as_ref().and_then(|node| node.replication.upstream.as_ref()?.history.last_asked);
         let is_asked = last_asked.is_some_and(|asked| core.time.clock.monotonic().since(asked) < ASKED_MS);
         // The clients of other cores would not end the pause.
         let may_pause = core.view.active_cores == 1 && core.view.cluster.sync == SyncRole::Off && !is_asked;

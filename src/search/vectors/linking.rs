@@ -22,23 +22,33 @@ pub(super) struct Insertion {
     found: Vec<Vec<Neighbor>>,
 }
 
+/// What a search has chosen for a new node.
+#[derive(Clone, Debug)]
+pub(super) struct Links {
+    pub node: u32,
+    /// A node with the same vector. The new one then joins its chain.
+    original: Option<u32>,
+    /// For each level of the node, from the lowest up.
+    neighbors: Vec<Vec<u32>>,
+}
+
 impl Graph {
     /// Links a node that is not in the graph. Its links are chosen among `candidates_count` near nodes. `chance` decides
     /// its level, and must be spread evenly over all 64-bit numbers.
     pub fn insert(&mut self, node: u32, chance: u64, candidates_count: usize, space: &dyn Space) {
-        let mut insertion = self.begin_insertion(node, chance, candidates_count, space);
-        while !self.go_on_inserting(&mut insertion, usize::MAX, space) {}
+        let mut insertion = self.begin_insertion(node, self.draw_levels_count(chance), candidates_count, space);
+        while !self.go_on_searching(&mut insertion, usize::MAX, space) {}
+        self.end_insertion(insertion, space);
     }
 
     /// Begins what [`Graph::insert`] does.
     pub(super) fn begin_insertion(
         &self,
         node: u32,
-        chance: u64,
+        levels_count: usize,
         candidates_count: usize,
         space: &dyn Space,
     ) -> Insertion {
-        let levels_count = self.draw_levels_count(chance);
         let width = candidates_count.max(self.links_max(1));
         let distance = |other| space.distance(node, other);
         let walk = walk_to(&distance, width, 0);
@@ -49,8 +59,8 @@ impl Graph {
         Insertion { node, levels_count, width, search, found: Vec::new() }
     }
 
-    /// Computes about `budget` distances. Returns true if the node is linked now. Before that, the graph is unchanged.
-    pub(super) fn go_on_inserting(&mut self, insertion: &mut Insertion, budget: usize, space: &dyn Space) -> bool {
+    /// Computes about `budget` distances. Returns true if the search has ended, and enough of the budget is left for linking.
+    pub(super) fn go_on_searching(&self, insertion: &mut Insertion, budget: usize, space: &dyn Space) -> bool {
         let node = insertion.node;
         let distance = |other| space.distance(node, other);
         let mut left = budget;
@@ -65,19 +75,48 @@ impl Graph {
             insertion.search = search.level.checked_sub(1).map(|level| LevelSearch::new(self, found[0], level, &walk));
             insertion.found.push(found);
         }
-        if left < budget / 2 {
+        left >= budget / 2
+    }
+
+    /// Links a node whose search has ended.
+    pub(super) fn end_insertion(&mut self, insertion: Insertion, space: &dyn Space) {
+        let links = self.choose_links(insertion, &[], space);
+        assert!(self.link(&links, space), "no node has left since the search");
+    }
+
+    /// Chooses among what a search has found, and among the `earlier` nodes. These are not in the graph yet, but will be before the
+    /// new one, each with so many levels.
+    pub(super) fn choose_links(&self, insertion: Insertion, earlier: &[(u32, usize)], space: &dyn Space) -> Links {
+        let Insertion { node, levels_count, width, mut found, .. } = insertion;
+        found.reverse();
+        found.resize(levels_count, Vec::new());
+        let distances: Vec<f64> = earlier.iter().map(|(other, _)| space.distance(node, *other)).collect();
+        for (level, found) in found.iter_mut().enumerate().filter(|_| !earlier.is_empty()) {
+            let farthest = found.get(width - 1).map_or(f64::INFINITY, |last| last.distance);
+            let near = earlier.iter().zip(&distances).filter(|((_, count), it)| *count > level && **it <= farthest);
+            found.extend(near.map(|((node, _), distance)| Neighbor { distance: *distance, node: *node }));
+            found.sort();
+            found.dedup_by(|one, other| one.distance == other.distance && space.are_copies(one.node, other.node));
+            found.truncate(width);
+        }
+        let original = found[0].first().map(|nearest| nearest.node).filter(|nearest| space.are_copies(node, *nearest));
+        let levels = found.iter().enumerate().filter(|_| original.is_none());
+        let neighbors = levels.map(|(level, found)| choose(found, (self.links_max(level) / 2).max(2), space)).collect();
+        Links { node, original, neighbors }
+    }
+
+    /// Adds a node with these links, as far as their nodes are in the graph. Returns false, and changes nothing, if no search would
+    /// find it then.
+    pub(super) fn link(&mut self, Links { node, original, neighbors }: &Links, space: &dyn Space) -> bool {
+        if let Some(original) = *original {
+            return self.contains(original).then(|| self.add_copy(*node, original, space)).is_some();
+        }
+        if self.entry().is_some() && !neighbors[0].iter().any(|other| self.contains(*other)) {
             return false;
         }
-        let nearest = insertion.found.last().map(|found| found[0].node);
-        if let Some(original) = nearest.filter(|nearest| space.are_copies(node, *nearest)) {
-            self.add_copy(node, original, space);
-            return true;
-        }
-        self.add_node(node, insertion.levels_count);
-        for (level, found) in insertion.found.iter().rev().enumerate() {
-            for other in choose(found, (self.links_max(level) / 2).max(2), space) {
-                self.attach(node, other, level, space);
-            }
+        self.add_node(*node, neighbors.len());
+        for (level, others) in neighbors.iter().enumerate() {
+            others.iter().for_each(|other| _ = self.attach(*node, *other, level, space));
         }
         true
     }

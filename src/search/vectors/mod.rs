@@ -2,7 +2,8 @@
 //!
 //! A [`VectorIndex`] stores vectors in numbered rows. A new vector is there at once, and enters the `graph` later, when
 //! its owner gives time for that. Until then a search must compare it directly. `format` has the types and metrics,
-//! `distance` the arithmetic, `sketch` the estimates that guide a search, and `stored` the graph as bytes. Vector sets use
+//! `distance` the arithmetic, `sketch` the estimates that guide a search, `stored` the graph as bytes, and `rounds` lets other cores link.
+//! Vector sets use
 //! the [`Graph`] without an index.
 
 #[cfg(target_arch = "x86_64")]
@@ -12,6 +13,7 @@ mod format;
 mod graph;
 mod linking;
 mod pages;
+mod rounds;
 mod rows;
 mod sketch;
 mod stored;
@@ -27,6 +29,8 @@ pub use format::{DIMENSIONS_MAX, ElementType, Metric, VectorFormat};
 pub use graph::{Graph, LEVEL_MAX, LINKS_COUNT_MAX, Space};
 use linking::Insertion;
 pub use pages::Pages;
+pub use rounds::LinkSearch;
+use rounds::Round;
 use rows::{CHECKED_ESTIMATES_MIN, RowFacts, Rows, State};
 use stored::Adoption;
 pub use stored::GraphWriter;
@@ -77,6 +81,7 @@ pub struct VectorIndex {
     /// The rows that wait to enter the graph, and how far one of them has come.
     unlinked: BTreeSet<u32>,
     insertion: Option<Box<Insertion>>,
+    round: Option<Box<Round>>,
     adoption: Option<Box<Adoption>>,
     linked_count: usize,
     /// The rows that wait to leave the graph.
@@ -95,6 +100,7 @@ impl VectorIndex {
             options: graph.unwrap_or_default(),
             unlinked: BTreeSet::new(),
             insertion: None,
+            round: None,
             adoption: None,
             linked_count: 0,
             removed: BTreeSet::new(),
@@ -118,6 +124,7 @@ impl VectorIndex {
         self.linked_count -= usize::from(is_linked);
         self.unlinked.remove(&row);
         self.insertion.take_if(|insertion| insertion.node == row);
+        self.round.iter_mut().for_each(|round| _ = round.nodes.remove(&row));
         // An adoption may have linked the row, or be about to.
         if is_linked || self.adoption.is_some() {
             self.rows.facts_mut(row).state = State::Removed;
@@ -140,6 +147,7 @@ impl VectorIndex {
             unlinked: if graph.is_some() { self.unlinked.clone() } else { BTreeSet::new() },
             graph: graph.map(Share::share),
             insertion: None,
+            round: None,
             adoption: None,
             removed: BTreeSet::new(),
             free: BTreeSet::new(),
@@ -202,6 +210,7 @@ impl VectorIndex {
     pub fn adopt(&mut self, bytes: Vec<u8>) {
         if self.adoption.is_none() && self.graph.as_ref().is_some_and(|graph| graph.entry().is_none()) {
             self.insertion = None;
+            self.round = None;
             self.adoption = Some(Box::new(Adoption::new(self, bytes)));
         }
     }
@@ -213,7 +222,7 @@ impl VectorIndex {
 
     /// Whether [`VectorIndex::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        !self.unlinked.is_empty() || self.has_waste() || self.adoption.is_some()
+        !self.unlinked.is_empty() || self.has_waste() || self.adoption.is_some() || self.round.is_some()
     }
 
     /// Whether there are rows of removed vectors. Until they are freed, [`VectorIndex::work`] begins to link no vector.
@@ -226,6 +235,8 @@ impl VectorIndex {
     pub fn work(&mut self) -> Option<Moved> {
         if let Some(mut adoption) = self.adoption.take() {
             self.adoption = (!adoption.step(self)).then_some(adoption);
+        } else if self.round.is_some() {
+            (!self.awaits_links()).then(|| self.link_next_of_round());
         } else if self.insertion.is_some() || !self.has_waste() {
             self.link_next();
         } else if self.free.is_empty() {
@@ -290,16 +301,22 @@ impl VectorIndex {
     fn link_next(&mut self) {
         let begun = self.insertion.take();
         let row = begun.as_ref().map(|begun| begun.node).or_else(|| self.unlinked.first().copied());
+        let distances_per_step = self.distances_per_step();
         let (Some(graph), Some(row)) = (&mut self.graph, row) else { return };
-        // The golden ratio spreads the levels evenly, and tests repeat.
-        let chance = (self.insertions_count + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut insertion = begun
-            .unwrap_or_else(|| Box::new(graph.begin_insertion(row, chance, self.options.candidates_count, &self.rows)));
-        if !graph.go_on_inserting(&mut insertion, STEP_BYTES / (self.rows.format.bytes() + VISIT_BYTES), &self.rows) {
+        let mut insertion = begun.unwrap_or_else(|| {
+            let levels_count = graph.draw_levels_count(level_chance(self.insertions_count));
+            Box::new(graph.begin_insertion(row, levels_count, self.options.candidates_count, &self.rows))
+        });
+        if !graph.go_on_searching(&mut insertion, distances_per_step, &self.rows) {
             return self.insertion = Some(insertion);
         }
+        graph.end_insertion(*insertion, &self.rows);
         self.note_linked(row);
         self.insertions_count += 1;
+    }
+
+    fn distances_per_step(&self) -> usize {
+        STEP_BYTES / (self.rows.format.bytes() + VISIT_BYTES)
     }
 
     fn note_linked(&mut self, row: u32) {
@@ -326,4 +343,9 @@ impl VectorIndex {
         self.rows.facts_mut(row).state = State::Free;
         self.free.insert(row);
     }
+}
+
+/// What decides the level of the node that follows so many insertions. The golden ratio spreads the levels evenly, and tests repeat.
+fn level_chance(insertions_count: u64) -> u64 {
+    (insertions_count + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

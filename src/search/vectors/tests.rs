@@ -81,6 +81,28 @@ impl Model {
         }
     }
 
+    /// Begins a round if one is wanted, and lets `meanwhile` happen while its searches run.
+    fn run_round(&mut self, workers_count: usize, meanwhile: impl FnOnce(&mut Model)) {
+        if !self.index.wants_round() {
+            return self.work();
+        }
+        let number = self.random.next_u64();
+        let searches = self.index.begin_round(number, workers_count);
+        meanwhile(self);
+        for mut search in searches {
+            assert!(self.index.awaits_links());
+            self.work();
+            while !search.step() {}
+            self.index.take_links(number, search);
+        }
+    }
+
+    fn link_in_rounds(&mut self, workers_count: usize) {
+        while self.index.has_work() {
+            self.run_round(workers_count, |_| {});
+        }
+    }
+
     /// Does all work, and checks that each link goes both ways.
     fn settle(&mut self) {
         while self.index.has_work() {
@@ -168,6 +190,39 @@ fn a_search_keeps_to_its_filter_and_its_limit() {
         |visits_max| model.index.search(Vector::new(FORMAT, &query), 10, visits_max, &|label| label % 100 == 0);
     assert_eq!(search(usize::MAX).map(|found| found.len()), Some(3));
     assert_eq!(search(50), None);
+}
+
+#[test]
+fn rounds_keep_the_recall_also_for_copies_and_for_near_vectors_that_come_together() {
+    for workers_count in [1, 3, 8] {
+        let mut model = Model::new(OPTIONS);
+        let copied = model.vector();
+        let mut vectors: Vec<Vec<u8>> = (0..800).map(|_| model.vector()).collect();
+        vectors.sort_by_key(|vector| (10.0 * f32::from_le_bytes(vector[..4].try_into().unwrap())) as u32);
+        for vector in vectors {
+            model.add(&vector);
+            model.add(&copied);
+        }
+        model.link_in_rounds(workers_count);
+        model.assert_sound();
+    }
+}
+
+#[test]
+fn vectors_may_come_and_go_while_a_round_searches() {
+    let mut model = Model::linked(100);
+    for round in 0..400 {
+        model.run_round(3, |model| {
+            model.remove_random([5, 60, 1000][round % 3]);
+            model.add_random(80);
+        });
+        (0..round % 50).for_each(|_| model.run_round(2, |_| {}));
+        model.add_random(usize::from(!model.index.has_work()) * 100);
+        assert_eq!(model.index.linked_count() + model.index.unlinked_labels().count(), model.rows.len());
+    }
+    model.add_random(300);
+    model.link_in_rounds(3);
+    model.assert_sound();
 }
 
 #[test]

@@ -33,6 +33,7 @@ pub mod murmur;
 pub mod number;
 pub mod random;
 pub mod repeats;
+pub mod shared_number;
 pub mod sharing;
 pub mod simulated;
 pub mod slot;

@@ -16,7 +16,7 @@ mod persistence;
 pub mod pubsub;
 pub mod replication;
 pub mod scripting;
-mod search;
+pub mod search;
 pub mod server;
 mod transactions;
 

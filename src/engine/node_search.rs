@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use super::series_task::SeriesTask;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::immutable::Observer;
 use crate::resp::RespVersion;
 use crate::search::catalog::{Catalog, Version};
-use crate::search::index::{Claim, Indexes, View};
+use crate::search::index::{Claim, Indexes, SharedView, View};
 use crate::search::job::{Cursors, Job, Order, Stand, Uses};
 use crate::search::scan;
 use crate::search::scan::{Batches, Fetch};
@@ -25,11 +26,15 @@ pub struct NodeSearch {
     pub cursors: Cursors,
     /// By index.
     pub uses: BTreeMap<Version, Uses>,
+    /// What must go to other cores.
+    pub offers: Vec<(CoreId, Offer)>,
     /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that flush, both in
     /// milliseconds.
     pub flush: Option<(u64, u64)>,
     /// The catalog has changes that no other shard has told this one, or a query has shown that the catalogs differ.
     pub has_news: bool,
+    /// Counts the steps of indexing, up to a small number and round again.
+    pub steps_count: u32,
     /// How often the slots have changed their cores.
     pub layouts_count: u64,
     /// That of the command whose handler is about to run.
@@ -43,6 +48,14 @@ impl NodeSearch {
     pub fn flushed_until_ms(&self, now_ms: u64) -> Option<u64> {
         self.flush.filter(|(_, at_ms)| now_ms < at_ms + FLUSH_MEMORY_MS).map(|(until_ms, _)| until_ms)
     }
+}
+
+/// Lets a core run the queries of an index itself, while the view lasts. Any change of the catalog ends that.
+pub struct Offer {
+    /// The name or alias that a client of the core has used.
+    pub name: Box<[u8]>,
+    pub view: Observer<SharedView>,
+    pub uses: Uses,
 }
 
 /// What the earlier runs of a command's handler have done.

@@ -64,9 +64,10 @@ impl SearchFigures {
             figures.sizes = indexes.sizes();
             figures.is_building = indexes.is_building();
             figures.failures_count = indexes.failures_count;
+            figures.backlog = indexes.backlog_count();
         }
         if let Some(delta) = delta(&core.keyspace) {
-            figures.backlog = delta.backlog();
+            figures.backlog += delta.backlog();
             figures.results_bytes += delta.versions_bytes();
         }
         figures
@@ -122,8 +123,9 @@ pub fn next_version(core: &mut FirstCore<'_>) -> Version {
 /// Changes the catalog. Returns what the journal must record as the argument of PING, unless nothing has changed.
 pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
     let keeps_dropped = core.view.cluster.enabled;
-    let NodeSearch { catalog, uses, .. } = &mut core.node_mut().search;
+    let NodeSearch { catalog, uses, indexes, .. } = &mut core.node_mut().search;
     let news = catalog.apply(update, keeps_dropped)?;
+    indexes.unseal();
     uses.retain(|index, _| catalog.definitions().get(*index).is_some());
     core.keyspace.stats.dirty += 1;
     core.effects.push(Effect::IndexesChanged);
@@ -332,8 +334,8 @@ fn take_view(core: &mut FirstCore<'_>, wish: Wish, may_defer: bool, end_ns: u64)
     if !may_defer || core.has_all_keys() && core.node().search.claims.waiting.is_empty() {
         return views::take_now(core, wish, !may_defer, end_ns);
     }
-    let claim = views::claim(core, wish);
-    views::try_view(core, &claim)
+    let mut claim = views::claim(core, wish);
+    views::try_view(core, &mut claim)
 }
 
 /// Runs an order with the keys at hand. Fails with the task that has not ended by `end_ns`, or needs other cores.

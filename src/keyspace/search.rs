@@ -14,8 +14,8 @@ use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::sharing::Share;
 use crate::base::slot::{Slot, SlotSet};
-use crate::search::catalog::{PeerField, read_peer_dictionaries, read_peer_record};
-use crate::search::delta::Delta;
+use crate::search::catalog::{PeerField, Pressure, read_peer_dictionaries, read_peer_record};
+use crate::search::delta::{Delta, IndexTag};
 use crate::search::document::{Composite, Document, Documents, Item, KeyType, SavedValue};
 use crate::search::index::Moment;
 use crate::search::scan::Holdings;
@@ -75,21 +75,21 @@ pub fn read_peer_definitions(
     }
 }
 
-/// Whether each write must be followed by [`slows_writer`].
+/// Whether each write must be followed by [`outrun_index`].
 #[inline]
 pub fn is_behind(keyspace: &Keyspace) -> bool {
     delta(keyspace).is_some_and(Delta::is_behind)
 }
 
-/// Whether such a writer must wait until the indexes have caught up a little.
-pub fn is_far_behind(keyspace: &Keyspace) -> bool {
-    delta(keyspace).is_some_and(Delta::is_far_behind)
+/// Whether the writers of an index must wait until it has caught up a little.
+pub fn is_far_behind(keyspace: &Keyspace, index: IndexTag) -> bool {
+    delta(keyspace).is_some_and(|delta| delta.pressure_of(index) == Pressure::FarBehind)
 }
 
-/// Whether the request that has just run has added to the work of indexes that are behind.
+/// The index to whose work the request that has just run has added, although it is behind.
 #[inline]
-pub fn slows_writer(keyspace: &mut Keyspace) -> bool {
-    delta_mut(keyspace).is_some_and(Delta::take_is_outrun)
+pub fn outrun_index(keyspace: &mut Keyspace) -> Option<IndexTag> {
+    delta_mut(keyspace)?.take_outrun()
 }
 
 /// Notes that a key has just been evicted.

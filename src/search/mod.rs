@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! each core   its `delta` delivers the documents that it has changed
-//! core 0      `catalog` has the definitions (`schema`), and `index` the documents. A command becomes a `plan` with a
-//!             `query`, and then a `job`, which takes a view of the index
+//! core 0      `catalog` has the definitions (`schema`), and `index` the documents. Any core builds its segments and links
+//! core 0      a command becomes a `plan` with a `query`, and then a `job`, which takes a view of the index. While an index does
+//!             not change, the core of the client can do that too
 //! any core    a `scan` runs the plan over the view, and returns `rows`. The cores of the keys load their values
-//! core 0      the job merges the rows of all shards, and writes the reply
+//! its core    the job merges the rows of all shards, and writes the reply
 //! ```
 //!
 //! `keyspace::search` gives the keys as `document`s, `commands::search` has the handlers, and the driver of the same name

@@ -34,12 +34,12 @@ fn seeds(count: u32) -> std::ops::Range<u64> {
 
 #[test]
 fn queries_find_what_a_plain_scan_finds() {
-    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 3, KEYS_COUNT, false), 5, false));
+    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 4, KEYS_COUNT, false), 5, false));
 }
 
 #[test]
 fn a_query_sees_one_moment_while_keys_change() {
-    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 3, KEYS_COUNT, false), 15, true));
+    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 4, KEYS_COUNT, false), 15, true));
 }
 
 #[test]

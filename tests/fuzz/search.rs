@@ -103,8 +103,9 @@ impl Node {
         indexes.begin_cut(Hashes.now(), 0, Vec::new()).into_iter().for_each(|(_, cut)| delta.pass(cut, true, &Hashes));
         while !indexes.inbox.end_cut() {
             delta.deliver(&Hashes).into_iter().for_each(|delivery| indexes.inbox.receive(CoreId::FIRST, delivery));
-            indexes.apply_next(Hashes.now());
+            indexes.route_some();
         }
+        while indexes.index_some(Hashes.now()) {}
         Node { definition, indexes, delta, pauses: false, answer: None }
     }
 
@@ -167,10 +168,10 @@ impl Node {
     }
 
     fn view(&mut self, wish: Wish) -> View {
-        let claim = self.indexes.claim(wish, Hashes.now(), None);
+        let mut claim = self.indexes.claim(wish, Hashes.now(), None);
         View {
             slots: Some(Immutable::new([self.slots(), self.slots()])),
-            ..self.indexes.view(&claim).expect("no key changes")
+            ..self.indexes.view(&mut claim).expect("no key changes")
         }
     }
 

@@ -130,6 +130,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
     ("base/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
     ("base/immutable.rs", "Arc", "all cores read the catalog and the views of search, and dictionaries"),
+    ("base/shared_number.rs", "Arc", "each index of search has numbers that all cores keep"),
+    ("base/shared_number.rs", "AtomicU64", "a write tells all cores at once that their views of an index have ended"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];

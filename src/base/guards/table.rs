@@ -82,7 +82,7 @@ guards! {
         "This replica has no room for the stream of its full synchronisation, which waits on the primary.",
         "Give it a larger or faster disk, or raise the limit.";
     Search: "search", Delays, "", [Import],
-        "Writers wait because search indexes are far behind.",
+        "The writers of a search index wait because it is far behind.",
         "Index fewer fields, or add a shard.";
     Migration: "migration", Delays, "cluster-slot-migration-write-pause-timeout", [Migration],
         "Requests wait for slots or keys that are moving to another node.",

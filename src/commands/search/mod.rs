@@ -1,8 +1,10 @@
-//! The FT commands. All run on core 0, which has the catalog. `definitions` and `vocabulary` change that, `queries` starts
+//! The FT commands. All run on core 0, which has the catalog, except for the queries of `local`.
+//! `definitions` and `vocabulary` change that, `queries` starts
 //! jobs, `settings` is FT.CONFIG, and `shards` has the two commands that nodes send each other. Suggestions are keys, so their
 //! commands are among the data commands. `series` has the commands of time series that need the same jobs.
 
 mod definitions;
+pub mod local;
 mod queries;
 pub mod series;
 mod settings;
@@ -14,9 +16,10 @@ use crate::engine::access;
 use crate::engine::accounts::UserId;
 use crate::engine::accounts::rights::Request;
 use crate::engine::context::FirstContext;
+use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::node_search::{Attempt, Errand};
-use crate::engine::origin::Check;
+use crate::engine::origin::{Check, Origin};
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::search;
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
@@ -46,20 +49,13 @@ impl<'a> SearchCall<'a> {
         if attempt.earlier_count == 0 {
             attempt.begun_ns = cx.core.stats.last_instant_ns;
         }
-        let defaults = Defaults { dialect: cx.core.view.config.search_default_dialect as usize };
+        let defaults = defaults_of(&cx.core);
         SearchCall { args: *args, user: cx.caller.user, resp: cx.caller.resp, defaults, attempt, is_forwarded: false }
     }
 
-    /// Whether the user may run this command, and use every key that an index can have.
+    /// As [`may_use`].
     fn may_use(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> bool {
-        let accounts = &cx.core.view.accounts;
-        let allows = |command| {
-            let request = Request::new(command, self.args, 0, &cx.core.view.config);
-            accounts.get(self.user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
-        };
-        !cx.caller.origin.applies(Check::Rights)
-            || accounts.trusts(self.user)
-            || table().find_recorded(&self.args[0], None).is_some_and(allows)
+        may_use(&cx.core, (cx.caller.origin, self.user), self.args, definition, key_use)
     }
 
     /// Fails unless there is an index or alias with this name, and [`SearchCall::may_use`] allows it.
@@ -111,6 +107,26 @@ impl<'a> SearchCall<'a> {
     }
 }
 
+/// Whether a user may run this command, and use every key that an index can have.
+fn may_use(
+    core: &Core,
+    (origin, user): (Origin, UserId),
+    args: Args<'_>,
+    definition: &Definition,
+    key_use: KeyUse,
+) -> bool {
+    let accounts = &core.view.accounts;
+    let allows = |command| {
+        let request = Request::new(command, args, 0, &core.view.config);
+        accounts.get(user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
+    };
+    !origin.applies(Check::Rights) || accounts.trusts(user) || table().find_recorded(&args[0], None).is_some_and(allows)
+}
+
+fn defaults_of(core: &Core) -> Defaults {
+    Defaults { dialect: core.view.config.search_default_dialect as usize }
+}
+
 /// Replies with a set of names or words.
 fn write_set(cx: &mut FirstContext<'_>, items: &[Vec<u8>]) {
     cx.reply.set(items.len());
@@ -133,8 +149,8 @@ fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// The time limit of a command without TIMEOUT.
-fn default_timeout_ms(cx: &FirstContext<'_>) -> Option<u64> {
-    Some(cx.core.view.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
+fn default_timeout_ms(core: &Core) -> Option<u64> {
+    Some(core.view.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
 }
 
 const READ: CommandRow = CommandRow {
@@ -189,9 +205,10 @@ const ADD_ALIAS: CommandRow = CommandRow {
 
 /// The rows of this family.
 pub const COMMANDS: &[CommandRow] = &[
-    READ,
+    CommandRow { traits: &[Trait::QueriesIndex], ..READ },
     CommandRow {
         name: "ft.aggregate",
+        traits: &[Trait::QueriesIndex],
         summary: "Computes, groups and sorts the documents that match a query.",
         ..READ
     },

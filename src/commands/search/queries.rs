@@ -3,7 +3,7 @@
 //! A replica in a cluster has its primary answer, so that a client finds what it has written. After READONLY it answers
 //! itself, with its own copy of the shard.
 
-use super::{SearchCall, default_timeout_ms};
+use super::{SearchCall, default_timeout_ms, local};
 use crate::acl::KeyUse;
 use crate::base::clock::monotonic_us;
 use crate::engine::arguments::is_word;
@@ -85,7 +85,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     call.check_rights(cx, name, KeyUse::READ)?;
     let own = &cx.core.node().search;
     let listed = own.catalog.find(name)?;
-    let mut timeout_ms = default_timeout_ms(cx);
+    let mut timeout_ms = default_timeout_ms(&cx.core);
     let version = listed.id;
     let mut subject = call.subject(cx, version);
     let job = match kind {
@@ -102,8 +102,10 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
                 subject.cluster.iter_mut().for_each(|cluster| cluster.command = words.clone().collect());
             }
             timeout_ms = request.timeout_ms.or(timeout_ms);
-            cx.core.node_mut().search.uses.entry(version).or_default().0[request.dialect - 1] +=
-                u64::from(call.attempt.earlier_count == 0);
+            if call.attempt.earlier_count == 0 {
+                cx.core.node_mut().search.uses.entry(version).or_default().of_dialect(request.dialect).increment();
+            }
+            local::offer(&mut cx.core, cx.caller.client.core, name, command, &request);
             Job::query(subject, request, cursor_id)
         }
         Kind::Explain { has_lines } => {
@@ -114,7 +116,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
             let described = Described {
                 name: listed.name.into(),
                 definition: listed.definition.clone(),
-                uses: own.uses.get(&version).copied().unwrap_or_default(),
+                uses: own.uses.get(&version).cloned().unwrap_or_default(),
                 cursors_count: own.cursors.count(None),
                 own_cursors_count: own.cursors.count(Some(version)),
             };
@@ -177,7 +179,7 @@ fn use_cursor(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, index: Version, 
     if !deletes {
         count.into_iter().for_each(|count| cursor.page_count.set(count));
         let job = Job::read_cursor(call.subject(cx, index), cursor);
-        return call.run(cx, job, default_timeout_ms(cx)).map(drop);
+        return call.run(cx, job, default_timeout_ms(&cx.core)).map(drop);
     }
     cursors.close(id as u64);
     let mut reply = ReplyBuffer::new();

@@ -53,7 +53,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         let order = SeriesOrder { scope: Some(Box::new(scope)), ..series::order(cx, &call, db) };
         return call.run(cx, Job::answer(Ok(Some(Order::Series(order)))), None).map(drop);
     }
-    let mut timeout_ms = super::default_timeout_ms(cx).filter(|_| !matches!(part, Part::Delete));
+    let mut timeout_ms = super::default_timeout_ms(&cx.core).filter(|_| !matches!(part, Part::Delete));
     let order = (asker.digest == cx.core.node().search.catalog.digest()).then(|| {
         call.check_rights(cx, &command[1], KeyUse::READ)?;
         if matches!(part, Part::Delete | Part::MayDelete) {

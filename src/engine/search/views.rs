@@ -5,6 +5,7 @@
 use super::slot_view;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
+use crate::config::ActiveCores;
 use crate::engine::core::{Core, FirstCore};
 use crate::engine::loans;
 use crate::engine::memory_limit;
@@ -16,6 +17,10 @@ use crate::search::index::{Claim, Cut, Delivery, Indexes, Lack, View, Wish};
 /// The lower bounds of [`pinned_bytes_max`], with a limit of work and without one.
 const PINNED_BYTES_MIN: usize = 4 << 20;
 const UNLIMITED_PINNED_BYTES_MIN: usize = 256 << 20;
+/// With `active-cores auto`, up to so many cores index although they are not active.
+const RESTING_WORKERS_MAX: usize = 8;
+/// One step of indexing in so many goes to the backlogs first. The others go to the deliveries first, which any query may wait for.
+const STEPS_PER_BACKLOG_STEP: u32 = 8;
 
 /// The most bytes that views may keep of old values, and again of old segments. Together they take at most half of the room.
 pub fn pinned_bytes_max(core: &Core) -> usize {
@@ -34,7 +39,18 @@ pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
             delta.follow(definitions);
         });
     }
-    core.first().iter_mut().for_each(|core| with_indexes(core, |indexes| indexes.follow(definitions)));
+    if let Some(core) = &mut core.first() {
+        configure_workers(core);
+        with_indexes(core, |indexes| indexes.follow(definitions));
+    }
+}
+
+/// Tells the indexes which cores may work for them now, and how much memory there is for work.
+pub fn configure_workers(core: &mut FirstCore<'_>) {
+    let is_auto = core.view.config.active_cores == ActiveCores::Auto;
+    let resting_count = if is_auto { core.view.facts.cores_count.min(RESTING_WORKERS_MAX) } else { 0 };
+    let (cores_count, limit_bytes) = (core.view.active_cores.max(resting_count), core.memory.work.limit_bytes());
+    core.node_mut().search.indexes.configure_workers(cores_count, limit_bytes);
 }
 
 /// Notes that slots have changed their cores.
@@ -60,7 +76,7 @@ pub fn with_indexes<R>(core: &mut FirstCore<'_>, change: impl FnOnce(&mut Indexe
 /// Whether this core can deliver changes, or apply some.
 #[inline]
 pub fn has_work(core: &Core) -> bool {
-    can_deliver(core) || core.node.as_ref().is_some_and(|node| node.search.indexes.inbox.has_work())
+    can_deliver(core) || core.node.as_ref().is_some_and(|node| node.search.indexes.has_work())
 }
 
 /// Whether [`deliver`] has anything to do for this core's own keys.
@@ -74,11 +90,14 @@ pub fn deliver(core: &mut Core, owner: CoreId) -> Option<Immutable<Delivery>> {
     with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.deliver(documents))
 }
 
-/// Takes a step of indexing, and at the end of a cut gives the waiting jobs their views. Returns false if nothing is due.
+/// Takes a step of indexing. At the end of a cut and at a stop, it serves the waiting jobs. Returns false if nothing is due.
 pub fn index_some(core: &mut FirstCore<'_>) -> bool {
     let has_cut = core.node_mut().search.indexes.inbox.end_cut();
-    has_cut.then(|| grant(core));
-    has_cut || apply_some(core)
+    let has_worked = has_cut || apply_some(core);
+    if has_cut || core.node_mut().search.indexes.take_has_stopped() {
+        grant(core);
+    }
+    has_worked
 }
 
 /// Notes the arrival of a wish.
@@ -91,8 +110,8 @@ pub fn claim(core: &mut FirstCore<'_>, wish: Wish) -> Claim {
 pub fn grant(core: &mut FirstCore<'_>) -> bool {
     let mut lacks_cut = false;
     let claims = &mut core.node_mut().search.claims;
-    for (job, claim) in std::mem::take(&mut claims.waiting) {
-        let view = try_view(core, &claim);
+    for (job, mut claim) in std::mem::take(&mut claims.waiting) {
+        let view = try_view(core, &mut claim);
         let claims = &mut core.node_mut().search.claims;
         lacks_cut |= matches!(view, Err(Lack::Cut));
         match view {
@@ -107,7 +126,7 @@ pub fn grant(core: &mut FirstCore<'_>) -> bool {
 ///
 /// # Errors
 /// What must happen first.
-pub fn try_view(core: &mut FirstCore<'_>, claim: &Claim) -> Result<View, Lack> {
+pub fn try_view(core: &mut FirstCore<'_>, claim: &mut Claim) -> Result<View, Lack> {
     let mut view = with_indexes(core, |indexes| indexes.view(claim))?;
     view.slots = claim.slots.as_deref().map(|at_arrival| Immutable::new([at_arrival.clone(), slot_view(core, None)]));
     Ok(view)
@@ -161,17 +180,22 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
             with_delta(core.keyspace.keyspace_of(lender), |delta, _| delta.confirm(receipt));
         }
     }
-    let claim = claim(core, wish);
+    let mut claim = claim(core, wish);
+    is_in_unit.then(|| claim.make_private());
     let view = loop {
-        match try_view(core, &claim) {
+        match try_view(core, &mut claim) {
             Err(Lack::Cut) if !core.node().search.indexes.inbox.is_cutting() => {
                 for (owner, cut) in begin_cut(core) {
                     core.node_mut().search.indexes.inbox.settle(cut.number);
                     with_delta(core.keyspace.keyspace_of(owner), |delta, documents| delta.pass(cut, true, documents));
                 }
             }
-            Err(Lack::Cut | Lack::Build) if core.time.nanos.now_ns() < end_ns => {
-                if !(core.node_mut().search.indexes.inbox.end_cut() || apply_some(core)) {
+            Err(Lack::Cut | Lack::Build | Lack::Backlog) if core.time.nanos.now_ns() < end_ns => {
+                let has_worked = core.node_mut().search.indexes.inbox.end_cut()
+                    || apply_some(core)
+                    // The result of a worker would come only in a later turn.
+                    || is_in_unit && core.node_mut().search.indexes.recall(Some(wish.index));
+                if !has_worked {
                     break Err(Lack::Cut);
                 }
             }
@@ -185,9 +209,23 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
     view
 }
 
-/// Has a delta at hand deliver some changes, or else applies one. Returns false if neither is possible. In this order, the
-/// deliveries of all these deltas are merged.
+/// Has a delta at hand deliver some changes, routes some, or takes a step of a backlog. Returns false if nothing is possible.
 fn apply_some(core: &mut FirstCore<'_>) -> bool {
+    let now = core.time.clock.unix();
+    let index_some = |core: &mut FirstCore<'_>| with_indexes(core, |indexes| indexes.index_some(now));
+    let steps_count = &mut core.node_mut().search.steps_count;
+    *steps_count = (*steps_count + 1) % STEPS_PER_BACKLOG_STEP;
+    let has_worked = *steps_count == 0 && index_some(core) || route_some(core) || index_some(core);
+    let here = loans::here(core).common(core.view.slot_cores());
+    let receipts = &mut core.node_mut().search.indexes.receipts;
+    for (owner, receipt) in receipts.extract_if(.., |(to, _)| here.contains(*to)).collect::<Vec<_>>() {
+        with_delta(core.keyspace.keyspace_of(owner), |delta, _| delta.confirm(receipt));
+    }
+    has_worked
+}
+
+/// The deltas at hand deliver before anything is routed, so that their deliveries are merged.
+fn route_some(core: &mut FirstCore<'_>) -> bool {
     let here = loans::here(core).common(core.view.slot_cores());
     let is_ready = |(owner, keyspace): &(CoreId, &Keyspace)| {
         here.contains(*owner) && delta(keyspace).is_some_and(|it| it.can_deliver())
@@ -199,10 +237,5 @@ fn apply_some(core: &mut FirstCore<'_>) -> bool {
         core.node_mut().search.indexes.inbox.receive(owner, delivery);
         return true;
     }
-    let now = core.time.clock.unix();
-    let has_applied = with_indexes(core, |indexes| indexes.apply_next(now));
-    while let Some((owner, receipt)) = core.node_mut().search.indexes.receipts.pop_if(|(to, _)| here.contains(*to)) {
-        with_delta(core.keyspace.keyspace_of(owner), |delta, _| delta.confirm(receipt));
-    }
-    has_applied || ready.is_some()
+    with_indexes(core, Indexes::route_some) || ready.is_some()
 }

@@ -76,6 +76,8 @@ pub enum Trait {
     ShowsFunctions,
     /// It changes functions or search indexes, and no key.
     ChangesDefinitions,
+    /// It queries the search index that its first argument names. The core of its client may have a view of that.
+    QueriesIndex,
     /// It gives its client a fieldset (`fieldsets`).
     PreparesFieldset,
     /// It removes one fieldset of its client.

@@ -259,6 +259,9 @@ pub trait Requests {
     /// Like `run_call`, but the call first waits for a loan of all keys.
     fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
 
+    /// Sends core 0 the call of a client of this core that a driver has kept.
+    fn forward_to_first(&mut self, call: &Call<'_>, sequence: u32);
+
     /// Runs this core's share of a command of all cores.
     fn run_share(&mut self, call: &Call<'_>) -> PartialResult;
 

@@ -37,6 +37,7 @@ use crate::runtime::cores::batch::{Admission, ReplyTarget, Series};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
+use crate::runtime::features::search;
 use crate::runtime::net::connection::Connection;
 
 /// The requests that the parser has read ahead, and the likely key of each.
@@ -288,6 +289,7 @@ impl CoreServer {
             (RunsOn::Transaction, Way::Whole(runner) | Way::WithLoan(runner)) => {
                 self.begin_exec(call, sequence, runner)
             }
+            (_, Way::Whole(Runner::Batch(_))) if self.begin_local_query(call, sequence) => {}
             _ => self.send_on(way, call, sequence),
         }
         // A write for this core may wait for a loan, to serve blocked clients.
@@ -298,6 +300,24 @@ impl CoreServer {
         } else if may_wait {
             self.core.clients[client.index as usize].wait = WaitState::None;
         }
+    }
+
+    /// Lets this core run a query of a search index, if it has a view of that. Returns false if the call must go on its way.
+    #[inline]
+    fn begin_local_query(&mut self, call: &Call<'_>, sequence: u32) -> bool {
+        let target = ReplyTarget { client: call.caller.client, sequence };
+        let is_plain = |core: &Core| {
+            let own = &core.clients[target.client.index as usize];
+            let is_observed = own.is_node() || own.is_listening() || !core.clients.monitors().is_empty();
+            !(is_observed || core.running.is_at_barrier() || core.scripting.parked.is_busy())
+        };
+        let has_begun = call.command.spec().has(Trait::QueriesIndex)
+            && is_plain(&self.core)
+            && search::begin_local_query(self, call, target);
+        if has_begun {
+            self.replies().report(target, Progress::Delayed);
+        }
+        has_begun
     }
 
     /// Sends the parts of a call to the owners of their keys.

@@ -290,6 +290,10 @@ impl Requests for CoreServer {
         super::reruns::begin(self, Work::call(call, sequence));
     }
 
+    fn forward_to_first(&mut self, call: &Call<'_>, sequence: u32) {
+        self.mesh.send(CoreId::FIRST, Message::Work(Work::call(call, sequence)));
+    }
+
     fn run_share(&mut self, call: &Call<'_>) -> PartialResult {
         CoreServer::run_share(self, call)
     }

@@ -18,7 +18,7 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
         Until::ValuesAreSaved => Some(Guard::Snapshot),
         Until::QueueHasRoom(_) => Some(Guard::CoreQueue),
         Until::MergeHasRoom => Some(Guard::Merge),
-        Until::IndexesHaveRoom => Some(Guard::Search),
+        Until::IndexHasRoom(_) => Some(Guard::Search),
         Until::WritesAreAllowed if core.stalls.has(Guard::SyncThrottle) => Some(Guard::SyncThrottle),
         Until::WritesAreAllowed => Some(Guard::Replica),
         Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),

@@ -31,7 +31,7 @@ impl CoreServer {
                 Until::ScriptEnds => !core.scripting.parked.is_busy(),
                 Until::DetourEnds => !core.scripting.parked.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
-                Until::IndexesHaveRoom => !search::is_far_behind(&core.keyspace),
+                Until::IndexHasRoom(index) => !search::is_far_behind(&core.keyspace, index),
                 Until::MergeHasRoom => !core.stalls.has(Guard::Merge),
                 _ => false,
             });

@@ -15,6 +15,7 @@ use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 use crate::base::sparse::Sparse;
 use crate::engine::core::Core;
+use crate::search::delta::IndexTag;
 
 /// What ends a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,8 +48,8 @@ pub enum Until {
     QueueHasRoom(CoreId),
     /// Core 0's merge, which was behind, has room for more writes.
     MergeHasRoom,
-    /// The search indexes, which were far behind this core, have caught up a little.
-    IndexesHaveRoom,
+    /// The search index that the client has written to, which was far behind, has caught up a little.
+    IndexHasRoom(IndexTag),
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
     /// The disk or compression has caught up and it is this client's turn, or the state of the node changes.
@@ -77,7 +78,7 @@ impl Until {
             self,
             Until::QueueHasRoom(_)
                 | Until::MergeHasRoom
-                | Until::IndexesHaveRoom
+                | Until::IndexHasRoom(_)
                 | Until::WritesAreAllowed
                 | Until::WritesHaveRoom
                 | Until::OutputIsReleased

@@ -21,7 +21,7 @@ pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
 #[inline]
 pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> {
     host.core_mut().update_stalls();
-    let has_outrun_indexes = search::slows_writer(&mut host.core_mut().keyspace);
+    let outrun_index = search::outrun_index(&mut host.core_mut().keyspace);
     if host.core().log.journal.feeds_first_core() {
         if throttle::slows_writer(host, caller.client.id) {
             return Some(Until::WritesAreAllowed);
@@ -34,8 +34,10 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
     if host.core().stalls.lacks_room() && caller.client.core != host.core().view.id {
         return Some(Until::WritesHaveRoom);
     }
-    has_outrun_indexes
-        .then(|| if search::is_far_behind(&host.core().keyspace) { Until::IndexesHaveRoom } else { Until::NextTurn })
+    outrun_index.map(|index| match search::is_far_behind(&host.core().keyspace, index) {
+        true => Until::IndexHasRoom(index),
+        false => Until::NextTurn,
+    })
 }
 
 /// Whether writers wait in line although their stall has ended.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Version;
+use super::{Gauge, Seal, Version};
 use crate::base::hash::HashMap;
 use crate::base::immutable::{self, Immutable};
 use crate::search::schema::Definition;
@@ -14,6 +14,8 @@ pub struct Defined {
     /// By field: the revision of the catalog that has brought it.
     revisions: Immutable<[u64]>,
     pub readers: Readers,
+    pub seal: Seal,
+    pub gauge: Gauge,
 }
 
 /// Tells all cores whether some query reads the keys of an index. The handles of the inner value are its leases.
@@ -26,13 +28,19 @@ pub struct Lease(Immutable<()>);
 
 impl Defined {
     pub fn new(definition: Immutable<Definition>, revision: u64) -> Defined {
-        Defined { revisions: vec![revision; definition.fields.len()].into(), definition, readers: Readers::default() }
+        Defined {
+            revisions: vec![revision; definition.fields.len()].into(),
+            definition,
+            readers: Readers::default(),
+            seal: Seal::default(),
+            gauge: Gauge::default(),
+        }
     }
 
     /// The same index with more fields.
     pub fn extended(&self, definition: Immutable<Definition>, revision: u64) -> Defined {
         let revisions = self.revisions.iter().copied().chain(std::iter::repeat(revision)).take(definition.fields.len());
-        Defined { revisions: revisions.collect(), definition, readers: self.readers.clone() }
+        Defined { revisions: revisions.collect(), definition, ..self.clone() }
     }
 
     /// Whether this is that index, perhaps with more fields.

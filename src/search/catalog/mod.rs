@@ -19,6 +19,7 @@
 
 mod definitions;
 mod peer;
+mod signals;
 mod vocabulary;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use definitions::{Defined, Definitions, Lease};
 pub use peer::{PeerField, read_peer_dictionaries, read_peer_record};
+pub use signals::{Gauge, Pressure, Seal, Sealed};
 use vocabulary::SynonymTable;
 pub use vocabulary::{Vocabulary, WordList};
 

@@ -78,6 +78,11 @@ impl Catalog {
         Vocabulary { catalog: Some(self), index }
     }
 
+    /// `index` must be the name of an index, and no alias.
+    pub fn has_synonyms(&self, index: &[u8]) -> bool {
+        !self.synonyms.0.is_empty() && self.synonym_entries(index).next().is_some()
+    }
+
     /// The groups of synonyms of an index, each with its words.
     pub fn synonyms_of(&self, index: &[u8]) -> impl Iterator<Item = (&[u8], WordList)> + use<'_> {
         lists(self.words(Kind::Synonyms, entry_name(&[index], b"")))

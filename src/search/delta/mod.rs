@@ -2,7 +2,9 @@
 //!
 //! A write only puts its key into the `queue`, and the `walk` adds the keys that a new index lacks. The core reads their fields
 //! in steps, and delivers them to the indexes. While views read keys, a write also saves the old value in `versions`.
+//! `backpressure` says who waits for an index.
 
+mod backpressure;
 mod moves;
 mod queue;
 mod versions;
@@ -10,12 +12,14 @@ mod walk;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use backpressure::Backpressure;
+pub use backpressure::IndexTag;
 pub use moves::MovedDelta;
 use queue::{Change, Queue};
 use versions::{Earlier, Versions};
 use walk::Walk;
 
-use super::catalog::{Definitions, Version};
+use super::catalog::{Definitions, Pressure, Version};
 use super::document::{Document, Documents, KeyType, SavedValue};
 use super::index::{Cause, Cut, Delivery, Extract, Moment, News, Passed, Receipt, Record, Rejection};
 use crate::base::account::Account;
@@ -29,7 +33,7 @@ const DELIVERED_CHANGES_MAX: usize = if cfg!(test) { 3 } else { 64 };
 const DELIVERED_BYTES_MAX: usize = 64 << 10;
 /// So many full deliveries may wait for their receipts.
 const WINDOW_DELIVERIES: usize = 4;
-/// With more changes on a node that the indexes lack, writers are slowed down. A query waits for all of them.
+/// With more changes on a node that have not been delivered, writers are slowed down. A cut waits for all of them.
 const BEHIND_CHANGES: usize = 4096;
 /// The keys that the first cut after a new definition walks, so that a small index is complete at once.
 const HEAD_START_KEYS: usize = if cfg!(test) { 4 } else { 256 };
@@ -83,8 +87,7 @@ pub struct Delta {
     pub place: Timestamp,
     /// How many cores can have slots.
     pub cores_count: usize,
-    /// A change was queued while the indexes were behind.
-    is_outrun: bool,
+    backpressure: Backpressure,
     /// On core 0: what the node's indexes retain, which the accounts of memory find here.
     pub indexes_retained_bytes: usize,
 }
@@ -114,6 +117,7 @@ impl Delta {
     /// Drops the definitions and the changes, because the keys are about to be loaded, or have been.
     pub fn forget(&mut self) {
         self.forget_cut();
+        self.break_all_seals();
         self.versions.lose(&SlotSet::full());
         self.definitions = None;
         self.queue = Queue::default();
@@ -171,7 +175,7 @@ impl Delta {
     /// Notes that the keys of these slots have gone without a write to each.
     pub fn drop_slots(&mut self, slots: &SlotSet) {
         if !self.is_unused() && !slots.is_empty() {
-            self.break_seal();
+            self.break_all_seals();
             self.versions.lose(slots);
             self.queue.push(Change::Dropped(Box::new(slots.clone())));
         }
@@ -180,7 +184,7 @@ impl Delta {
     /// Notes that these slots have keys which no write has announced.
     pub fn add_slots(&mut self, slots: &SlotSet) {
         if !self.is_unused() && !slots.is_empty() {
-            self.break_seal();
+            self.break_all_seals();
             self.versions.lose(slots);
             self.walk.request(slots, 0);
             self.report_walk();
@@ -258,12 +262,14 @@ impl Delta {
         let has_room = |count| changes_count < count * DELIVERED_CHANGES_MAX && bytes < count * DELIVERED_BYTES_MAX;
         // The walk keeps little under way, because queries of other indexes wait for that too.
         (self.queue.count() > 0 || self.pending.is_some()) && has_room(WINDOW_DELIVERIES)
-            || self.walk.is_active() && has_room(1)
+            || self.walk.is_active() && has_room(1) && self.backpressure.of_walk() == Pressure::None
     }
 
     /// Reads the next changes, or takes a step of the walk. `None` if that has brought nothing.
     pub fn deliver(&mut self, documents: &dyn Documents) -> Option<Immutable<Delivery>> {
-        if self.walk.is_active() && self.queue.walked_count() == 0 {
+        self.backpressure.outrun = None;
+        let pressure_max = if self.queue.count() > 0 { Pressure::Behind } else { Pressure::None };
+        if self.walk.is_active() && self.queue.walked_count() == 0 && self.backpressure.of_walk() <= pressure_max {
             // Beside writers the walk gets a fifth of the queue, so that it ends under any load.
             self.walk_some(documents, (self.queue.count() / 4).clamp(DELIVERED_CHANGES_MAX, BEHIND_CHANGES / 4));
         }
@@ -304,29 +310,30 @@ impl Delta {
             self.outbox.sum = self.outbox.sum.combined(weight, usize::saturating_sub);
         }
         self.doc_bytes.extend(receipt.doc_bytes);
+        self.backpressure.review();
     }
 
-    /// How many changes the indexes lack.
+    /// How many changes the backlogs of the indexes lack.
     #[inline]
     pub fn backlog(&self) -> usize {
         self.queue.count() + self.outbox.sum.changes_count
     }
 
-    /// Whether those are so many that their writers must be slowed down.
+    /// Whether the writers of some index may have to be slowed down.
     #[inline]
     pub fn is_behind(&self) -> bool {
-        self.backlog() * self.cores_count.clamp(1, 8) > BEHIND_CHANGES
+        self.backpressure.has_any() || self.delivery_pressure() >= Pressure::Behind
     }
 
-    /// Whether those are so many that their writers must stop.
-    pub fn is_far_behind(&self) -> bool {
-        self.backlog() * self.cores_count.clamp(1, 8) > 2 * BEHIND_CHANGES
+    /// What the writers of an index must expect.
+    pub fn pressure_of(&self, index: IndexTag) -> Pressure {
+        self.backpressure.of(index).max(self.delivery_pressure())
     }
 
-    /// Whether a change was queued since the last call, while the indexes were behind.
+    /// The index to which a change was added since the last call, although it was behind.
     #[inline]
-    pub fn take_is_outrun(&mut self) -> bool {
-        std::mem::take(&mut self.is_outrun)
+    pub fn take_outrun(&mut self) -> Option<IndexTag> {
+        self.backpressure.outrun.take()
     }
 
     /// The bytes of data that are no reason to evict keys, about.
@@ -365,6 +372,15 @@ impl Delta {
         self.versions.keep_up();
     }
 
+    #[inline]
+    fn delivery_pressure(&self) -> Pressure {
+        match self.backlog() * self.cores_count.clamp(1, 8) {
+            count if count > 2 * BEHIND_CHANGES => Pressure::FarBehind,
+            count if count > BEHIND_CHANGES => Pressure::Behind,
+            _ => Pressure::None,
+        }
+    }
+
     fn revision(&self) -> Option<u64> {
         self.definitions.as_ref().map(|definitions| definitions.revision())
     }
@@ -376,15 +392,26 @@ impl Delta {
         }
     }
 
+    /// Breaks the seal of the core, and those of all indexes.
+    fn break_all_seals(&mut self) {
+        self.break_seal();
+        self.definitions.iter().flat_map(|all| all.iter()).for_each(|(_, defined)| defined.seal.tear());
+    }
+
     fn forget_cut(&mut self) {
         self.break_seal();
         self.pending = None;
     }
 
     fn queue_key(&mut self, key: &[u8], slot: Slot) {
+        // In this order. A query renews the seal of its index, and then looks at those of the cores.
         self.break_seal();
-        if self.queue.push_key(key, slot, self.place) {
-            self.is_outrun = self.is_behind();
+        let Some(all) = &self.definitions else { return };
+        all.indexes_of(key).filter_map(|id| all.get(id)).for_each(|defined| defined.seal.tear());
+        if self.queue.push_key(key, slot, self.place) && self.is_behind() {
+            let tags = all.indexes_of(key).map(IndexTag::of).chain(self.backpressure.outrun);
+            let most_pressed = tags.max_by_key(|tag| self.pressure_of(*tag));
+            self.backpressure.outrun = most_pressed.filter(|tag| self.pressure_of(*tag) >= Pressure::Behind);
         }
     }
 
@@ -426,7 +453,9 @@ impl Delta {
             Change::Written { key, slot, evicted_bytes: None, .. } => (key, slot, Cause::Change, 0),
             Change::Written { key, slot, .. } => (key, slot, Cause::Eviction, 0),
             Change::Walked { key, slot, first_revision } => (key, slot, Cause::Walk, first_revision),
-            Change::Dropped(slots) => return size_of_val(news.push_mut((place, News::Dropped(slots)))),
+            Change::Dropped(slots) => {
+                return size_of_val(news.push_mut((place, News::Dropped(Immutable::new(*slots)))));
+            }
             Change::Built(below) => return size_of_val(news.push_mut((place, News::Built(below)))),
         };
         let Some(all) = &self.definitions else { return 0 };
@@ -446,8 +475,10 @@ impl Delta {
                 continue;
             }
             let outcome = outcome.unwrap_or(Err(Rejection::Unwanted));
-            bytes += size_of::<News>() + key.len() + outcome.as_ref().map_or(0, Record::memory_bytes);
-            news.push((place, News::Document(Extract { index, key: key.clone(), slot, cause, outcome })));
+            bytes += size_of::<Extract>() + key.len() + outcome.as_ref().map_or(0, Record::memory_bytes);
+            let extract = Extract::new((index, &defined.definition), (key.clone(), slot), cause, outcome);
+            news.push((place, News::Document(Immutable::new(extract))));
+            self.backpressure.note_delivery(index, &defined.gauge, cause == Cause::Walk);
         }
         bytes
     }

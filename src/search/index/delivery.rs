@@ -6,6 +6,12 @@ use crate::base::immutable::{Immutable, Observer};
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::timestamp::Timestamp;
 use crate::search::catalog::Version;
+use crate::search::schema::Definition;
+
+/// The cost of a document beside its values.
+const DOC_COST: usize = 256;
+/// Less text takes less time than what core 0 must do for any document.
+const TEXT_COST_MIN: usize = if cfg!(test) { 1 } else { 64 };
 
 /// Why a key was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,14 +30,43 @@ pub struct Extract {
     pub slot: Slot,
     pub cause: Cause,
     pub outcome: Result<Record, Rejection>,
+    /// As [`Record::fingerprint`]. It is 0 without a record.
+    pub fingerprint: u64,
+    /// As in `backlog`: its cost, and the part of that which a worker can take.
+    pub cost: usize,
+    pub text_cost: usize,
+}
+
+impl Extract {
+    pub fn new(
+        (index, definition): (Version, &Definition),
+        (key, slot): (Box<[u8]>, Slot),
+        cause: Cause,
+        outcome: Result<Record, Rejection>,
+    ) -> Extract {
+        let record = outcome.as_ref().ok();
+        let text_cost =
+            record.map(|record| record.text_cost(definition)).filter(|cost| *cost >= TEXT_COST_MIN).unwrap_or(0);
+        let cost = DOC_COST + key.len() + text_cost.max(record.map_or(0, Record::memory_bytes));
+        Extract {
+            index,
+            key,
+            slot,
+            cause,
+            fingerprint: record.map_or(0, Record::fingerprint),
+            outcome,
+            cost,
+            text_cost,
+        }
+    }
 }
 
 /// One item of a delivery.
 #[derive(Debug)]
 pub enum News {
-    Document(Extract),
+    Document(Immutable<Extract>),
     /// The keys of these slots have gone without a write to each.
-    Dropped(Box<SlotSet>),
+    Dropped(Immutable<SlotSet>),
     /// The core has delivered all its keys for the revisions of the catalog below this one.
     Built(u64),
 }
@@ -56,7 +91,7 @@ impl Delivery {
     pub const FULL: usize = 1 << 16;
 }
 
-/// Tells a core that the indexes have its deliveries up to a number.
+/// Tells a core that the backlogs of the indexes have its deliveries up to a number.
 #[derive(Debug)]
 pub struct Receipt {
     pub number: u64,

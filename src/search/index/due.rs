@@ -1,4 +1,4 @@
-//! The deliveries that the indexes must apply, merged by the places of their writes.
+//! The deliveries that must go into the backlogs of the indexes, merged by the places of their writes.
 //!
 //! Documents with equal scores come in the order in which the indexes have got them. The parts of a pipeline or a transaction
 //! arrive core by core, so a few small deliveries wait for each other: until more come, the writes pause, or all cores
@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::delivery::Delivery;
-use super::segment::DocId;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::immutable::Immutable;
 use crate::base::timestamp::Timestamp;
@@ -16,7 +15,7 @@ use crate::search::catalog::Version;
 /// The next news is chosen among so many of the oldest deliveries.
 const MERGED_MAX: usize = 64;
 
-/// A delivery, and how far it has been applied.
+/// A delivery, and how far it has been routed.
 #[derive(Debug)]
 pub struct Due {
     pub from: CoreId,
@@ -24,13 +23,12 @@ pub struct Due {
     pub progress: Progress,
 }
 
-/// How far a delivery has been applied.
+/// How far a delivery has been routed.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub news_count: usize,
-    /// Within the news of dropped slots: the last index that is done, and the next document.
-    pub swept: Option<Version>,
-    pub next: (Version, DocId),
+    /// Within the news of dropped slots: the last index that has been told.
+    pub told: Option<Version>,
     /// For the receipt.
     pub doc_bytes: BTreeMap<Version, usize>,
 }
@@ -41,7 +39,7 @@ pub struct DueQueue {
     all: VecDeque<Due>,
     /// The sum over the deliveries.
     fill: usize,
-    /// None may wait until all are applied.
+    /// None may wait until all are routed.
     is_hurried: bool,
 }
 

@@ -52,6 +52,11 @@ impl Expiries {
         self.earliest.is_some_and(|earliest| earliest < now)
     }
 
+    /// A time that no expiry is before. `None` if there has been none.
+    pub fn earliest(&self) -> Option<UnixMillis> {
+        self.earliest
+    }
+
     /// Takes out some hundred of the expiries before `now`, or all if they are fewer.
     pub fn take_due(&mut self, now: UnixMillis) -> Vec<(DocId, Expiry)> {
         let mut due = Vec::new();

@@ -5,7 +5,8 @@
 
 use super::Indexes;
 use super::doc_vectors::DocVectors;
-use super::part::Part;
+use super::part::{Means, Part};
+use super::tasks::Work;
 use crate::base::murmur::murmur64a;
 use crate::search::catalog::Version;
 use crate::search::catalog::{Defined, Definitions};
@@ -100,8 +101,8 @@ impl GraphFiles {
         self.writing.is_some() || !self.outdated.is_empty()
     }
 
-    /// Takes a step of freeing or linking the vectors of a field, or asks for their file first.
-    pub fn work_on(&mut self, part: &mut Part, field: usize, definition: &Definition) {
+    /// Takes a step of freeing or linking the vectors of a field, or asks for their file first. Many vectors go to the workers.
+    pub fn work_on(&mut self, part: &mut Part, field: usize, definition: &Definition, means: &mut Means<'_>) {
         let Some((_, vectors, file)) = part.graphs_mut().find(|graph| graph.0 == field) else { return };
         if file.reading == Reading::Undecided && !vectors.index.has_waste() {
             if vectors.index.unlinked_count() >= STORED_VECTORS_MIN {
@@ -109,6 +110,12 @@ impl GraphFiles {
                 return self.requests.push(GraphRequest::Read(*file.name.insert(GraphName::new(definition, field))));
             }
             file.reading = Reading::Done;
+        }
+        let Means { index, workers, .. } = means;
+        if workers.count() > 0 && vectors.index.wants_round() {
+            let ticket = workers.new_ticket();
+            let searches = vectors.index.begin_round(ticket, workers.count());
+            return searches.into_iter().for_each(|search| workers.begin(*index, ticket, Work::Links(field, search)));
         }
         part.change_vectors(|other, vectors| {
             if other == field {

@@ -1,9 +1,9 @@
-//! Orders the deliveries of all cores, so that the indexes pass through the state of one moment: that of a *cut*.
+//! Orders the deliveries of all cores, so that the backlogs of the indexes pass through the state of one moment: that of a *cut*.
 //!
 //! ```text
 //! core 0      sends the cut to the cores whose seals are gone. It has one place in the order on all of them
 //! each core   delivers its changes up to there, and says so
-//! core 0      holds later deliveries back, until the indexes have all earlier ones and views are taken
+//! core 0      holds later deliveries back, until the backlogs have all earlier ones and the stops of the queries
 //! ```
 //!
 //! A core that was not asked may have run half of a transaction meanwhile. So its seal is checked again when all cores are
@@ -20,7 +20,7 @@ use crate::base::immutable::{Immutable, Observer};
 #[derive(Debug, Default)]
 struct Source {
     received_number: u64,
-    applied_number: u64,
+    routed_number: u64,
     /// That of the last cut which it was asked for.
     seal: Option<Observer<()>>,
     /// As in its last `News::Built`, and its last `Passed`.
@@ -38,7 +38,7 @@ struct Running {
     is_exact: bool,
 }
 
-/// The deliveries that the indexes do not have yet.
+/// The deliveries that the backlogs do not have yet.
 #[derive(Debug, Default)]
 pub struct Inbox {
     pub(super) due: DueQueue,
@@ -47,7 +47,7 @@ pub struct Inbox {
     sources: BTreeMap<CoreId, Source>,
     last_cut: u64,
     running: Option<Running>,
-    /// The indexes have exactly the changes before the last cut.
+    /// The indexes and their backlogs have exactly the changes before the last cut.
     is_at_cut: bool,
     pins: Vec<(u64, Observer<()>)>,
     /// Something has happened that a query may wait for.
@@ -80,7 +80,7 @@ impl Inbox {
 
     /// Repeats the last receipt for a core, which may be on its way.
     pub fn last_receipt(&self, core: CoreId) -> Receipt {
-        Receipt { number: self.sources.get(&core).map_or(0, |source| source.applied_number), doc_bytes: Vec::new() }
+        Receipt { number: self.sources.get(&core).map_or(0, |source| source.routed_number), doc_bytes: Vec::new() }
     }
 
     /// Whether a cut is under way.
@@ -98,7 +98,7 @@ impl Inbox {
         self.running.iter_mut().for_each(|running| running.is_settled |= number == self.last_cut);
     }
 
-    /// Ends the running cut if the indexes have all that comes before it. Views must be taken before they get more.
+    /// Ends the running cut if the backlogs have all that comes before it. Claims must be served before they get more.
     pub fn end_cut(&mut self) -> bool {
         let is_complete = self.due.is_empty() && self.is_answered();
         let Some(running) = self.running.take_if(|_| is_complete) else { return false };
@@ -121,7 +121,7 @@ impl Inbox {
         self.sources.values_mut().for_each(|source| source.seal = None);
     }
 
-    /// Whether a delivery can be applied, or a cut ended.
+    /// Whether a delivery can be routed, or a cut ended.
     pub fn has_work(&self) -> bool {
         self.due.is_ready() || self.is_answered()
     }
@@ -131,7 +131,7 @@ impl Inbox {
         self.due.next_backlog()
     }
 
-    /// The index in `due` of the delivery whose next news must be applied now.
+    /// The index in `due` of the delivery whose next news must be routed now.
     pub(super) fn choose(&mut self) -> Option<usize> {
         if self.is_answered() {
             self.due.hurry();
@@ -139,11 +139,11 @@ impl Inbox {
         self.due.choose().inspect(|_| self.is_at_cut = false)
     }
 
-    /// Removes a delivery that has been applied. Returns its core, and the receipt for that.
+    /// Removes a delivery that has been routed. Returns its core, and the receipt for that.
     pub(super) fn end(&mut self, index: usize) -> (CoreId, Receipt) {
         let due = self.due.remove(index);
         let number = due.delivery.number;
-        self.sources.entry(due.from).or_default().applied_number = number;
+        self.sources.entry(due.from).or_default().routed_number = number;
         (due.from, Receipt { number, doc_bytes: due.progress.doc_bytes.into_iter().collect() })
     }
 

@@ -1,18 +1,20 @@
 //! Copies the live documents of neighboring segments into one, in steps. It reads no key, and keeps the order.
 //!
-//! A segment that a view has takes no more documents, so queries beside writers leave many small ones. These are merged when
-//! that doubles the largest of them. A segment with many removed documents is merged by itself.
+//! A segment that a view has takes no more documents, so queries beside writers leave many small ones, and so do batches. These
+//! are merged when that doubles the largest of them. A segment with many removed documents is merged by itself.
 
 use std::ops::Range;
 
 use super::dictionary::TermCopy;
 use super::doc_set::Doc;
 use super::live::Live;
-use super::segment::{DOCS_MAX, Segment};
+use super::segment::{DOCS_MAX, Fill, Segment};
 use super::view::Member;
 use crate::search::schema::Definition;
 
-/// How many small segments one merge takes.
+/// The effort of one step of merging.
+pub const MERGE_EFFORT: usize = if cfg!(test) { 24 } else { 512 };
+/// How many small segments one merge takes. It takes one less than the minimum if another would not fit.
 const MERGED_MIN: usize = 4;
 const MERGED_MAX: usize = 32;
 /// Removals from a last segment with fewer documents are not worth a merge.
@@ -41,24 +43,29 @@ pub fn is_sparse(Member { segment, live, .. }: &Member, is_last: bool) -> bool {
     }
 }
 
-/// The indexes of the members that should be merged next.
-pub fn choose(members: &[Member]) -> Option<Range<usize>> {
-    let fill_of = |it: &Member| it.segment.fill() * it.live.count() as f64 / it.segment.len() as f64;
-    let fills: Vec<f64> = members.iter().map(fill_of).collect();
+/// The indexes of the members that should be merged next. Those that are being merged are left out.
+pub fn choose(members: &[Member], is_merging: impl Fn(&Member) -> bool) -> Option<Range<usize>> {
+    let fill_of = |it: &Member| {
+        let (Fill { size, words }, live_share) = (it.segment.fills(), it.live.count() as f64 / it.segment.len() as f64);
+        (!is_merging(it)).then_some(Fill { size: size * live_share, words: words * live_share })
+    };
+    let fills: Vec<Option<Fill>> = members.iter().map(fill_of).collect();
     let run_from = |start: usize| {
-        let (mut sum, mut largest, mut best) = (0.0, 0.0, None);
-        for (count, fill) in (1..=MERGED_MAX).zip(&fills[start..]) {
-            sum += fill;
-            largest = fill.max(largest);
-            if sum > 1.0 {
+        let (mut sum, mut largest, mut best) = (Fill::default(), 0.0, None);
+        for (count, fill) in (1..=MERGED_MAX).zip(fills[start..].iter().map_while(|fill| *fill)) {
+            sum = sum.with(fill);
+            largest = fill.size.max(largest);
+            let is_enough = count >= MERGED_MIN || count + 1 == MERGED_MIN && sum.with(fill).total() > 1.0;
+            if sum.total() > 1.0 {
                 break;
-            } else if count >= MERGED_MIN && 2.0 * largest <= sum {
+            } else if is_enough && 2.0 * largest <= sum.size {
                 best = Some(start..start + count);
             }
         }
         best
     };
-    let sparse = || (0..members.len()).find(|at| is_sparse(&members[*at], at + 1 == members.len()));
+    let sparse =
+        || (0..members.len()).find(|at| fills[*at].is_some() && is_sparse(&members[*at], at + 1 == members.len()));
     (0..members.len()).find_map(run_from).or_else(|| sparse().map(|at| at..at + 1))
 }
 
@@ -101,6 +108,7 @@ impl Merge {
             }
             *effort = effort.saturating_sub(spent);
         }
+        self.target.shrink();
         true
     }
 }

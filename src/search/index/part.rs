@@ -4,6 +4,7 @@
 //! or a link one page. Without views, all happens in place.
 
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 use super::Doc;
 use super::delivery::{Cause, Extract};
@@ -17,18 +18,41 @@ use super::record::Record;
 use super::segment::{DocFacts, DocId, Segment};
 use super::sizes::Sizes;
 use super::snapshots::Snapshots;
+use super::tasks::Work;
 use super::view::{Contents, DocRef, Member, Place, Vectors};
+use super::workers::{Ticket, Workers};
 use crate::base::account::data_bytes;
 use crate::base::clock::UnixMillis;
 use crate::base::hash::SeededState;
 use crate::base::immutable::Immutable;
 use crate::base::sharing::Share;
 use crate::base::slot::{Slot, SlotSet};
+use crate::search::catalog::Version;
 use crate::search::schema::{Definition, FieldKind};
 use crate::search::vectors::Pages;
 
 /// The ids that one step of a sweep looks at.
 const SWEPT_PER_STEP: DocId = if cfg!(test) { 16 } else { 512 };
+/// A merge that copies fewer bytes is not worth giving to a worker.
+const WORKER_MERGE_BYTES_MIN: usize = if cfg!(test) { 8 << 10 } else { 256 << 10 };
+
+/// What a change of a part can use.
+pub struct Means<'a> {
+    /// The index of the part.
+    pub index: Version,
+    pub workers: &'a mut Workers,
+    pub garbage: &'a mut Garbage,
+}
+
+/// A merge that a worker has.
+#[derive(Debug)]
+struct AwayMerge {
+    ticket: Ticket,
+    /// Those of its members.
+    numbers: Vec<usize>,
+    /// What it copies, about.
+    bytes: usize,
+}
 
 /// Documents, and the work that is due on them.
 #[derive(Debug, Default)]
@@ -43,7 +67,10 @@ pub struct Part {
     /// By field.
     vectors: Vec<Option<(DocVectors, GraphFile)>>,
     snapshots: Snapshots,
+    /// The member that a worker has built, and those of its documents that have not been applied yet. No view or merge has it.
+    arriving: Option<(usize, Range<usize>)>,
     merge: Option<Box<Merge>>,
+    away_merges: Vec<AwayMerge>,
     /// Another merge may be due.
     may_merge: bool,
     /// The bytes of the removed documents in sparse segments, about.
@@ -78,20 +105,48 @@ impl Part {
         self.doc_bytes.0
     }
 
-    /// Makes the document of a key what an extract says. It gets this sequence number, unless its values stay the same.
-    pub fn update(&mut self, definition: &Definition, extract: &Extract, sequence: u64) {
+    /// Whether it has no document, and expects none.
+    pub fn is_empty(&self) -> bool {
+        self.docs_count() == 0 && !self.has_arriving()
+    }
+
+    /// Whether it has a segment of a batch whose documents have not all been applied.
+    pub fn has_arriving(&self) -> bool {
+        self.arriving.is_some()
+    }
+
+    /// Whether the document of a key has the values of this extract.
+    pub fn has(&self, extract: &Extract) -> bool {
+        self.find(self.hasher.hash_one(&*extract.key), &extract.key).is_some_and(|id| self.has_values(id, extract))
+    }
+
+    /// Takes the segment of a batch, whose documents get the sequence numbers from `first_sequence` on. None is live until
+    /// [`Part::update`] has had its extract.
+    pub fn add_segment(&mut self, mut segment: Segment, first_sequence: u64) {
+        segment.raise_sequences(first_sequence);
+        let docs = 0..segment.len();
+        self.arriving = Some((self.push_member(segment), docs));
+    }
+
+    /// Makes the document of a key what an extract says. It gets this sequence number, unless its values stay the same. If it
+    /// `may_be_built`, the next document of an arriving segment is this one.
+    pub fn update(&mut self, definition: &Definition, extract: &Extract, sequence: u64, may_be_built: bool) {
         let hash = self.hasher.hash_one(&*extract.key);
-        let old = self.by_key.find(hash, |id| self.key_of(id).0 == &*extract.key);
+        let old = self.find(hash, &extract.key);
         match (&extract.outcome, old) {
             (Ok(record), _) => {
-                let facts = DocFacts { sequence, fingerprint: record.fingerprint() };
+                let built = may_be_built.then(|| self.take_arriving()).flatten();
                 let id = old.unwrap_or_else(|| self.new_id(hash));
                 self.expiries.set(id, record.expiry);
-                if old.map(|id| self.doc(id)).is_some_and(|(it, doc)| it.facts(doc).fingerprint == facts.fingerprint) {
+                if old.is_some_and(|id| self.has_values(id, extract)) {
                     return;
                 }
                 old.into_iter().for_each(|id| self.unlink(id, false));
-                self.append(definition, (&extract.key, extract.slot, id), facts, record);
+                self.change_vectors(|field, vectors| vectors.replace(id, record.bytes_of(field)));
+                let facts = DocFacts { sequence, fingerprint: extract.fingerprint };
+                let at =
+                    built.unwrap_or_else(|| self.append(definition, (&extract.key, extract.slot, id), facts, record));
+                self.make_live(at, id, extract);
             }
             (Err(_), Some(id)) => self.remove(id, extract.cause == Cause::Eviction),
             (Err(_), None) => return,
@@ -159,21 +214,36 @@ impl Part {
 
     /// Whether [`Part::merge_some`] may have work.
     pub fn wants_merge(&self) -> bool {
-        self.may_merge || self.merge.is_some()
+        self.may_merge && self.arriving.is_none() || self.merge.is_some()
     }
 
-    /// Merges segments, for an effort as in [`Merge::advance`].
-    pub fn merge_some(&mut self, definition: &Definition, mut effort: usize, garbage: &mut Garbage) {
-        while effort > 0 {
-            if self.merge.is_none() && std::mem::take(&mut self.may_merge) {
-                let members = &self.contents.members;
-                self.merge = merge::choose(members).map(|range| Box::new(Merge::new(&members[range], definition)));
-                self.sparse_bytes = (0..members.len()).map(|at| self.sparse_bytes_of(at)).sum();
-                effort = effort.saturating_sub(members.len()).max(1);
+    /// Whether no merge is due or under way, and no vector waits.
+    pub fn is_at_rest(&self) -> bool {
+        !(self.wants_merge() || self.graphs().any(|(_, it, _)| it.index.has_work())) && self.away_merges.is_empty()
+    }
+
+    /// Merges segments, for an effort as in [`Merge::advance`]. Large merges go to workers.
+    pub fn merge_some(&mut self, definition: &Definition, mut effort: usize, means: &mut Means<'_>) {
+        while effort > 0 && self.wants_merge() {
+            if self.merge.is_none() {
+                self.begin_merge(definition, means);
+                effort = effort.saturating_sub(self.contents.members.len()).max(1);
             }
-            let Some(merge) = self.merge.take_if(|merge| merge.advance(&mut effort)) else { return };
-            self.end_merge(*merge, garbage);
+            if let Some(merge) = self.merge.take_if(|merge| merge.advance(&mut effort)) {
+                self.end_merge(*merge, means.garbage);
+            }
         }
+    }
+
+    /// Whether it has given a worker the merge with this ticket.
+    pub fn awaits_merge(&self, ticket: Ticket) -> bool {
+        self.away_merges.iter().any(|away| away.ticket == ticket)
+    }
+
+    /// Takes that merge back, when it is complete.
+    pub fn take_merge(&mut self, ticket: Ticket, merge: Merge, garbage: &mut Garbage) {
+        self.away_merges.retain(|away| away.ticket != ticket);
+        self.end_merge(merge, garbage);
     }
 
     /// The bytes that will be freed without further removals, about.
@@ -184,6 +254,7 @@ impl Part {
         let copied_bytes = self.merge.as_ref().map_or(0, |merge| merge.target.sizes().memory_bytes());
         self.sparse_bytes
             + copied_bytes
+            + self.away_merges.iter().map(|away| away.bytes).sum::<usize>()
             + pinned_bytes
             + self.graphs().map(|(_, vectors, _)| vectors.index.waste_bytes()).sum::<usize>()
     }
@@ -218,6 +289,15 @@ impl Part {
         (&self.contents.members[member].segment, doc)
     }
 
+    fn find(&self, hash: u64, key: &[u8]) -> Option<DocId> {
+        self.by_key.find(hash, |id| self.key_of(id).0 == key)
+    }
+
+    fn has_values(&self, id: DocId, extract: &Extract) -> bool {
+        let (segment, doc) = self.doc(id);
+        segment.facts(doc).fingerprint == extract.fingerprint
+    }
+
     fn key_of(&self, id: DocId) -> (&[u8], Slot) {
         let (segment, doc) = self.doc(id);
         (segment.key(doc), segment.slot(doc))
@@ -230,26 +310,50 @@ impl Part {
         id
     }
 
+    /// Adds a document to the last segment, or to a new one. It is not live yet.
     fn append(
         &mut self,
         definition: &Definition,
-        (key, slot, id): (&[u8], Slot, DocId),
+        names: (&[u8], Slot, DocId),
         facts: DocFacts,
         record: &Record,
-    ) {
-        self.change_vectors(|field, vectors| vectors.replace(id, record.bytes_of(field)));
-        let contents = self.contents.make_mut();
-        contents.slots.insert(slot);
-        let last = contents.members.last_mut().and_then(|last| last.segment.get_mut());
-        if last.as_ref().is_none_or(|last| last.fields_count() < definition.fields.len() || last.fill() >= 1.0) {
-            last.into_iter().for_each(Segment::shrink);
-            let segment = Immutable::new(Segment::new(definition));
-            let new = Member { number: contents.free_number(), segment, live: Immutable::default() };
-            contents.splice(contents.members.len()..contents.members.len(), Some(new));
-            self.may_merge = true;
+    ) -> DocRef {
+        if self.open_segment().is_none_or(|last| last.fields_count() < definition.fields.len() || last.fill() >= 1.0) {
+            self.push_member(Segment::new(definition));
         }
-        let Member { number, segment, live } = contents.members.last_mut().expect("a segment is open");
-        let doc = segment.get_mut().expect("no view has it").add(definition, (key, slot, id), facts, record);
+        let doc = self.open_segment().expect("no view has it").add(definition, names, facts, record);
+        DocRef { member: self.contents.members.len() - 1, doc }
+    }
+
+    /// The last segment, unless a view or a merge has it.
+    fn open_segment(&mut self) -> Option<&mut Segment> {
+        self.contents.make_mut().members.last_mut()?.segment.get_mut()
+    }
+
+    /// Returns the number of the new member.
+    fn push_member(&mut self, segment: Segment) -> usize {
+        self.open_segment().into_iter().for_each(Segment::shrink);
+        let contents = self.contents.make_mut();
+        let number = contents.free_number();
+        let new = Member { number, segment: Immutable::new(segment), live: Immutable::default() };
+        contents.splice(contents.members.len()..contents.members.len(), Some(new));
+        self.may_merge = true;
+        number
+    }
+
+    fn take_arriving(&mut self) -> Option<DocRef> {
+        let (number, docs) = self.arriving.as_mut()?;
+        let at = DocRef { member: self.contents.index_of(*number), doc: docs.next()? as Doc };
+        self.arriving.take_if(|(_, docs)| Range::is_empty(docs));
+        Some(at)
+    }
+
+    fn make_live(&mut self, DocRef { member, doc }: DocRef, id: DocId, extract: &Extract) {
+        let contents = self.contents.make_mut();
+        contents.slots.insert(extract.slot);
+        let Member { number, segment, live } = &mut contents.members[member];
+        assert!(segment.key(doc) == &*extract.key, "a batch has its documents in the order of their items");
+        segment.get_mut().expect("no view has it").set_id(doc, id);
         live.make_mut().insert(doc, segment.weights(doc).length);
         self.places.row_mut(id)[0] = Place::new(*number, doc);
     }
@@ -285,8 +389,26 @@ impl Part {
         }
     }
 
+    /// Begins the next merge that is due, here or on a worker.
+    fn begin_merge(&mut self, definition: &Definition, means: &mut Means<'_>) {
+        let members = &self.contents.members;
+        self.sparse_bytes = (0..members.len()).map(|at| self.sparse_bytes_of(at)).sum();
+        let is_merging = |member: &Member| self.away_merges.iter().any(|away| away.numbers.contains(&member.number));
+        let Some(range) = merge::choose(members, is_merging) else { return self.may_merge = false };
+        let sources = &members[range];
+        let merge = Box::new(Merge::new(sources, definition));
+        let live_bytes = |it: &Member| it.segment.sizes().memory_bytes() / it.segment.len() * it.live.count();
+        let bytes = sources.iter().map(live_bytes).sum();
+        if bytes < WORKER_MERGE_BYTES_MIN || means.workers.count() == 0 {
+            return self.merge = Some(merge);
+        }
+        let ticket = means.workers.new_ticket();
+        self.away_merges.push(AwayMerge { ticket, numbers: sources.iter().map(|it| it.number).collect(), bytes });
+        means.workers.begin(means.index, ticket, Work::Merge(merge));
+    }
+
     /// Puts the target of a complete merge in the place of its sources.
-    fn end_merge(&mut self, Merge { sources, numbers, mut target, mut live, .. }: Merge, garbage: &mut Garbage) {
+    fn end_merge(&mut self, Merge { sources, numbers, target, mut live, .. }: Merge, garbage: &mut Garbage) {
         self.snapshots.retire();
         self.may_merge = true;
         let number = sources[0].number;
@@ -302,7 +424,6 @@ impl Part {
             }
         }
         live.docs().iter().for_each(|doc| self.places.row_mut(target.id(doc))[0] = Place::new(number, doc));
-        target.shrink();
         let new =
             (target.len() > 0).then(|| Member { number, segment: Immutable::new(target), live: Immutable::new(live) });
         drop(sources);

@@ -74,6 +74,25 @@ impl Record {
         self.bytes.capacity() + size_of_val(&self.pieces[..])
     }
 
+    /// The bytes of its indexed texts and tags. A text counts several times if each word needs its stem or its sound.
+    pub fn text_cost(&self, definition: &Definition) -> usize {
+        const DERIVING_FACTOR: usize = 4;
+        let cost = |(field, piece): &(usize, Piece)| {
+            let (field, Piece::Bytes(range)) = (&definition.fields[*field], piece) else { return 0 };
+            match field.kind {
+                _ if !field.is_indexed => 0,
+                FieldKind::Text { has_stems, has_sounds, .. }
+                    if has_sounds || has_stems && definition.language_path.is_some() =>
+                {
+                    DERIVING_FACTOR * range.len()
+                }
+                FieldKind::Text { .. } | FieldKind::Tag { .. } => range.len(),
+                _ => 0,
+            }
+        };
+        self.pieces.iter().map(cost).sum()
+    }
+
     fn read(&mut self, definition: &Definition, key: &[u8], document: &dyn Document) -> Result<(), Rejection> {
         if definition.filter.as_ref().is_some_and(|filter| excludes(filter, definition, key, document)) {
             return Err(Rejection::Unwanted);

@@ -20,6 +20,8 @@ pub const DOCS_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
 /// A segment takes no more documents when it has so many bytes, or so many terms.
 const BYTES_MAX: usize = 16 << 20;
 const TERMS_MAX: usize = 100_000;
+/// What a dictionary takes for a word, about.
+const TERM_BYTES: usize = 56;
 /// The positions that are left out between two texts of a document, so that no phrase spans them.
 const GAP: u32 = 100;
 
@@ -40,6 +42,26 @@ pub struct Weights {
     /// The sum of the weights of its words, and the highest such sum of one word.
     pub length: f32,
     pub frequency_max: f32,
+}
+
+/// How near a segment is to its limits, each from 0 to 1.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Fill {
+    /// For what adds up in a merge: documents, postings, and terms that hardly repeat.
+    pub size: f64,
+    /// For terms that repeat, as the words of a language do.
+    pub words: f64,
+}
+
+impl Fill {
+    pub fn total(self) -> f64 {
+        (self.size + self.words * (TERMS_MAX * TERM_BYTES) as f64 / BYTES_MAX as f64).max(self.words)
+    }
+
+    /// The estimate for both segments merged. A vocabulary grows with about the square root of its text (Heaps' law).
+    pub fn with(self, other: Fill) -> Fill {
+        Fill { size: self.size + other.size, words: self.words.hypot(other.words) }
+    }
 }
 
 /// The values of one field.
@@ -154,6 +176,15 @@ impl Segment {
         }
     }
 
+    /// Adds to the sequence numbers of all documents.
+    pub(super) fn raise_sequences(&mut self, by: u64) {
+        self.facts.iter_mut().for_each(|facts| facts.sequence += by);
+    }
+
+    pub(super) fn set_id(&mut self, doc: Doc, id: DocId) {
+        self.ids[usize::from(doc)] = id;
+    }
+
     pub fn fields_count(&self) -> usize {
         self.columns.len()
     }
@@ -177,6 +208,17 @@ impl Segment {
         let sizes = self.sizes();
         let shares = [(self.len(), DOCS_MAX), (sizes.terms_count, TERMS_MAX), (sizes.memory_bytes(), BYTES_MAX)];
         shares.into_iter().map(|(count, max)| count as f64 / max as f64).fold(0.0, f64::max)
+    }
+
+    /// The same, in the parts that a merge treats differently.
+    pub(super) fn fills(&self) -> Fill {
+        let sizes = self.sizes();
+        if 2 * sizes.terms_count > sizes.records_count {
+            return Fill { size: self.fill(), words: 0.0 };
+        }
+        let bytes = sizes.memory_bytes().saturating_sub(sizes.terms_count * TERM_BYTES);
+        let size = (self.len() as f64 / DOCS_MAX as f64).max(bytes as f64 / BYTES_MAX as f64);
+        Fill { size, words: sizes.terms_count as f64 / TERMS_MAX as f64 }
     }
 
     pub fn key(&self, doc: Doc) -> &[u8] {

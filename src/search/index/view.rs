@@ -9,7 +9,7 @@ use super::sizes::Sizes;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
 use crate::base::slot::SlotSet;
-use crate::search::catalog::{Lease, Version};
+use crate::search::catalog::{Defined, Lease, Sealed, Version};
 use crate::search::schema::Definition;
 use crate::search::vectors::Pages;
 
@@ -24,18 +24,6 @@ pub struct Wish {
     pub reads_status: bool,
 }
 
-/// A wish since its arrival. Its view has all writes that had run then.
-#[derive(Debug)]
-pub struct Claim {
-    pub(super) wish: Wish,
-    pub(super) time: UnixMillis,
-    /// The number of the first cut that begins after the arrival.
-    pub(super) first_cut: u64,
-    pub(super) lease: Option<Lease>,
-    /// In a cluster: the slots at the arrival.
-    pub slots: Option<Box<SlotView>>,
-}
-
 /// Why a claim has no view yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lack {
@@ -44,6 +32,8 @@ pub enum Lack {
     /// The index lacks keys that existed before it.
     Build,
     Cut,
+    /// The index has not applied all changes before the cut.
+    Backlog,
 }
 
 /// The slots that a node or a core has keys of at one moment.
@@ -77,6 +67,23 @@ pub struct View {
     pub status: Option<Immutable<Status>>,
     /// In a cluster: the slots when the wish arrived, and when the view was taken.
     pub slots: Option<Immutable<[SlotView; 2]>>,
+}
+
+/// An index as it is until one of its keys changes or expires. Any core can take views of it, without a word to core 0.
+#[derive(Debug)]
+pub struct SharedView {
+    pub(super) index: Version,
+    pub(super) defined: Defined,
+    pub(super) sealed: Sealed,
+    /// As in [`Moment`].
+    pub(super) cut: u64,
+    pub(super) pin: Immutable<()>,
+    /// No document expires before this.
+    pub(super) next_expiry: Option<UnixMillis>,
+    pub(super) contents: Immutable<Contents>,
+    /// `None` without documents, and unless it `has_vectors`.
+    pub(super) vectors: Option<Immutable<Vectors>>,
+    pub(super) has_vectors: bool,
 }
 
 /// What FT.INFO shows beside the documents.
@@ -135,6 +142,36 @@ impl Place {
 
     pub fn new(number: usize, doc: Doc) -> Place {
         Place(u32::try_from(number * DOCS_MAX).expect("an index has fewer than 2^17 segments") + u32::from(doc))
+    }
+}
+
+impl SharedView {
+    pub fn index(&self) -> Version {
+        self.index
+    }
+
+    pub fn definition(&self) -> &Definition {
+        &self.defined.definition
+    }
+
+    /// The view for a wish that arrives now. `None` if the index has changed, or the wish needs more than this has.
+    pub fn view(&self, wish: Wish, time: UnixMillis) -> Option<View> {
+        // The lease comes before the look at the seal (`Seal::tear`).
+        let hold = wish.reads_keys.then(|| (self.defined.readers.lease(), self.pin.clone()));
+        let is_current = self.sealed.is_intact() && self.next_expiry.is_none_or(|expiry| expiry >= time);
+        (is_current && !wish.reads_status && (self.has_vectors || !wish.reads_vectors)).then(|| View {
+            moment: Moment {
+                index: self.index,
+                definition: self.defined.definition.clone(),
+                cut: self.cut,
+                time,
+                hold,
+            },
+            contents: self.contents.clone(),
+            vectors: self.vectors.clone().filter(|_| wish.reads_vectors),
+            status: None,
+            slots: None,
+        })
     }
 }
 

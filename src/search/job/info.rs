@@ -3,6 +3,7 @@
 
 use super::cursors::CURSORS_MAX;
 use crate::base::immutable::Immutable;
+use crate::base::shared_number::SharedNumber;
 use crate::resp::{Reply, RespVersion};
 use crate::search::document::KeyType;
 use crate::search::index::Sizes;
@@ -32,9 +33,20 @@ pub struct Described {
     pub own_cursors_count: usize,
 }
 
-/// The queries of an index that a node has coordinated, by their dialects.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Uses(pub [u64; 4]);
+/// The queries of an index that a node has coordinated, by their dialects. Any core counts in them.
+#[derive(Clone, Debug, Default)]
+pub struct Uses([SharedNumber; 4]);
+
+impl Uses {
+    /// `dialect` is 1 to 4.
+    pub fn of_dialect(&self, dialect: usize) -> &SharedNumber {
+        &self.0[dialect - 1]
+    }
+
+    fn counts(&self) -> [u64; 4] {
+        self.0.each_ref().map(SharedNumber::get)
+    }
+}
 
 /// Writes a map and counts its pairs.
 struct Pairs<'r, 'b> {
@@ -75,7 +87,7 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
         info.key("total_indexing_time").double(0.0);
         info.key("indexing").integer((figures.unindexed_share > 0.0).into());
         info.key("percent_indexed").double(1.0 - figures.unindexed_share);
-        info.key("number_of_uses").integer(uses.0.iter().sum::<u64>().cast_signed());
+        info.key("number_of_uses").integer(uses.counts().iter().sum::<u64>().cast_signed());
         info.key("cleaning").integer(0);
         let figure = |name: &str| if name.starts_with("average") { f64::NAN } else { 0.0 };
         Pairs::write(info.key("gc_stats"), |stats| {
@@ -92,7 +104,7 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
         }
         Pairs::write(info.key("dialect_stats"), |dialects| {
             (1..)
-                .zip(uses.0)
+                .zip(uses.counts())
                 .for_each(|(dialect, count)| dialects.key(&format!("dialect_{dialect}")).integer((count > 0).into()));
         });
         write_failures(info.key("Index Errors"), failures_count, last_failure.unwrap_or(&no_failures));

@@ -1,4 +1,4 @@
-//! The work of core 0 for a command: it takes a view, orders shares from a core and the shards, merges them, and writes the reply.
+//! The work for a command, on core 0 or on the core of its client: it takes a view, orders shares from a core and the shards, merges them, and writes the reply.
 //!
 //! A [`Job`] asks for all that it needs through its `port`. `gather` gets the shares for an `order`, `wire` has what shards say to each
 //! other, and `exchange` keeps their catalogs equal. `replies`, `spelling` and `info` write, and `cursors` keeps what is left,
@@ -33,7 +33,7 @@ pub use wire::{Asker, Part, Question};
 
 use super::catalog::Version;
 use super::error::SearchError;
-use super::index::{View, Wish};
+use super::index::View;
 use super::plan::{Output, Plan, Request};
 use super::rows::{Collect, Collector, Row, Stage, check_bytes};
 use super::scan::{self, Figures, Share, Statistics, Work};
@@ -103,11 +103,7 @@ impl Subject {
     async fn take_view(&mut self, port: &Port, request: &Request) -> Result<(), Stop> {
         let topology = if self.cluster.is_some() { Some(port.topology().await) } else { None };
         if topology.as_ref().is_none_or(|topology| topology.is_alone()) {
-            let wish = request
-                .plans
-                .iter()
-                .fold(Wish { index: self.index, ..Wish::default() }, |wish, plan| plan.add_needs(wish));
-            let view = port.view(wish).await?;
+            let view = port.view(request.wish(self.index)).await?;
             let mut slots = view.slots.iter().flat_map(|slots| slots.iter());
             let is_whole = topology.is_none_or(|it| {
                 view.contents.slots.without(&it.own_slots).is_empty()

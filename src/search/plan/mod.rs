@@ -18,6 +18,7 @@ pub use profile::Profile;
 pub use search::SEARCH_COLUMNS;
 pub use terms::{Spelling, TERM_COLUMNS, term_row};
 
+use super::catalog::Version;
 use super::catalog::Vocabulary;
 use super::error::SearchResult;
 use super::index::Wish;
@@ -162,6 +163,11 @@ pub struct CursorOptions {
 }
 
 impl Request {
+    /// What all its plans need of a view of this index.
+    pub fn wish(&self, index: Version) -> Wish {
+        self.plans.iter().fold(Wish { index, ..Wish::default() }, |wish, plan| plan.add_needs(wish))
+    }
+
     /// A request without a fusion or a profile.
     fn new(plans: Vec<Plan>, stages: Vec<Stage>, output: Output, options: &Options<'_>) -> Request {
         let Options { timeout_ms, ref query, .. } = *options;

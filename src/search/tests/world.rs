@@ -114,11 +114,11 @@ impl World {
     pub fn view(&mut self, node: usize, wish: Wish) -> View {
         let (time, bytes_max) = (self.now, self.versions_bytes_max);
         let at_arrival = self.cores[node].view.clone();
-        let claim = self.indexes[node].claim(wish, time, None);
+        let mut claim = self.indexes[node].claim(wish, time, None);
         self.note_viewed(time);
         loop {
             self.indexes[node].inbox.end_cut();
-            match self.indexes[node].view(&claim) {
+            match self.indexes[node].view(&mut claim) {
                 Ok(view) => {
                     return View { slots: Some(Immutable::new([at_arrival, self.cores[node].view.clone()])), ..view };
                 }
@@ -129,7 +129,12 @@ impl World {
                 Err(_) => self.stir(),
             }
             let mut node = self.node(node);
-            (0..8 * node.cores.len()).for_each(|core| _ = node.index_some(core % node.cores.len()));
+            for core in 0..8 * node.cores.len() {
+                node.index_some(core % node.cores.len());
+                if node.indexes.take_has_stopped() {
+                    break;
+                }
+            }
         }
     }
 

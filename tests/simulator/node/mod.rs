@@ -11,6 +11,7 @@ mod blocking;
 mod buffers;
 mod eviction;
 mod guards;
+mod indexing;
 mod large_arguments;
 pub mod memory;
 mod oracle;

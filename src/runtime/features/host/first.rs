@@ -177,6 +177,7 @@ impl<H: Host> Requests for First<'_, H> {
         fn serve_blocked_clients(&mut self);
         fn run_call(&mut self, call: &Call<'_>, sequence: u32);
         fn rerun_with_all_keys(&mut self, call: &Call<'_>, sequence: u32);
+        fn forward_to_first(&mut self, call: &Call<'_>, sequence: u32);
         fn run_share(&mut self, call: &Call<'_>) -> PartialResult;
         fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn has_pending(&self, work: Pending<'_>) -> bool;

@@ -1,8 +1,8 @@
 //! Carries the changes of each core to the indexes, begins the cuts that views wait for, and gives time to upkeep.
 
-use super::{SearchDriver, SearchMessage, graph_files, state};
+use super::{SearchDriver, SearchMessage, graph_files, state, state_mut, worker};
 use crate::base::core_id::CoreId;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, FirstCore};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::search::views;
 use crate::keyspace::search::{delta, delta_mut};
@@ -15,13 +15,23 @@ use crate::search::index::Cut;
 const BACKLOG_MAX: usize = 16_384;
 /// A simulated clock stands still, so a slice of upkeep also ends after so many steps.
 const UPKEEP_STEPS_MAX: usize = 1024;
+/// For so long, changes that are too few for a full batch wait for more, unless a query needs them.
+const LINGER_MS: u64 = 20;
 
 #[inline]
 pub fn indexing_urgency(host: &impl Host) -> Option<Urgency> {
-    (state(host).is_used && views::has_work(host.core())).then_some(Urgency::Urgent)
+    let own = state(host);
+    (own.is_used && (views::has_work(host.core()) || own.worker.has_tasks(true))).then_some(Urgency::Urgent)
 }
 
+/// Moves changes on, and gives the rest of the slice to the tasks of this core.
 pub fn index_writes(host: &mut impl Host, slice: TimeSlice) {
+    move_changes(host, slice);
+    worker::run(host, true, slice);
+    note_slice(host.core_mut(), slice);
+}
+
+fn move_changes(host: &mut impl Host, slice: TimeSlice) {
     if let Some(host) = &mut host.first() {
         // The deliveries of other cores may never run out, so this core's walk takes its place among them.
         if host.core().view.are_slots_spread() {
@@ -31,19 +41,21 @@ pub fn index_writes(host: &mut impl Host, slice: TimeSlice) {
             let of_others = core.node.as_ref().map_or(0, |node| node.search.indexes.inbox.next_backlog());
             delta(&core.keyspace).map_or(0, |delta| delta.backlog()).max(of_others) > BACKLOG_MAX
         };
-        while views::index_some(&mut host.first_core())
+        // An overrun core 0 waits for no worker, or the writes would never be held up.
+        let recalls = |core: &mut FirstCore<'_>| is_overrun(core) && core.node_mut().search.indexes.recall(None);
+        while (views::index_some(&mut host.first_core()) || recalls(&mut host.first_core()))
             && (slice.lasts(&host.core().time.nanos) || is_overrun(host.core()))
         {}
-        send_receipts(host);
+        send_news(host);
     } else {
         while deliver(host) && slice.lasts(&host.core().time.nanos) {}
     }
-    note_slice(host.core_mut(), slice);
 }
 
 #[inline]
 pub fn upkeep_urgency(host: &impl Host) -> Option<Urgency> {
-    (state(host).is_used && has_upkeep(host.core())).then_some(Urgency::Normal)
+    let own = state(host);
+    (own.is_used && (has_upkeep(host.core()) || own.worker.has_tasks(false))).then_some(Urgency::Normal)
 }
 
 pub fn keep_indexes_up(host: &mut impl Host, slice: TimeSlice) {
@@ -55,14 +67,19 @@ pub fn keep_indexes_up(host: &mut impl Host, slice: TimeSlice) {
             break;
         }
     }
-    note_slice(core, slice);
-    host.first().iter_mut().for_each(graph_files::carry_out_requests);
+    if let Some(host) = &mut host.first() {
+        graph_files::carry_out_requests(host);
+        send_news(host);
+    }
+    worker::run(host, false, slice);
+    note_slice(host.core_mut(), slice);
 }
 
 /// Whether [`poll`] must run again at once.
 pub fn has_work(core: &Core) -> bool {
     let has_news = core.node.as_ref().map(|node| &node.search).is_some_and(|search| {
-        !(search.claims.granted.is_empty() && search.indexes.receipts.is_empty())
+        !(search.claims.granted.is_empty() && search.indexes.receipts.is_empty() && search.offers.is_empty())
+            || search.indexes.has_tasks()
             || search.indexes.inbox.has_news && !search.claims.waiting.is_empty()
     });
     has_news || is_awaited(core) && views::has_work(core)
@@ -72,7 +89,7 @@ pub fn has_work(core: &Core) -> bool {
 pub fn poll(host: &mut impl Host) -> bool {
     let has_worked = has_work(host.core());
     if let Some(host) = &mut host.first().filter(|_| has_worked) {
-        send_receipts(host);
+        send_news(host);
         serve_claims(host);
     }
     // A write reaches core 0 before its reply, unless many do. So documents are in the order of their writes.
@@ -80,13 +97,18 @@ pub fn poll(host: &mut impl Host) -> bool {
         deliver(host);
     }
     if is_awaited(host.core()) && views::has_work(host.core()) {
-        index_writes(host, TimeSlice::of_requests(host.core().time.nanos.now_ns(), host.core().stats.turn_ns()));
+        let slice = TimeSlice::of_requests(host.core().time.nanos.now_ns(), host.core().stats.turn_ns());
+        move_changes(host, slice);
+        note_slice(host.core_mut(), slice);
     }
+    host.first().iter_mut().for_each(watch_lingering);
     has_worked
 }
 
-/// Begins a cut when the writes have ended.
+/// Follows the settings, and begins a cut when the writes have ended.
 pub fn tick(host: &mut impl FirstHost) {
+    views::configure_workers(&mut host.first_core());
+    host.node_mut().search.indexes.review_current();
     if host.core().view.are_slots_spread() && host.node_mut().search.indexes.have_writes_ended() {
         begin_cut(host);
     }
@@ -128,9 +150,23 @@ fn deliver(host: &mut impl Host) -> bool {
     can_deliver
 }
 
-fn send_receipts(host: &mut impl FirstHost) {
+/// Sends what core 0 has for the cores: receipts, tasks and offers.
+fn send_news(host: &mut impl FirstHost) {
     for (to, receipt) in std::mem::take(&mut host.node_mut().search.indexes.receipts) {
         SearchDriver::send(host, to, SearchMessage::Receipt(Box::new(receipt)));
+    }
+    for task in host.node_mut().search.indexes.take_tasks() {
+        SearchDriver::send(host, task.core, SearchMessage::IndexTask(task));
+    }
+    for (to, offer) in std::mem::take(&mut host.node_mut().search.offers) {
+        SearchDriver::send(host, to, SearchMessage::Offer(Box::new(offer)));
+    }
+    watch_lingering(host);
+}
+
+fn watch_lingering(host: &mut impl FirstHost) {
+    if host.node().search.indexes.is_lingering() && state(host).lingers_until_ms.is_none() {
+        state_mut(host).lingers_until_ms = Some(host.now_ms() + LINGER_MS);
     }
 }
 

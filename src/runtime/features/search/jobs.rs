@@ -334,8 +334,8 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
         Stand::Needs(Need::Catalog) => State::Ready(Supply::Catalog(host.node().search.catalog.encode())),
         Stand::Needs(Need::View(wish)) => {
             let core = &mut host.first_core();
-            let claim = views::claim(core, wish);
-            views::try_view(core, &claim).map(|view| State::Ready(Supply::View(Some(view)))).unwrap_or_else(|_| {
+            let mut claim = views::claim(core, wish);
+            views::try_view(core, &mut claim).map(|view| State::Ready(Supply::View(Some(view)))).unwrap_or_else(|_| {
                 let search = &mut core.node_mut().search;
                 search.claims.waiting.push((number, claim));
                 search.indexes.inbox.has_news = true;

@@ -1,14 +1,15 @@
-//! The driver of search. Every core delivers its writes for `indexing`, and runs `tasks`. Core 0 runs the `jobs` of commands, has
-//! the `links` to other shards, keeps their catalogs equal (`cluster`), and reads and writes the `graph_files`. A node that never
-//! has an index only tests one flag.
+//! The driver of search. Every core delivers its writes for `indexing`, is a `worker` for the indexes, and runs the `tasks` of queries.
+//! Some queries of its clients are `local`. Core 0 runs the `jobs` of all other commands, has the `links` to other shards, keeps
+//! their catalogs equal (`cluster`), and reads and writes the `graph_files`. A node that never has an index only tests one flag.
 
 mod cluster;
 mod graph_files;
 mod indexing;
 mod jobs;
 mod links;
-
+mod local;
 mod tasks;
+mod worker;
 
 use cluster::Gossip;
 use graph_files::GraphFiles;
@@ -16,7 +17,10 @@ pub use indexing::{index_writes, indexing_urgency, keep_indexes_up, upkeep_urgen
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
+use local::LocalQueries;
+pub use local::begin as begin_local_query;
 use tasks::{Assigned, Tasks};
+use worker::Worker;
 
 use super::host::{FirstHost, Host};
 use super::{Driver, Feature};
@@ -25,13 +29,13 @@ use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
-use crate::engine::node_search::Task;
+use crate::engine::node_search::{Offer, Task};
 use crate::engine::search::views;
 use crate::engine::spec::Group;
 use crate::keyspace::search::delta_mut;
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::search::catalog::Definitions;
-use crate::search::index::{Cut, Delivery, Receipt};
+use crate::search::index::{Cut, Delivery, IndexTask, Receipt};
 use crate::search::job::Order;
 use crate::search::scan::{Failure, Fetch, Share};
 
@@ -52,6 +56,10 @@ pub enum SearchMessage {
     Cut(Box<Cut>),
     /// All cores are past the place of the cut with this number.
     Settled(u64),
+    /// Work for a worker, and the same when it has ended.
+    IndexTask(Box<IndexTask>),
+    IndexResult(Box<IndexTask>),
+    Offer(Box<Offer>),
 }
 
 /// One core's state.
@@ -60,7 +68,10 @@ pub struct SearchDriver {
     /// The node has had an index or a job.
     is_used: bool,
     tasks: Tasks,
-    /// Core 0 only.
+    worker: Worker,
+    local: LocalQueries,
+    /// Core 0 only. This one says when the lingering of the backlogs ends, in monotonic milliseconds.
+    lingers_until_ms: Option<u64>,
     graph_files: GraphFiles,
     jobs: Jobs,
     links: Links,
@@ -79,9 +90,10 @@ impl Feature for SearchDriver {
             SearchMessage::Task(assigned) => own.tasks.add(*assigned),
             SearchMessage::Fetched(job, fetch) => own.tasks.supply(job, *fetch),
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
+            SearchMessage::Share(job, share) if own.local.has_job(job) => own.local.take_share(job, *share),
             SearchMessage::Share(job, share) => {
                 own.jobs.take_share(job, *share);
-                host.on_first(|host| host.node_mut().search.runners.release(job));
+                core.node.iter_mut().for_each(|node| node.search.runners.release(job));
             }
             SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
             SearchMessage::Delivery(delivery) => {
@@ -90,6 +102,11 @@ impl Feature for SearchDriver {
             SearchMessage::Receipt(receipt) => {
                 delta_mut(&mut core.keyspace).map_or((), |delta| delta.confirm(*receipt))
             }
+            SearchMessage::IndexTask(task) => own.worker.add(task),
+            SearchMessage::IndexResult(task) => {
+                host.on_first(|host| views::with_indexes(&mut host.first_core(), |indexes| indexes.end_task(*task)))
+            }
+            SearchMessage::Offer(offer) => own.local.take_offer(*offer),
             SearchMessage::Cut(cut) => indexing::on_cut(host, cut),
             SearchMessage::Settled(number) => host.on_first(|host| host.node_mut().search.indexes.inbox.settle(number)),
         }
@@ -112,11 +129,23 @@ impl Feature for SearchDriver {
             delta.review_versions();
             host.core_mut().note_guard(Guard::OldValues, lost_count);
         }
+        state_mut(host).local.review_offers();
         if let Some(host) = &mut host.first() {
             indexing::tick(host);
             graph_files::tick(host);
             cluster::tick(host);
             jobs::tick(host);
+        }
+    }
+
+    fn deadline_ms(host: &impl Host) -> Option<u64> {
+        state(host).lingers_until_ms
+    }
+
+    fn time_out(host: &mut impl Host) {
+        if state(host).lingers_until_ms.is_some_and(|until_ms| until_ms <= host.now_ms()) {
+            state_mut(host).lingers_until_ms = None;
+            host.on_first(|host| host.node_mut().search.indexes.end_lingering());
         }
     }
 
@@ -141,6 +170,7 @@ impl Feature for SearchDriver {
         own.is_used
             && (own.tasks.has_work(host.core())
                 || own.jobs.has_work(host.core())
+                || own.local.has_work()
                 || own.links.has_work()
                 || indexing::has_work(host.core()))
     }
@@ -148,7 +178,7 @@ impl Feature for SearchDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
-        own.is_used && (own.tasks.waits() || own.jobs.waits() || own.links.awaits_name())
+        own.is_used && (own.tasks.waits() || own.jobs.waits() || own.local.waits() || own.links.awaits_name())
     }
 
     fn client_left(host: &mut impl Host, client: &Client) {
@@ -157,6 +187,7 @@ impl Feature for SearchDriver {
                 .last_command
                 .is_some_and(|spec| matches!(spec.group, Group::Search | Group::Module) && spec.run.is_for_first_core())
         {
+            state_mut(host).local.abandon(client.id);
             Self::send(host, CoreId::FIRST, SearchMessage::Left(client.id));
         }
     }
@@ -173,7 +204,7 @@ fn state_mut(host: &mut impl Host) -> &mut SearchDriver {
 /// Jobs run before and after indexing and the tasks, so that a command whose keys are all on core 0 ends in one turn.
 #[inline(never)]
 fn poll_used(host: &mut impl Host) -> bool {
-    let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host));
+    let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host)) | local::run(host);
     let has_run_jobs = run_jobs(host);
     let has_indexed = indexing::poll(host);
     has_indexed.then(|| run_jobs(host));
@@ -188,7 +219,8 @@ fn poll_used(host: &mut impl Host) -> bool {
         core.memory.ledger().set_oldest_query(own.jobs.oldest());
     }
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
-    core.memory.set_search_results_bytes(own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes);
+    let rows_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + own.local.memory_bytes();
+    core.memory.set_search_results_bytes(rows_bytes + cursors_bytes);
     has_worked
 }
 

@@ -28,11 +28,18 @@ pub struct Assigned {
     memory_bytes: usize,
     /// A core has been chosen for the rest of the scan.
     has_runner: bool,
+    /// The core of its job.
+    home: CoreId,
 }
 
 impl Assigned {
     pub fn new(job: u64, task: Task, client: ClientRef, memory_bytes: usize) -> Assigned {
-        Assigned { job, task, client, memory_bytes, has_runner: false }
+        Assigned { job, task, client, memory_bytes, has_runner: false, home: CoreId::FIRST }
+    }
+
+    /// A task of a job on the core of its client. It stays there.
+    pub fn local(job: u64, task: Task, client: ClientRef) -> Assigned {
+        Assigned { has_runner: true, home: client.core, ..Assigned::new(job, task, client, 0) }
     }
 }
 
@@ -178,7 +185,7 @@ fn place(host: &mut impl Host, mut assigned: Assigned) {
 
 fn end(
     host: &mut impl Host,
-    Assigned { job, task, client, memory_bytes, .. }: Assigned,
+    Assigned { job, task, client, memory_bytes, home, .. }: Assigned,
     result: Result<Share, Failure>,
 ) {
     let (core, deletes) = (host.core_mut(), task.deletes());
@@ -194,5 +201,5 @@ fn end(
         return SearchDriver::send(host, runner, SearchMessage::Fetched(job, Box::new(fetch)));
     }
     let result = result.map(|share| Share { memory_bytes, ..share });
-    SearchDriver::send(host, CoreId::FIRST, SearchMessage::Share(job, Box::new(result)));
+    SearchDriver::send(host, home, SearchMessage::Share(job, Box::new(result)));
 }

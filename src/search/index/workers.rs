@@ -1,0 +1,123 @@
+//! The cores that do the heavy work of indexing, and how much of it may wait for them.
+
+use std::ops::Range;
+
+use super::tasks::{IndexTask, Work};
+use crate::base::core_id::CoreId;
+use crate::search::catalog::{Pressure, Version};
+
+/// With less text, a batch is not worth its messages and its merging. This much takes about a millisecond.
+pub const BATCH_TEXT_MIN: usize = if cfg!(test) { 64 } else { 64 << 10 };
+/// A larger batch would need less merging, but queries of its index would wait longer.
+const BATCH_COST_MAX: usize = 4 << 20;
+/// A backlog has room for a batch of each worker, up to so many.
+const COUNTED_WORKERS_MAX: usize = 15;
+/// From so many cores on, core 0 is no worker. It has enough to do with the results.
+const CORES_WITHOUT_FIRST: usize = 4;
+
+/// Names a task, or the tasks of one round of linking.
+pub type Ticket = u64;
+
+/// The workers of a node.
+#[derive(Debug)]
+pub struct Workers {
+    /// The indexes of their cores.
+    cores: Range<usize>,
+    batch_cost_max: usize,
+    /// By core: how many tasks it has.
+    loads: Vec<usize>,
+    last_chosen: usize,
+    last_ticket: Ticket,
+    /// The tasks that must go to their cores.
+    pub unsent: Vec<Box<IndexTask>>,
+}
+
+impl Default for Workers {
+    fn default() -> Workers {
+        let batch_cost_max = BATCH_COST_MAX;
+        Workers { cores: 0..0, batch_cost_max, loads: Vec::new(), last_chosen: 0, last_ticket: 0, unsent: Vec::new() }
+    }
+}
+
+impl Workers {
+    /// Lets the first `cores_count` cores work. With one, there is no worker. The backlog of an index takes at most about a
+    /// quarter of `work_limit_bytes`, and a tenth unless its writers cannot wait.
+    pub fn configure(&mut self, cores_count: usize, work_limit_bytes: usize) {
+        self.cores = match cores_count {
+            ..2 => 0..0,
+            2..CORES_WITHOUT_FIRST => 0..cores_count,
+            _ => 1..cores_count,
+        };
+        self.loads.resize(self.loads.len().max(cores_count), 0);
+        self.batch_cost_max = (work_limit_bytes / 16 / self.batches_count()).clamp(2 * BATCH_TEXT_MIN, BATCH_COST_MAX);
+    }
+
+    pub fn count(&self) -> usize {
+        self.cores.len()
+    }
+
+    pub fn idle_count(&self) -> usize {
+        self.loads[self.cores.clone()].iter().filter(|load| **load == 0).count()
+    }
+
+    pub fn batch_cost_max(&self) -> usize {
+        self.batch_cost_max
+    }
+
+    /// The pressure of a backlog with this cost. It falls below the `last` one only with some distance, because that wakes all cores.
+    pub fn pressure_at(&self, cost: usize, last: Pressure) -> Pressure {
+        let eighth = self.busy_cost() / 8;
+        let pressure_at = |cost: usize| match cost / eighth {
+            ..8 => Pressure::None,
+            8..10 => Pressure::Busy,
+            10..12 => Pressure::Behind,
+            _ => Pressure::FarBehind,
+        };
+        last.clamp(pressure_at(cost), pressure_at(cost + eighth))
+    }
+
+    /// Whether a backlog with this cost is so long that only the last change of a key should stay in it.
+    pub fn is_long(&self, cost: usize) -> bool {
+        cost >= self.busy_cost() / 2
+    }
+
+    /// Whether a backlog with this cost takes no more items.
+    pub fn is_full(&self, cost: usize) -> bool {
+        cost >= 4 * self.busy_cost()
+    }
+
+    pub fn new_ticket(&mut self) -> Ticket {
+        self.last_ticket += 1;
+        self.last_ticket
+    }
+
+    /// Gives work to the worker that has least. Equal ones take turns, and core 0 comes last.
+    ///
+    /// # Panics
+    /// There is no worker.
+    pub fn begin(&mut self, index: Version, ticket: Ticket, work: Work) {
+        let rank = |core: &usize| (self.loads[*core], *core == 0, *core <= self.last_chosen);
+        let core = self.cores.clone().min_by_key(rank).expect("there is a worker");
+        self.loads[core] += 1;
+        self.last_chosen = core;
+        self.unsent.push(Box::new(IndexTask { index, ticket, core: CoreId::new(core), work }));
+    }
+
+    /// Notes that a task of this core has come back.
+    pub fn end(&mut self, core: CoreId) {
+        self.loads[core.index()] -= 1;
+    }
+
+    /// The cost at which each worker has a full batch, and another one is ready. Without workers, a backlog only evens out bursts.
+    fn busy_cost(&self) -> usize {
+        if self.count() == 0 {
+            (self.batch_cost_max / 4).max(BATCH_TEXT_MIN)
+        } else {
+            self.batches_count() * self.batch_cost_max
+        }
+    }
+
+    fn batches_count(&self) -> usize {
+        self.count().min(COUNTED_WORKERS_MAX) + 1
+    }
+}

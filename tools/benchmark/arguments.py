@@ -39,6 +39,7 @@ WITH_OPTIONS = (
 )
 # The measurements that compare with `--before`.
 WITH_BEFORE = "paired redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica".split()
+WITH_BEFORE += ["search"]
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
 POSITIVE += "record_pipeline replica_mb link_rate replica_seconds replicated_mb".split()

@@ -55,22 +55,34 @@ def owners_count(documents_count: int) -> int:
     return max(1, documents_count // DOCUMENTS_PER_OWNER)
 
 
-def writes(documents_count: int) -> list[bytes]:
-    """The HSET requests of all documents, in batches."""
-    chance = random.Random(SEED)
-    # Titles and bodies are random passages of one text of 570,000 words. That is faster than to draw each word.
+def passage_maker(chance: random.Random) -> Callable[[int], bytes]:
+    """Returns a function that gives a random passage of so many words, from one text of 570,000. That is faster than to
+    draw each word."""
     words = [word for rank, word in enumerate(vocabulary(), 1) for _ in range(round(WORDS_COUNT / rank))]
     chance.shuffle(words)
     text = " ".join(words).encode()
     offsets = list(itertools.accumulate((len(word) + 1 for word in words), initial=0))
+
+    def passage(words_count: int) -> bytes:
+        first = int(chance.random() * (len(words) - words_count))
+        return text[offsets[first] : offsets[first + words_count] - 1]
+
+    return passage
+
+
+def passages(count: int, words_count: int) -> list[bytes]:
+    passage = passage_maker(random.Random(SEED))
+    return [passage(words_count) for _ in range(count)]
+
+
+def writes(documents_count: int) -> list[bytes]:
+    """The HSET requests of all documents, in batches."""
+    chance = random.Random(SEED)
+    passage = passage_maker(chance)
     owners = owners_count(documents_count)
 
     def below(limit: int) -> int:
         return int(chance.random() * limit)
-
-    def passage(words_count: int) -> bytes:
-        first = below(len(words) - words_count)
-        return text[offsets[first] : offsets[first + words_count] - 1]
 
     def document(serial: int) -> bytes:
         key = b"doc:%d" % serial

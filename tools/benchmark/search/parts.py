@@ -6,11 +6,17 @@ import pathlib
 from benchmark import programs
 from benchmark.rounds import Report, print_table
 from benchmark.run import Run
-from benchmark.search import cores, documents, images, vectors, waits
+from benchmark.search import cores, documents, images, imports, vectors, waits
 from benchmark.search.servers import REFERENCE, templates
 from benchmark.server import Failure
 
-PARTS = {"documents": documents.table, "vectors": vectors.table, "cores": cores.table, "waits": waits.table}
+PARTS = {
+    "documents": documents.table,
+    "vectors": vectors.table,
+    "cores": cores.table,
+    "imports": imports.table,
+    "waits": waits.table,
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -251,12 +251,12 @@ fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String, Option<V
         options: &arguments.options,
     };
     let loaded = load(sources).map_err(|error| error.to_string())?;
-    ROWS.build_table(&loaded.config).map_err(|error| error.to_string())?;
+    let of_names = ROWS.build_table(&loaded.config).map_err(|error| error.to_string())?;
     // Only now are the names of commands known.
     let users = loaded.config.users_with(&loaded.aclfile_rows, check_rule).map_err(|error| error.to_string())?;
     let file = arguments.file.as_deref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
     let file = file.map_or_else(String::new, |path| path.display().to_string());
-    let mut warnings = [environment.warnings, arguments.warnings, loaded.warnings].concat();
+    let mut warnings = [environment.warnings, arguments.warnings, loaded.warnings, of_names].concat();
     if users[DEFAULT_USER].is_open() {
         warnings.extend(check_ignored_passwords(&environment.ignored_passwords, loaded.config.protected_mode)?);
     }

@@ -154,14 +154,14 @@ impl<const COUNT: usize> Rows<COUNT> {
         &self.entries
     }
 
-    /// Builds the table of the process, with the names that `rename-command` gives.
+    /// Builds the table of the process, with the names that `rename-command` gives. Returns warnings for the log.
     ///
     /// # Errors
     /// The first `rename-command` line that is wrong.
     ///
     /// # Panics
     /// The table has been built before.
-    pub fn build_table(&'static self, config: &Config) -> Result<(), ConfigError> {
+    pub fn build_table(&'static self, config: &Config) -> Result<Vec<String>, ConfigError> {
         HANDLERS.set(&self.handlers);
         table::build(&self.entries, config)
     }

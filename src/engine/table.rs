@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use super::spec::{CommandSpec, Trait, categories};
+use super::spec::{CommandSpec, Flags, Trait, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::{Args, Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog;
@@ -212,20 +212,28 @@ impl CommandTable {
         self.bundle
     }
 
-    /// Gives commands other names: pairs of an old one and a new one, which may be empty, each after the one before.
+    /// Gives commands other names: pairs of an old one and a new one, which may be empty, each after the one before. Returns
+    /// the commands that have lost their own names by that.
     ///
     /// # Errors
     /// Which pair is wrong, and why.
-    fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<(), (usize, &'static str)> {
+    fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<Vec<CommandId>, (usize, &'static str)> {
         let mut names = names_of(self.rows);
+        let mut hidden = Vec::new();
         let place_of = |names: &[(Vec<u8>, CommandId)], name: &[u8]| {
             names.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
         };
         for (index, (old, new)) in pairs.iter().enumerate() {
             let place = place_of(&names, old).ok_or((index, "No such command in rename-command"))?;
             let (_, id) = names.swap_remove(place);
-            if place_of(&names, new).is_some() {
-                return Err((index, "Target command name already exists"));
+            if let Some(place) = place_of(&names, new) {
+                let (name, other) = names.swap_remove(place);
+                if name != other.spec().name.as_bytes() || !may_be_hidden(other.spec()) {
+                    return Err((index, "Target command name already exists"));
+                }
+                self.renamed.retain(|(renamed, _)| *renamed != other);
+                self.renamed.push((other, Vec::new()));
+                hidden.push(other);
             }
             if !new.is_empty() {
                 names.push((new.to_ascii_lowercase(), id));
@@ -234,7 +242,7 @@ impl CommandTable {
             self.renamed.push((id, new.to_ascii_lowercase()));
         }
         self.own_names = Some(std::mem::replace(&mut self.names, Names::new(&names)));
-        Ok(())
+        Ok(hidden)
     }
 
     /// The row of a top-level command, in any case of letters.
@@ -357,22 +365,41 @@ pub fn table() -> &'static CommandTable {
     TABLE.get().expect("the node builds the table when it starts")
 }
 
-/// Builds the table, with the names that `rename-command` gives.
+/// Whether a `rename-command` may take the name of this command, because it may be older than the command. Renaming anything to
+/// `GET` is a mistake, which Redis refuses too.
+fn may_be_hidden(spec: &CommandSpec) -> bool {
+    const FIRST_NEW_VERSION: u32 = 7;
+    /// The node records other commands under these names, and under those of the modules' writes. A replay would run the renamed one.
+    const RECORDED: [&str; 6] = ["function", "hpersist", "hpexpireat", "hsetex", "xcfgset", "xidmprecord"];
+    let major = spec.since.split('.').next().and_then(|major| major.parse().ok());
+    let is_of_module = spec.name.contains('.');
+    (major >= Some(FIRST_NEW_VERSION) || spec.flags.has(Flags::MODULE))
+        && !(RECORDED.contains(&spec.name) || is_of_module && spec.may_write())
+}
+
+/// Builds the table, with the names that `rename-command` gives. Returns a warning for each command that such a name hides.
 ///
 /// # Errors
 /// The first `rename-command` line that is wrong.
 ///
 /// # Panics
 /// The table has been built before.
-pub(super) fn build(entries: &'static [Entry], config: &Config) -> Result<(), ConfigError> {
+pub(super) fn build(entries: &'static [Entry], config: &Config) -> Result<Vec<String>, ConfigError> {
     let mut table = CommandTable::new(entries);
+    let mut hidden = Vec::new();
     let rows: Vec<_> = config.file_rows.iter().filter(|row| row.kind() == "rename-command").collect();
     if !rows.is_empty() {
         let pairs: Vec<(&[u8], &[u8])> = rows.iter().map(|row| (&row.words[1][..], &row.words[2][..])).collect();
-        table.rename(&pairs).map_err(|(index, reason)| rows[index].error(reason))?;
+        hidden = table.rename(&pairs).map_err(|(index, reason)| rows[index].error(reason))?;
     }
     assert!(TABLE.set(table).is_ok(), "a process has one table");
-    Ok(())
+    let warning = |command: &CommandId| {
+        let name = command.spec().name.to_ascii_uppercase();
+        format!(
+            "rename-command has given the name {name} to another command, so the new command {name} is not available. Choose another name to use both."
+        )
+    };
+    Ok(hidden.iter().map(warning).collect())
 }
 
 /// Builds the table without `rename-command`, unless it exists. For simulations, of which a process runs many.
@@ -438,6 +465,18 @@ mod tests {
         assert_eq!(rename(b"ping", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"config|get", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"get", b"Pong"), Err((1, "Target command name already exists")));
+        for old_or_recorded in [&b"get"[..], b"hpexpireat", b"json.set"] {
+            assert_eq!(rename(b"flushall", old_or_recorded), Err((1, "Target command name already exists")));
+        }
+    }
+
+    #[test]
+    fn a_new_name_hides_a_new_command() {
+        let mut table = CommandTable::new(crate::commands::ROWS.entries());
+        let [keys, digest] = [&b"keys"[..], b"digest"].map(|name| table.find(name).unwrap());
+        assert_eq!(table.rename(&[(b"keys", b"DIGEST")]), Ok(vec![digest]));
+        assert_eq!([table.find(b"digest"), table.find_recorded(b"DIGEST", None)], [Some(keys); 2]);
+        assert_eq!((table.name_of(digest), table.find_by_own_name(b"digest")), (&b""[..], Some(digest)));
     }
 
     #[test]

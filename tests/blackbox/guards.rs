@@ -47,6 +47,13 @@ fn what_would_protect_and_cannot_be_obeyed_ends_the_start_with_its_line() {
     }
 }
 
+#[test]
+fn a_name_that_a_new_command_has_stays_with_the_renamed_one() {
+    let server = Server::slotcore(&["--rename-command", "DBSIZE", "DIGEST"]);
+    check(&mut server.connect(), &[("SET a b", "+OK"), ("DIGEST", ":1")]);
+    assert!(holds_within(Duration::from_secs(10), || server.log().contains("the new command DIGEST is not available")));
+}
+
 /// The file that CONFIG REWRITE of a Redis with a password leaves, without the line of requirepass.
 #[test]
 fn the_password_of_a_line_for_the_default_user_is_asked_for() {

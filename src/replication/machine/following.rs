@@ -67,6 +67,8 @@ struct Acks {
     /// Up to where the append-only files have the stream on the disk, and up to where the cores were asked about that.
     durable: Option<u64>,
     asked: Option<u64>,
+    /// The primary has wanted an acknowledgement since then, so the cores must be asked again as soon as they have answered.
+    must_ask_again: bool,
     /// In `replication-mode sync`: the same for what is as safe as `appendfsync` asks.
     safe: Option<u64>,
     asked_safe: Option<u64>,
@@ -434,6 +436,7 @@ impl Following {
     pub fn acknowledge_if_applied(&mut self, cx: &mut Context<'_>) {
         let applied = self.applying.place(cx.books.place_of_all());
         if let Some(wanted) = self.acks.wanted.take_if(|wanted| applied >= *wanted) {
+            self.acks.must_ask_again = self.acks.asked.is_some();
             self.acknowledge(cx, wanted);
         }
     }
@@ -445,6 +448,9 @@ impl Following {
         if has_files {
             // A client of the primary may wait for it.
             self.send_ack(cx, u64::MAX);
+        }
+        if std::mem::take(&mut self.acks.must_ask_again) {
+            self.ask_for_durable(cx);
         }
     }
 
@@ -477,6 +483,10 @@ impl Following {
     /// Tells the primary what this node has up to a place, and asks the cores what is on the disk.
     fn acknowledge(&mut self, cx: &mut Context<'_>, up_to: u64) {
         self.send_ack(cx, up_to);
+        self.ask_for_durable(cx);
+    }
+
+    fn ask_for_durable(&mut self, cx: &mut Context<'_>) {
         let applied = Some(self.applying.place(cx.books.place_of_all()));
         if cx.has_files && self.acks.asked.is_none() && self.acks.durable != applied {
             self.acks.asked = applied;
@@ -547,6 +557,27 @@ mod tests {
                 if let Stage::Due(due_ms) = following.stage { due_ms / 1000 } else { 0 }
             });
             assert_eq!(pauses_s, [1, 2, 4, 8, 16, 30, 30, 30, 1]);
+        });
+    }
+
+    #[test]
+    fn a_question_during_an_fsync_gets_the_next_one_and_no_more() {
+        as_replica(|following, cx| {
+            cx.has_files = true;
+            cx.books.log.keep();
+            following.linked(cx, ClientRef::default(), false);
+            let rounds_count = |cx: &Context<'_>| cx.actions.iter().filter(|it| **it == Action::AwaitDurable).count();
+            for _ in 0..2 {
+                cx.books.log.append(b"write");
+                following.ack_is_wanted(0);
+                following.acknowledge_if_applied(cx);
+            }
+            assert_eq!(rounds_count(cx), 1);
+            for _ in 0..2 {
+                cx.books.log.append(b"write");
+                following.is_durable(cx, true);
+                assert_eq!(rounds_count(cx), 2);
+            }
         });
     }
 

@@ -10,9 +10,14 @@ use queries::Query;
 use world::{INDEX, World};
 
 use crate::base::assertions::repetitions;
+use crate::base::immutable::Immutable;
+use crate::resp::ArgsBuf;
+use crate::search::catalog::{Defined, Definitions, Version};
 use crate::search::index::{GraphRequest, View, Wish};
 use crate::search::job;
 use crate::search::scan::{Order, Work};
+use crate::search::schema::Definition;
+use crate::search::words::Words;
 
 const KEYS_COUNT: usize = 240;
 const QUERIES_COUNT: usize = 40;
@@ -193,4 +198,24 @@ fn deleting_the_documents_spares_keys_that_have_just_left_the_index() {
     }
     world.run_task(0, job::Order::Index(order)).unwrap();
     assert_eq!(world.cores[0].keys.hashes.len(), KEYS_COUNT - 10);
+}
+
+#[test]
+fn old_values_that_are_given_up_break_the_seals_of_all_indexes() {
+    let mut world = World::new(1, 1, 10, false);
+    world.node(0).settle();
+    let words: ArgsBuf = "PREFIX 1 other: SCHEMA n NUMERIC".split(' ').collect();
+    let other = Defined::new(Immutable::new(Definition::parse(Words(words.as_args())).unwrap()), 2);
+    let own = Defined::new(view_of(&mut world).moment.definition, 2);
+    let indexes = [(INDEX, own), (Version { time_ms: 2, random: 0 }, other.clone())];
+    world.node(0).follow(&Immutable::new(Definitions::new(2, indexes.into_iter())));
+    world.node(0).settle();
+    for (bytes_max, is_intact) in [(usize::MAX, true), (0, false)] {
+        world.versions_bytes_max = bytes_max;
+        world.write(0);
+        let _view = world.view(0, Wish { index: INDEX, reads_keys: true, ..Wish::default() });
+        let sealed = other.seal.renew();
+        world.write(0);
+        assert_eq!(sealed.is_intact(), is_intact);
+    }
 }

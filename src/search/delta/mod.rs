@@ -148,7 +148,7 @@ impl Delta {
     }
 
     pub fn save(&mut self, key: &[u8], slot: Slot, value: Box<dyn SavedValue>) {
-        self.versions.save(key, slot, Some(value), self.pending.is_some());
+        self.save_version(key, slot, Some(value));
     }
 
     /// Whether [`Delta::after_change`] would tell it anything new of this key.
@@ -162,7 +162,7 @@ impl Delta {
         self.queue_key(key, slot);
         // A change before the cut may have deleted the key. No view loads such a key.
         if self.pending.is_some() && self.versions.lacks(key, slot) {
-            self.versions.save(key, slot, None, true);
+            self.save_version(key, slot, None);
         }
     }
 
@@ -396,6 +396,15 @@ impl Delta {
     fn break_all_seals(&mut self) {
         self.break_seal();
         self.definitions.iter().flat_map(|all| all.iter()).for_each(|(_, defined)| defined.seal.tear());
+    }
+
+    /// If older values are given up for this one, no new query may take a view of their cuts.
+    fn save_version(&mut self, key: &[u8], slot: Slot, value: Option<Box<dyn SavedValue>>) {
+        let lost_count = self.versions.lost_count;
+        self.versions.save(key, slot, value, self.pending.is_some());
+        if self.versions.lost_count > lost_count {
+            self.break_all_seals();
+        }
     }
 
     fn forget_cut(&mut self) {

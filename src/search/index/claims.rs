@@ -94,7 +94,9 @@ impl Indexes {
         if mark.cut < index.first_exact_cut {
             return Err(Lack::Cut);
         }
-        let Mark { cut, unindexed_share, .. } = mark;
+        let cut = mark.cut;
+        // The rest of a walk may have found no document.
+        let unindexed_share = if index.is_built() { 0.0 } else { mark.unindexed_share };
         let hold = claim.lease.clone().map(|lease| (lease, mark.pin.clone()));
         if let Some(sealed) = claim.sealed.take().filter(|sealed| sealed.is_intact() && index.is_built()) {
             self.current.entry(id).or_insert(Current { mark, sealed, shared: None });

@@ -208,3 +208,17 @@ fn changes_of_names_synonyms_and_rights_end_the_view_of_a_core() {
     node.expect(admin, "FT.DROPINDEX users", &["+OK"]);
     assert!(node.call(client, USERS).is_error());
 }
+
+#[test]
+fn an_index_shows_that_it_is_complete_although_the_end_of_its_walk_finds_nothing() {
+    let (mut node, client) = node(1, "");
+    let fill = "for i = 1, 5000 do redis.call('SET', 'other:' .. i, i) end";
+    node.call(client, &format!("EVAL \"{fill}\" 0"));
+    // This tag has slot 0, where the walk begins.
+    (0..100).for_each(|number| _ = node.call(client, &format!("HSET b:{{06S}}{number} t '{}'", text(number))));
+    node.send(client, "FT.CREATE late PREFIX 1 b: SCHEMA t TEXT\nFT.INFO late");
+    (0..2).for_each(|_| _ = node.reply(client));
+    node.advance(Duration::from_secs(1));
+    let info = node.call(client, "FT.INFO late");
+    assert_eq!(["indexing", "num_docs"].map(|name| info.field(name).map(|it| it.integer())), [Some(0), Some(100)]);
+}

@@ -19,6 +19,8 @@ const PINNED_BYTES_MIN: usize = 4 << 20;
 const UNLIMITED_PINNED_BYTES_MIN: usize = 256 << 20;
 /// With `active-cores auto`, up to so many cores index although they are not active.
 const RESTING_WORKERS_MAX: usize = 8;
+/// Each worker needs memory for a batch and a merge, so a small `maxmemory` allows fewer.
+const MAXMEMORY_PER_WORKER_BYTES: usize = 128 << 20;
 /// One step of indexing in so many goes to the backlogs first. The others go to the deliveries first, which any query may wait for.
 const STEPS_PER_BACKLOG_STEP: u32 = 8;
 
@@ -49,7 +51,10 @@ pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
 pub fn configure_workers(core: &mut FirstCore<'_>) {
     let is_auto = core.view.config.active_cores == ActiveCores::Auto;
     let resting_count = if is_auto { core.view.facts.cores_count.min(RESTING_WORKERS_MAX) } else { 0 };
-    let (cores_count, limit_bytes) = (core.view.active_cores.max(resting_count), core.memory.work.limit_bytes());
+    let data_bytes =
+        usize::try_from(core.view.config.maxmemory.bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
+    let cores_count = core.view.active_cores.max(resting_count).min(data_bytes / MAXMEMORY_PER_WORKER_BYTES);
+    let limit_bytes = core.memory.work.limit_bytes().min(data_bytes / 2);
     core.node_mut().search.indexes.configure_workers(cores_count, limit_bytes);
 }
 
@@ -182,6 +187,7 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
     }
     let mut claim = claim(core, wish);
     is_in_unit.then(|| claim.make_private());
+    core.node_mut().search.indexes.set_works_alone(is_in_unit);
     let view = loop {
         match try_view(core, &mut claim) {
             Err(Lack::Cut) if !core.node().search.indexes.inbox.is_cutting() => {
@@ -202,6 +208,7 @@ pub(super) fn take_now(core: &mut FirstCore<'_>, wish: Wish, is_in_unit: bool, e
             view => break view,
         }
     };
+    core.node_mut().search.indexes.set_works_alone(false);
     if is_in_unit {
         // No other command may see this moment.
         core.node_mut().search.indexes.inbox.distrust();

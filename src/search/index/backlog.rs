@@ -17,6 +17,7 @@ use std::hash::BuildHasher;
 use super::delivery::{Cause, Extract};
 use super::segment::Segment;
 use super::workers::{BATCH_TEXT_MIN, Ticket, Workers};
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashMap;
 use crate::base::immutable::{Immutable, Observer};
 use crate::base::slot::SlotSet;
@@ -68,6 +69,7 @@ pub struct Stop {
 struct Batch {
     start: u64,
     ticket: Ticket,
+    worker: CoreId,
     segment: Option<Box<Segment>>,
 }
 
@@ -236,7 +238,7 @@ impl Backlog {
     pub fn assign(
         &mut self,
         workers: &mut Workers,
-        begin: impl FnOnce(&mut Workers, VecDeque<Immutable<Extract>>) -> Ticket,
+        begin: impl FnOnce(&mut Workers, VecDeque<Immutable<Extract>>) -> (Ticket, CoreId),
     ) -> Result<(), Delay> {
         if !self.has_open() {
             return Ok(());
@@ -244,7 +246,7 @@ impl Backlog {
         let is_awaited = self.has_stop_behind(self.assigned);
         let is_due = self.is_due || is_awaited || self.open.total >= workers.batch_cost_max();
         let direct_text = self.open.text + if is_due { 0 } else { self.direct_text };
-        if self.open.text == 0 || direct_text < BATCH_TEXT_MIN || workers.count() == 0 {
+        if self.open.text == 0 || direct_text < BATCH_TEXT_MIN || workers.available_count() == 0 {
             self.direct_text = if is_due { 0 } else { direct_text.min(BATCH_TEXT_MIN) };
             self.assigned = self.end();
             self.open = Cost::default();
@@ -264,8 +266,8 @@ impl Backlog {
         let start = self.assigned;
         if self.assign_run(share.min(workers.batch_cost_max())).text >= BATCH_TEXT_MIN {
             let items = self.items.range((start - self.applied) as usize..(self.assigned - self.applied) as usize);
-            let ticket = begin(workers, items.filter_map(Item::built).cloned().collect());
-            self.batches.push_back(Batch { start, ticket, segment: None });
+            let (ticket, worker) = begin(workers, items.filter_map(Item::built).cloned().collect());
+            self.batches.push_back(Batch { start, ticket, worker, segment: None });
             self.closed = self.closed.max(self.assigned);
             self.direct_text = BATCH_TEXT_MIN;
         }
@@ -276,11 +278,11 @@ impl Backlog {
     /// Takes the segments that a worker has built. Returns them if their batch has been recalled.
     pub fn take_segments(&mut self, ticket: Ticket, segments: Vec<Segment>) -> Vec<Segment> {
         let Some(first) = self.batches.iter().position(|batch| batch.ticket == ticket) else { return segments };
-        let mut start = self.batches.remove(first).expect("the batch was found").start;
+        let Batch { mut start, worker, .. } = self.batches.remove(first).expect("the batch was found");
         for (at, segment) in (first..).zip(segments) {
             let built = (start..self.assigned).filter(|position| self.get(*position).and_then(Item::built).is_some());
             let last = { built }.nth(segment.len() - 1).expect("a batch has the documents of its items");
-            self.batches.insert(at, Batch { start, ticket, segment: Some(Box::new(segment)) });
+            self.batches.insert(at, Batch { start, ticket, worker, segment: Some(Box::new(segment)) });
             start = last + 1;
         }
         Vec::new()
@@ -292,6 +294,11 @@ impl Backlog {
         while self.assigned < self.end().min(self.applied + RECALLED_ITEMS) {
             self.assign_run(0);
         }
+    }
+
+    /// Leaves the batches to core 0 that these workers have.
+    pub fn recall_from(&mut self, workers: CoreSet) {
+        self.batches.retain(|batch| batch.segment.is_some() || !workers.contains(batch.worker));
     }
 
     /// Goes beyond a stop that the index is at. `None` if there is no item, or the next one waits for a worker.

@@ -147,7 +147,15 @@ impl Indexes {
     /// Removes some documents that had expired at this time. If more are left, the index goes on with that before all else.
     pub(super) fn expire_some(&mut self, id: Version, time: UnixMillis) {
         let index = self.all.get_mut(&id).expect("the index was found");
-        let time = index.expiring.take().map_or(time, |earlier| earlier.max(time));
+        let earlier = index.expiring.take();
+        self.remove_expired(id, earlier.map_or(time, |earlier| earlier.max(time)));
+        if earlier.is_some() && self.all[&id].expiring.is_none() {
+            self.note_stop();
+        }
+    }
+
+    fn remove_expired(&mut self, id: Version, time: UnixMillis) {
+        let index = self.all.get_mut(&id).expect("the index was found");
         let Some(part) = index.part.as_mut().filter(|part| part.expiries.has_due(time)) else { return };
         let _scope = Account::Data.enter();
         self.current.get_mut(&id).into_iter().for_each(|current| current.shared = None);

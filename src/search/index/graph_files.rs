@@ -112,10 +112,12 @@ impl GraphFiles {
             file.reading = Reading::Done;
         }
         let Means { index, workers, .. } = means;
-        if workers.count() > 0 && vectors.index.wants_round() {
+        if workers.available_count() > 0 && vectors.index.wants_round() {
             let ticket = workers.new_ticket();
-            let searches = vectors.index.begin_round(ticket, workers.count());
-            return searches.into_iter().for_each(|search| workers.begin(*index, ticket, Work::Links(field, search)));
+            let searches = vectors.index.begin_round(ticket, workers.available_count());
+            return searches
+                .into_iter()
+                .for_each(|search| _ = workers.begin(*index, ticket, Work::Links(field, search)));
         }
         part.change_vectors(|other, vectors| {
             if other == field {

@@ -28,8 +28,7 @@ impl Indexes {
         let before = limits(self);
         self.workers.configure(cores_count, work_limit_bytes);
         if limits(self) != before {
-            let busy: Vec<Version> = self.all.iter().filter(|(_, it)| !it.backlog.is_empty()).map(|it| *it.0).collect();
-            busy.into_iter().for_each(|id| self.review_backlog(id));
+            self.review_backlogs();
         }
     }
 
@@ -47,13 +46,15 @@ impl Indexes {
     /// Takes a step of some backlog. Returns false if none can go on. If [`Indexes::take_has_stopped`] is true afterwards, views
     /// must be taken before the next call.
     pub fn index_some(&mut self, now: UnixMillis) -> bool {
-        let Some(id) = self.schedule.next() else { return false };
-        let Some(index) = self.all.get_mut(&id) else { return true };
-        index.line = Line::None;
-        if self.advance(id, now) {
-            self.review_backlog(id);
+        while let Some(id) = self.schedule.next() {
+            let Some(index) = self.all.get_mut(&id) else { continue };
+            index.line = Line::None;
+            if self.advance(id, now) {
+                self.review_backlog(id);
+                return true;
+            }
         }
-        true
+        false
     }
 
     /// Whether an index has come to a stop since the last call.
@@ -71,6 +72,20 @@ impl Indexes {
         self.all.get_mut(&id).into_iter().for_each(|index| index.backlog.recall());
         self.review_backlog(id);
         true
+    }
+
+    /// While core 0 `works_alone`, it begins no task, because it could not wait for the result.
+    pub fn set_works_alone(&mut self, works_alone: bool) {
+        self.workers.are_excluded = works_alone;
+    }
+
+    /// Leaves to core 0 the batches of the workers that have taken no step since the last call, as during a slow script.
+    pub fn review_workers(&mut self) {
+        let stuck = self.workers.find_stuck();
+        if !stuck.is_empty() {
+            self.all.values_mut().for_each(|index| index.backlog.recall_from(stuck));
+            self.review_backlogs();
+        }
     }
 
     /// Whether items wait for more to come. [`Indexes::end_lingering`] must follow soon.
@@ -98,7 +113,7 @@ impl Indexes {
     }
 
     /// Takes the result of a task, or frees it if its index no longer wants it.
-    pub fn end_task(&mut self, IndexTask { index: id, ticket, core, work }: IndexTask) {
+    pub fn end_task(&mut self, IndexTask { index: id, ticket, core, work, .. }: IndexTask) {
         let _scope = Account::Data.enter();
         self.workers.end(core);
         let (index, garbage) = (self.all.get_mut(&id), &mut self.upkeep.garbage);
@@ -124,6 +139,11 @@ impl Indexes {
         let lacking = std::mem::take(&mut self.schedule.lacking_worker);
         let others = lacking.range((Bound::Excluded(id), Bound::Unbounded)).chain(lacking.range(..id));
         others.copied().chain([id]).for_each(|id| self.review_backlog(id));
+    }
+
+    fn review_backlogs(&mut self) {
+        let busy: Vec<Version> = self.all.iter().filter(|(_, it)| !it.backlog.is_empty()).map(|it| *it.0).collect();
+        busy.into_iter().for_each(|id| self.review_backlog(id));
     }
 
     /// Schedules an index whose backlog has changed, and shows the cores its pressure.
@@ -220,8 +240,7 @@ impl Indexes {
             let definition = &index.defined.definition;
             let assigned = index.backlog.assign(&mut self.workers, |workers, extracts| {
                 let ticket = workers.new_ticket();
-                workers.begin(id, ticket, Work::Segment(SegmentBuild::new(definition, extracts)));
-                ticket
+                (ticket, workers.begin(id, ticket, Work::Segment(SegmentBuild::new(definition, extracts))))
             });
             assigned.err().into_iter().for_each(|delay| self.schedule.delay(id, delay));
             match index.backlog.next() {
@@ -231,10 +250,15 @@ impl Indexes {
         }
         let index = &self.all[&id];
         if index.expiring.is_none() && index.backlog.is_at_any_stop() {
-            self.has_stopped = true;
-            self.inbox.has_news = true;
+            self.note_stop();
         }
         true
+    }
+
+    /// Notes that waiting claims can have their views.
+    pub(super) fn note_stop(&mut self) {
+        self.has_stopped = true;
+        self.inbox.has_news = true;
     }
 
     fn apply(&mut self, id: Version, next: Next, now: UnixMillis) {

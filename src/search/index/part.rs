@@ -399,7 +399,7 @@ impl Part {
         let merge = Box::new(Merge::new(sources, definition));
         let live_bytes = |it: &Member| it.segment.sizes().memory_bytes() / it.segment.len() * it.live.count();
         let bytes = sources.iter().map(live_bytes).sum();
-        if bytes < WORKER_MERGE_BYTES_MIN || means.workers.count() == 0 {
+        if bytes < WORKER_MERGE_BYTES_MIN || means.workers.available_count() == 0 {
             return self.merge = Some(merge);
         }
         let ticket = means.workers.new_ticket();

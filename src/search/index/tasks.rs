@@ -9,6 +9,7 @@ use super::workers::Ticket;
 use crate::base::account::Account;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
+use crate::base::shared_number::SharedNumber;
 use crate::search::catalog::Version;
 use crate::search::schema::Definition;
 use crate::search::vectors::LinkSearch;
@@ -20,6 +21,8 @@ pub struct IndexTask {
     pub(super) ticket: Ticket,
     /// The worker.
     pub core: CoreId,
+    /// Shows core 0 that the worker gets on.
+    pub(super) steps_count: SharedNumber,
     pub(super) work: Work,
 }
 
@@ -44,6 +47,7 @@ impl IndexTask {
     /// Takes a step: one document, a few hundred terms, or a part of the search for one vector. Returns true if the task has ended.
     pub fn step(&mut self) -> bool {
         let _scope = Account::Data.enter();
+        self.steps_count.increment();
         match &mut self.work {
             Work::Segment(build) => build.step(),
             Work::Merge(merge) => merge.advance(&mut { MERGE_EFFORT }),

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::tasks::{IndexTask, Work};
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::shared_number::SharedNumber;
 use crate::search::catalog::{Pressure, Version};
 
 /// With less text, a batch is not worth its messages and its merging. This much takes about a millisecond.
@@ -18,14 +19,28 @@ const CORES_WITHOUT_FIRST: usize = 4;
 /// Names a task, or the tasks of one round of linking.
 pub type Ticket = u64;
 
+/// What core 0 knows of one core.
+#[derive(Debug, Default)]
+struct Load {
+    tasks_count: usize,
+    /// Its tasks count their steps here.
+    steps_count: SharedNumber,
+    /// That count at the last review, if it had tasks then.
+    reviewed_count: Option<u64>,
+    /// It has taken no step between the last two reviews.
+    is_stuck: bool,
+}
+
 /// The workers of a node.
 #[derive(Debug)]
 pub struct Workers {
     /// The indexes of their cores.
     cores: Range<usize>,
     batch_cost_max: usize,
-    /// By core: how many tasks it has.
-    loads: Vec<usize>,
+    /// By core.
+    loads: Vec<Load>,
+    /// None is available for now.
+    pub are_excluded: bool,
     last_chosen: usize,
     last_ticket: Ticket,
     /// The tasks that must go to their cores.
@@ -35,7 +50,15 @@ pub struct Workers {
 impl Default for Workers {
     fn default() -> Workers {
         let batch_cost_max = BATCH_COST_MAX;
-        Workers { cores: 0..0, batch_cost_max, loads: Vec::new(), last_chosen: 0, last_ticket: 0, unsent: Vec::new() }
+        Workers {
+            cores: 0..0,
+            batch_cost_max,
+            loads: Vec::new(),
+            are_excluded: false,
+            last_chosen: 0,
+            last_ticket: 0,
+            unsent: Vec::new(),
+        }
     }
 }
 
@@ -48,7 +71,7 @@ impl Workers {
             2..CORES_WITHOUT_FIRST => 0..cores_count,
             _ => 1..cores_count,
         };
-        self.loads.resize(self.loads.len().max(cores_count), 0);
+        self.loads.resize_with(self.loads.len().max(cores_count), Load::default);
         self.batch_cost_max = (work_limit_bytes / 16 / self.batches_count()).clamp(2 * BATCH_TEXT_MIN, BATCH_COST_MAX);
     }
 
@@ -56,8 +79,26 @@ impl Workers {
         self.cores.len()
     }
 
+    /// How many of them can take a task.
+    pub fn available_count(&self) -> usize {
+        self.available().count()
+    }
+
     pub fn idle_count(&self) -> usize {
-        self.loads[self.cores.clone()].iter().filter(|load| **load == 0).count()
+        self.available().filter(|core| self.loads[*core].tasks_count == 0).count()
+    }
+
+    /// Returns the workers that have had tasks since the last call and taken no step, unless that was known.
+    pub fn find_stuck(&mut self) -> CoreSet {
+        let mut stuck = CoreSet::default();
+        for (core, load) in self.loads.iter_mut().enumerate().skip(1) {
+            let count = (load.tasks_count > 0).then(|| load.steps_count.get());
+            let is_still = std::mem::replace(&mut load.reviewed_count, count) == count && count.is_some();
+            if !std::mem::replace(&mut load.is_stuck, is_still) && is_still {
+                stuck.insert(CoreId::new(core));
+            }
+        }
+        stuck
     }
 
     pub fn batch_cost_max(&self) -> usize {
@@ -91,21 +132,28 @@ impl Workers {
         self.last_ticket
     }
 
-    /// Gives work to the worker that has least. Equal ones take turns, and core 0 comes last.
+    /// Gives work to the worker that has least, and returns that. Equal ones take turns, and core 0 comes last.
     ///
     /// # Panics
-    /// There is no worker.
-    pub fn begin(&mut self, index: Version, ticket: Ticket, work: Work) {
-        let rank = |core: &usize| (self.loads[*core], *core == 0, *core <= self.last_chosen);
-        let core = self.cores.clone().min_by_key(rank).expect("there is a worker");
-        self.loads[core] += 1;
-        self.last_chosen = core;
-        self.unsent.push(Box::new(IndexTask { index, ticket, core: CoreId::new(core), work }));
+    /// No worker is available.
+    pub fn begin(&mut self, index: Version, ticket: Ticket, work: Work) -> CoreId {
+        let rank = |core: &usize| (self.loads[*core].tasks_count, *core == 0, *core <= self.last_chosen);
+        self.last_chosen = self.available().min_by_key(rank).expect("a worker is available");
+        let (core, load) = (CoreId::new(self.last_chosen), &mut self.loads[self.last_chosen]);
+        load.tasks_count += 1;
+        self.unsent.push(Box::new(IndexTask { index, ticket, core, steps_count: load.steps_count.clone(), work }));
+        core
     }
 
     /// Notes that a task of this core has come back.
     pub fn end(&mut self, core: CoreId) {
-        self.loads[core.index()] -= 1;
+        let load = &mut self.loads[core.index()];
+        load.tasks_count -= 1;
+        load.is_stuck = false;
+    }
+
+    fn available(&self) -> impl Iterator<Item = usize> {
+        self.cores.clone().filter(|core| !self.are_excluded && !self.loads[*core].is_stuck)
     }
 
     /// The cost at which each worker has a full batch, and another one is ready. Without workers, a backlog only evens out bursts.

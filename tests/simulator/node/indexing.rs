@@ -43,7 +43,7 @@ fn stall_a_batch(node: &mut TestNode, client: ClientId) {
 
 #[test]
 fn a_query_waits_only_for_the_backlog_of_its_own_index() {
-    let (mut node, client) = node(4, "");
+    let (mut node, client) = node(4, "active-cores auto");
     let reader = node.client(0);
     stall_a_batch(&mut node, client);
     node.send(reader, ARTICLES);
@@ -60,16 +60,17 @@ fn a_query_waits_only_for_the_backlog_of_its_own_index() {
 
 #[test]
 fn a_backlog_slows_only_the_writers_of_its_index() {
-    let (mut node, client) = node(4, "maxmemory-work 8mb");
+    let (mut node, client) = node(4, "active-cores auto");
     let importer = node.client(0);
     (1..4).for_each(|core| node.hold(core));
-    let stopped_round = (0..40).find(|round| {
-        let writes = articles(&node, round * 20..round * 20 + 20);
-        node.send(importer, &writes);
+    // Each round has 2 MB, of which little takes time to index.
+    let text = format!("word{}", " ".repeat(200_000));
+    let stopped_round = (0..20).find(|round| {
+        (0..10).for_each(|number| node.send(importer, &format!("HSET a:{round}:{number} t '{text}'")));
         node.settle();
-        node.frames(importer).len() < 20
+        node.frames(importer).len() < 10
     });
-    let count = 20 * (stopped_round.expect("the importer is stopped") + 1);
+    let count = 10 * (stopped_round.expect("the importer is stopped") + 1);
     assert!(count > 100, "{count}");
     let (user, plain) = (node.key(0, "u:"), node.key(0, "p:"));
     let others = format!("HSET {user} name bob\nHSET {user} name ann\nSET {plain} 1\nSET {plain} 2\n{USERS}");
@@ -221,4 +222,54 @@ fn an_index_shows_that_it_is_complete_although_the_end_of_its_walk_finds_nothing
     node.advance(Duration::from_secs(1));
     let info = node.call(client, "FT.INFO late");
     assert_eq!(["indexing", "num_docs"].map(|name| info.field(name).map(|it| it.integer())), [Some(0), Some(100)]);
+}
+
+#[test]
+fn a_transaction_finds_more_of_its_own_writes_than_core_0_indexes_at_other_times() {
+    let (mut node, client) = node(2, "active-cores auto");
+    let writes = articles(&node, 0..100);
+    node.send(client, &format!("MULTI\n{writes}\n{ARTICLES}\nEXEC"));
+    (0..102).for_each(|_| _ = node.reply(client));
+    assert_eq!(node.reply(client).items()[100].to_string(), "[:100]");
+}
+
+#[test]
+fn core_0_takes_over_the_batch_of_a_worker_that_is_stuck() {
+    let (mut node, client) = node(4, "active-cores auto");
+    stall_a_batch(&mut node, client);
+    node.send(client, ARTICLES);
+    node.settle();
+    assert!(node.frames(client).is_empty());
+    node.advance(Duration::from_millis(700));
+    assert_eq!(node.frames(client), ["[:100]"]);
+    (1..4).for_each(|core| node.release(core));
+    node.expect(client, ARTICLES, &["[:100]"]);
+}
+
+#[test]
+fn a_small_maxmemory_leaves_the_indexing_to_core_0() {
+    let (mut node, client) = node(4, "active-cores auto\nmaxmemory 200mb");
+    stall_a_batch(&mut node, client);
+    node.send(client, ARTICLES);
+    node.settle();
+    assert_eq!(node.frames(client), ["[:100]"]);
+}
+
+#[test]
+fn each_of_several_queries_gets_its_reply_after_many_documents_have_expired() {
+    let (mut node, admin) = node(1, "");
+    let clients = [(); 3].map(|()| node.client(0));
+    node.expect(admin, "DEBUG SET-ACTIVE-EXPIRE 0", &["+OK"]);
+    // Which query ends the removal depends on the number of its steps.
+    for round in 1..16 {
+        let write = format!(
+            "redis.call('HSET', 'u:{round}:' .. i, 'name', 'ann') redis.call('PEXPIRE', 'u:{round}:' .. i, 2000)"
+        );
+        node.call(admin, &format!("EVAL \"for i = 1, {} do {write} end\" 0", 256 * round));
+        node.call(admin, USERS);
+        node.advance(Duration::from_millis(2500));
+        clients.iter().for_each(|client| node.send(*client, USERS));
+        node.settle();
+        assert_eq!(clients.map(|client| node.frames(client)).concat(), ["[:0]"; 3], "{round}");
+    }
 }

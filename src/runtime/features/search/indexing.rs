@@ -17,6 +17,8 @@ const BACKLOG_MAX: usize = 16_384;
 const UPKEEP_STEPS_MAX: usize = 1024;
 /// For so long, changes that are too few for a full batch wait for more, unless a query needs them.
 const LINGER_MS: u64 = 20;
+/// A worker that takes no step for so long loses its batches.
+const STUCK_MS: u64 = 200;
 
 #[inline]
 pub fn indexing_urgency(host: &impl Host) -> Option<Urgency> {
@@ -109,6 +111,10 @@ pub fn poll(host: &mut impl Host) -> bool {
 pub fn tick(host: &mut impl FirstHost) {
     views::configure_workers(&mut host.first_core());
     host.node_mut().search.indexes.review_current();
+    if host.now_ms().abs_diff(state(host).workers_reviewed_ms) >= STUCK_MS {
+        state_mut(host).workers_reviewed_ms = host.now_ms();
+        host.node_mut().search.indexes.review_workers();
+    }
     if host.core().view.are_slots_spread() && host.node_mut().search.indexes.have_writes_ended() {
         begin_cut(host);
     }

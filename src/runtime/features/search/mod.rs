@@ -70,8 +70,10 @@ pub struct SearchDriver {
     tasks: Tasks,
     worker: Worker,
     local: LocalQueries,
-    /// Core 0 only. This one says when the lingering of the backlogs ends, in monotonic milliseconds.
+    /// Core 0 only. The first two say when the lingering of the backlogs ends, and when the workers were last reviewed, in
+    /// monotonic milliseconds.
     lingers_until_ms: Option<u64>,
+    workers_reviewed_ms: u64,
     graph_files: GraphFiles,
     jobs: Jobs,
     links: Links,

@@ -1,16 +1,27 @@
-"""Latency during snapshots of a cluster node with append-only files and a replica: `--only snapshot-latency`."""
+"""Latency during snapshots of a node with append-only files: `tools/bench --only snapshot-latency`.
 
+The server has one CPU, which a forked child shares. The client has another. It never sleeps, so on a shared CPU the
+scheduler would stop it for milliseconds, and that would count as the server's latency.
+"""
+
+import argparse
 import contextlib
+import functools
+import os
 import statistics
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
-from benchmark.rounds import Report
+from benchmark.pairs.generated import NO_REWRITES, ONE_CPU
+from benchmark.pairs.turns import Schedule
+from benchmark.programs import CPUS
+from benchmark.rounds import ROUNDS_DEFAULT, Report
 from benchmark.run import Figures, Run
 from benchmark.server import Server, wait_until
-from benchmark.speed import latency, shards
+from benchmark.speed import latency, paired
 
-SECONDS = 3
+# A turn takes this part of `--seconds`.
+SHARE = 0.75
 LOOK_S = 0.05
 PERCENTILES = ("p50", "p99", "p99.9")
 
@@ -23,7 +34,7 @@ def is_idle(server: Server) -> bool:
 
 @contextlib.contextmanager
 def saving(server: Server) -> Iterator[None]:
-    """Lets one snapshot follow the other."""
+    """Lets one snapshot follow the other. Ends with the last one, which would slow the next server."""
     stop = threading.Event()
 
     def repeat() -> None:
@@ -39,31 +50,53 @@ def saving(server: Server) -> Iterator[None]:
     finally:
         stop.set()
         thread.join()
+    wait_until(lambda: is_idle(server), f"{server.name} does not end its snapshot")
 
 
-def measure(run: Run, name: str, template: str) -> dict[str, list[Figures]]:
-    """The figures of each round, without snapshots and with them."""
-    options = run.options
-    results: dict[str, list[Figures]] = {"no": [], "yes": []}
-    with shards.running(name, template) as shard:
-        shard.primary.load(options.save_keys)
-        end = shards.offset(shard.primary)
-        wait_until(lambda: shards.offset(shard.replica) >= end, "the replica does not catch up")
-        for _ in range(run.rounds):
-            wait_until(lambda: all(map(is_idle, shard)), "a snapshot does not end")
-            results["no"].append(latency.paced(shard.primary, options.rate, SECONDS, options))
-            with saving(shard.primary):
-                results["yes"].append(latency.paced(shard.primary, options.rate, SECONDS, options))
-    return results
+@contextlib.contextmanager
+def on_last_cpu() -> Iterator[None]:
+    """Pins this thread, and those that it starts."""
+    os.sched_setaffinity(0, CPUS[-1:])
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, CPUS)
+
+
+@contextlib.contextmanager
+def filled(name: str, template: str, keys_count: int) -> Iterator[Server]:
+    with Server(name, f"{template} --appendonly yes {NO_REWRITES}", pin=ONE_CPU.server) as server:
+        server.load(keys_count)
+        yield server
+
+
+def turn(server: Server, options: argparse.Namespace, is_saving: bool) -> Figures:
+    with on_last_cpu(), saving(server) if is_saving else contextlib.nullcontext():
+        return latency.paced(server, options.rate, options.seconds * SHARE, options)
+
+
+def compare(
+    schedule: Schedule, templates: Mapping[str, str], options: argparse.Namespace, is_saving: bool
+) -> list[dict[str, list[Figures]]]:
+    """The rounds, with one turn for each side."""
+    rounds = []
+    for _ in schedule.rounds():
+        with schedule.started(templates, functools.partial(filled, keys_count=options.save_keys)) as servers:
+            rounds.append(schedule.take_turns(servers, lambda server: turn(server, options, is_saving), 1))
+    return rounds
 
 
 def table(run: Run) -> Report:
     """Medians over the rounds, in milliseconds."""
+    schedule = Schedule("snapshot-latency", run.options, ROUNDS_DEFAULT)
+    templates = paired.one_core_sides(run.options, run.slotcore, run.peers).templates()
     lines: list[tuple[str, ...]] = [("Server", "Snapshot", *(f"{name}, ms" for name in PERCENTILES))]
     rows: list[dict[str, object]] = []
-    for name, template in {"slotcore": run.slotcore, **run.peers}.items():
-        for snapshot, rounds in measure(run, name, template).items():
-            medians = (statistics.median(figures[what] for figures in rounds) for what in PERCENTILES)
+    for snapshot, is_saving in (("no", False), ("yes", True)):
+        rounds = compare(schedule, templates, run.options, is_saving)
+        for name in templates:
+            turns = [figures for one in rounds for figures in one[name]]
+            medians = (statistics.median(figures[what] for figures in turns) for what in PERCENTILES)
             lines.append((name, snapshot, *(f"{median:.2f}" for median in medians)))
-            rows.append({"test": "snapshot-latency", "parameter": snapshot, "server": name, "rounds": rounds})
+            rows.append({"test": "snapshot-latency", "parameter": snapshot, "server": name, "rounds": turns})
     return lines, rows

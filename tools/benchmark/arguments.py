@@ -54,7 +54,7 @@ a ratio has its 95 percent interval in brackets. docs/internals/benchmarks.md ha
     tools/bench --only paired                 the main loads in pairs, under ten minutes
     tools/bench --only paired,commands --before HEAD~10    marks the rows that are better or worse
     tools/bench --quick                       a look, about two minutes
-    tools/bench --page docs/reference/performance.md    rewrites the page's tables and charts
+    tools/bench --page README.md              rewrites the page's table and chart, about five minutes
     tools/bench --only curve --chart curve.svg
     tools/bench --only get --pipelines 16 --rounds 5 --json out.json
     tools/bench --only get,set --cores 1 --epoll --rounds 5

@@ -1,8 +1,10 @@
-"""Draws throughput as SVG: curves over CPUs, and bars. The colours suit light and dark pages."""
+"""Draws SVG: throughput over CPUs, and ratios with their intervals. The colours suit light and dark pages."""
 
 import html
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+
+from benchmark.pairs.intervals import Interval
 
 GREY = "#7d8590"
 # Colour and dashes of each server's line.
@@ -12,8 +14,10 @@ PLOT_TOP, PLOT_BOTTOM, HEIGHT = 56, 226, 290
 LEGEND_STEP = 130
 # A number of CPUs gets no label if it is closer than this to the label before.
 LABEL_WIDTH = 22
-COLOURS = ("#2f81f7", "#d9622b", "#e3a008", "#2a9d6f", "#8957e5", "#db61a2", "#1b9aaa", "#9e6a03", "#6e7781", "#cf222e")
-WIDTH = 780
+WIDTH, BARS_LEFT, BARS_WIDTH, BARS_STEP = 820, 250, 225, 290
+ROWS_TOP, ROW_HEIGHT = 54, 22
+# By `Interval.mark`.
+MARK_COLOURS = {"better": "#2f81f7", "worse": "#d9622b", "": GREY}
 
 
 def text(x: float, y: float, words: str, anchor: str = "middle") -> str:
@@ -88,41 +92,39 @@ def draw(panels: dict[str, dict[str, list[float]]], counts: list[int], own_cpus_
     return "\n".join([*parts, "</svg>\n"])
 
 
-def draw_bars(title: str, groups: dict[str, dict[str, float]]) -> str:
-    """`groups` has requests a second by load and server. The longest bar of each load has the full width."""
-    left, step, names = 170, 13, list(next(iter(groups.values())))
-    group_height = step * (len(names) + 1)
-    parts = [opening(WIDTH, 50 + group_height * len(groups), title), text(8, 18, title, "start")]
-    for index, (name, colour) in enumerate(zip(names, COLOURS, strict=False)):
-        x = left + 110 * index
-        parts += [line([(x, 34), (x + 14, 34)], colour, "none"), text(x + 20, 38, name, "start")]
-    for number, (load, rates) in enumerate(groups.items()):
-        top = 52 + group_height * number
-        parts.append(text(left - 8, top + step * len(names) / 2 + 4, load, "end"))
-        for index, (rate, colour) in enumerate(zip(rates.values(), COLOURS, strict=False)):
-            y, width = top + step * index, (WIDTH - left - 60) * rate / max(rates.values())
-            parts.append(f'<rect x="{left}" y="{y}" width="{width:.0f}" height="{step - 2}" fill="{colour}"/>')
-            parts.append(text(left + width + 4, y + step - 3, short(float(f"{rate:.3g}")), "start"))
-    return "\n".join([*parts, "</svg>\n"])
+def ratio_panel(left: int, title: str, ratios: list[Interval | None], is_higher_better: bool) -> Iterator[str]:
+    """One bar for each ratio, from 0. The axis follows the values, and cuts off an interval that is wider."""
+    levels = ticks(1.1 * max([1, *(ratio.value for ratio in ratios if ratio)]))
+    bottom = ROWS_TOP + ROW_HEIGHT * len(ratios)
+
+    def x_of(value: float) -> float:
+        return left + BARS_WIDTH * min(value / levels[-1], 1)
+
+    yield text(left, ROWS_TOP - 10, title, "start")
+    for level in levels:
+        yield f'<path d="M{x_of(level):.1f} {ROWS_TOP}V{bottom}" stroke="{GREY}" stroke-opacity="0.2"/>'
+        yield text(x_of(level), bottom + 14, short(level))
+    for index, ratio in enumerate(ratios):
+        if ratio is None:
+            continue
+        y = ROWS_TOP + ROW_HEIGHT * (index + 0.5)
+        colour = MARK_COLOURS[ratio.mark(is_higher_better)]
+        yield f'<path d="M{left} {y}H{x_of(ratio.value):.1f}" stroke="{colour}" stroke-width="14" opacity="0.5"/>'
+        if ratio.bounds:
+            low, high = map(x_of, ratio.bounds)
+            yield f'<path d="M{low:.1f} {y - 4}v8m0 -4H{high:.1f}m0 -4v8" stroke="{colour}" stroke-width="1.5"/>'
+        yield text(left + BARS_WIDTH + 10, y + 4, f"{ratio.value:.2f}", "start")
+    yield line([(x_of(1), ROWS_TOP), (x_of(1), bottom)], GREY, "4 3")
 
 
-def draw_gains(title: str, series: dict[str, list[float]], counts: list[int]) -> str:
-    """`series` has a multiple of one core's throughput for each of `counts`. Both axes double with each step."""
-    left, right, top, bottom = 40, 470, 34, 330
-
-    def point(count: float, gain: float) -> tuple[float, float]:
-        x, y = (math.log2(max(value, 1)) / math.log2(counts[-1]) for value in (count, gain))
-        return left + (right - left) * x, bottom - (bottom - top) * y
-
-    parts = [opening(WIDTH, bottom + 40, title), text(8, 18, title, "start")]
-    for count in counts:
-        x, y = point(count, count)
-        parts.append(f'<path d="M{left} {y:.1f}H{right}" stroke="{GREY}" stroke-opacity="0.3"/>')
-        parts += [text(left - 6, y + 4, str(count), "end"), text(x, bottom + 16, str(count))]
-    parts += [text((left + right) / 2, bottom + 32, "Cores"), line([(left, bottom), (right, top)], GREY, "2 3")]
-    for index, (name, gains) in enumerate(series.items()):
-        colour, dashes = COLOURS[index % len(COLOURS)], "none" if index < len(COLOURS) else "6 3"
-        y = top + 18 * index
-        parts.append(line([point(*one) for one in zip(counts, gains, strict=True)], colour, dashes))
-        parts += [line([(right + 16, y), (right + 36, y)], colour, dashes), text(right + 42, y + 4, name, "start")]
+def draw_ratios(title: str, rows: Mapping[str, tuple[Interval | None, Interval]], note: str) -> str:
+    """`rows` has the ratios of the requests a second, if the row has any, and of the cost."""
+    bottom = ROWS_TOP + ROW_HEIGHT * len(rows)
+    parts = [opening(WIDTH, bottom + 66, title), text(8, 18, title, "start")]
+    parts += [text(BARS_LEFT - 10, ROWS_TOP + ROW_HEIGHT * (at + 0.5) + 4, name, "end") for at, name in enumerate(rows)]
+    parts += ratio_panel(BARS_LEFT, "Requests a second: more is better", [rate for rate, _ in rows.values()], True)
+    costs_title = "CPU time, memory or wait: less is better"
+    parts += ratio_panel(BARS_LEFT + BARS_STEP, costs_title, [cost for _, cost in rows.values()], False)
+    legend = "Dashed: the peer. Whiskers: the 95 % interval. Blue: ahead. Orange: behind. Grey: no clear difference."
+    parts += [text(8, bottom + 40, legend, "start"), text(8, bottom + 58, note, "start")]
     return "\n".join([*parts, "</svg>\n"])

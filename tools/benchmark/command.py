@@ -36,7 +36,7 @@ def after_rounds(run: Run, chosen: list[Measurement]) -> Iterator[Report]:
     for one in chosen:
         if one.when == AFTER_ROUNDS and (report := one.function(run)):
             if run.options.page and one.page:
-                page.rewrite(run.options.page, one.page, report, list(run.options.projected_cores))
+                page.rewrite(run.options.page, one.page, one.excerpt(report), one.chart(report) if one.chart else None)
             print_table(report[0])
             yield [], report[1]
 

@@ -4,6 +4,7 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
+from benchmark import overview
 from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migration, slow_disks
 from benchmark.cores import active_cores, core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
@@ -15,7 +16,6 @@ from benchmark.run import Run
 from benchmark.search import parts as search
 from benchmark.speed import (
     background,
-    comparison,
     defaults,
     floor,
     get_set,
@@ -53,6 +53,10 @@ class Measurement:
     when: When = AFTER_ROUNDS
     # `--page` writes its table below the line `<!-- NAME -->` with this name.
     page: str | None = None
+    # The part of the table that the page shows.
+    excerpt: Callable[[Report], list[tuple[str, ...]]] = lambda report: report[0]
+    # Draws the page's chart as SVG.
+    chart: Callable[[Report], str] | None = None
 
 
 # The rows run in this order. The formatter would give each field a line.
@@ -104,26 +108,28 @@ TABLE = (
                 lambda run: slots_rebalance.slots_rebalance(run.start, run.all_cores_active()), FIRST_ROUND),
     Measurement("memory", "memory per key (--memory-keys)", PEERS,
                 sizes.of_keys, EACH_ROUND),
+    Measurement("overview", "the README's table: the main loads, memory, snapshots and failover", PEERS,
+                lambda run: overview.table(run.options, run.slotcore, run.peers), page="overview", chart=overview.draw),
     Measurement("paired", "requests a second and CPU time on one CPU, also with files and a replica", PEERS,
-                lambda run: paired.headline_table(run.options, run.slotcore, run.peers), page="paired"),
+                lambda run: paired.headline_table(run.options, run.slotcore, run.peers), page="paired",
+                excerpt=overview.other_loads),
     Measurement("redis-benchmark", "few clients and large values, with append-only files and their rewrites", PEERS,
-                lambda run: redis_benchmark.table(run.options, run.slotcore, run.peers), page="redis-benchmark"),
+                lambda run: redis_benchmark.table(run.options, run.slotcore, run.peers)),
     Measurement("file-cost", "SET with append-only files and without, from 1 to 50 clients", PEERS,
-                lambda run: cost.table(run.options, run.slotcore, run.peers), page="file-cost"),
+                lambda run: cost.table(run.options, run.slotcore, run.peers)),
     Measurement("six-nodes", "SET on three primaries and three replicas with append-only files", PEERS,
-                lambda run: six_nodes.table(run.options, run.slotcore, run.peers), page="six-nodes"),
+                lambda run: six_nodes.table(run.options, run.slotcore, run.peers)),
     Measurement("shards", "a cluster node with append-only files and a replica", PEERS,
-                lambda run: paired.shards_table(run.options, run.slotcore, run.peers), page="shards"),
-    Measurement("snapshot-latency", "latency of that node at a fixed --rate, during snapshots of --save-keys", PEERS,
-                snapshot_latency.table, page="snapshot-latency"),
+                lambda run: paired.shards_table(run.options, run.slotcore, run.peers)),
+    Measurement("snapshot-latency", "latency at a fixed --rate, during snapshots of --save-keys", PEERS,
+                snapshot_latency.table),
     Measurement("mixes", "throughput of what applications send, without files and replicas", PEERS,
-                lambda run: paired.mixes_table(run.options, run.slotcore, run.peers), page="mixes"),
+                lambda run: paired.mixes_table(run.options, run.slotcore, run.peers)),
     Measurement("commands", "CPU time of every command family (--command 'ZADD|INFO')", PEERS,
-                lambda run: paired.commands_table(run.options, run.slotcore, run.peers), page="commands"),
-    Measurement("memory-table", "memory per key, as docs/reference/performance.md shows it", PEERS,
-                lambda run: comparison.memory_table(run.options, run.slotcore, run.peers), page="memory"),
+                lambda run: paired.commands_table(run.options, run.slotcore, run.peers), page="commands",
+                excerpt=paired.commands_behind),
     Measurement("hit-rates", "full caches with the same resident size (--cache-mib)", PEERS,
-                lambda run: hit_rates.table(run.options, run.slotcore, run.peers), page="hit-rates"),
+                lambda run: hit_rates.table(run.options, run.slotcore, run.peers)),
     Measurement("shapes", "memory per key of small hashes, sets, sorted sets and lists (--record-keys)", PEERS,
                 lambda run: shapes.table(run.options, run.slotcore, run.peers), page="shapes"),
     Measurement("compression", "memory per key with value-compression (--records, --record-keys)", PEERS,
@@ -133,16 +139,13 @@ TABLE = (
     Measurement("compression-latency", "latency at a fixed --rate while a node compresses its data", NOTHING,
                 lambda run: compression.latency_table(run.options, run.slotcore), page="compression-latency"),
     Measurement("projection", "projected throughput of a shard on 1 to 64 cores, with projection-costs", PEERS,
-                lambda run: projection.curves_table(run.options, run.projection_costs, projection.SHARDS),
-                page="projection"),
+                lambda run: projection.curves_table(run.options, run.projection_costs, projection.SHARDS)),
     Measurement("bare-projection", "the same without files and replica", PEERS,
-                lambda run: projection.curves_table(run.options, run.projection_costs, projection.BARE_NODES),
-                page="bare-projection"),
+                lambda run: projection.curves_table(run.options, run.projection_costs, projection.BARE_NODES)),
     Measurement("projection-error", "the error of the projection against real nodes", PEERS,
-                lambda run: projection.errors_table(run.options, run.projection_costs, run.slotcore),
-                page="projection-error"),
+                lambda run: projection.errors_table(run.options, run.projection_costs, run.slotcore)),
     Measurement("projection-costs", "the costs that the projection uses", NOTHING,
-                lambda run: projection.costs_table(run.projection_costs), page="costs"),
+                lambda run: projection.costs_table(run.projection_costs)),
     Measurement("floor", "CPU per GET without a pipeline, beside a bare io_uring echo server (--floor)", PEERS,
                 floor.table),
     Measurement("modules", "JSON documents and Bloom filters, beside the peers that have them", PEERS,

@@ -1,15 +1,12 @@
-"""The tables in docs/reference. `tools/bench --page FILE` measures all that a page has, or those of `--only`.
+"""`tools/bench --page FILE` measures all tables that a page has, or those of `--only`.
 
-It replaces the table below each line `<!-- NAME -->` of the page, and draws the charts beside the page.
+It replaces the table below each line `<!-- NAME -->` of the page, and the chart NAME.svg if the page shows one.
 """
 
 import argparse
 import pathlib
 import re
-from typing import Any
 
-from benchmark import chart
-from benchmark.rounds import Report
 from benchmark.server import Failure
 
 
@@ -20,10 +17,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def markdown(table: list[tuple[str, ...]]) -> str:
     header, *rows = (f"| {' | '.join(row)} |\n" for row in table)
     return "".join([header, "|---" * len(table[0]) + "|\n", *rows])
-
-
-def by_load(report: Report, figure: str) -> dict[str, Any]:
-    return {str(row["parameter"]): row[figure] for row in report[1]}
 
 
 def has_table(page: pathlib.Path, name: str) -> bool:
@@ -37,18 +30,16 @@ def check(page: pathlib.Path, names: list[str]) -> None:
             raise Failure(f"{page} has no line <!-- {name} -->")
 
 
-def rewrite(page: pathlib.Path, name: str, report: Report, core_counts: list[int]) -> None:
-    """Replaces one table, and its chart if it has one."""
-    table = f"<!-- {name} -->\n\n{markdown(report[0])}"
-    page.write_text(re.sub(rf"<!-- {name} -->\n(?:\n(?:\|.*\n)+)?", lambda _: table, page.read_text()))
-    if name == "mixes":
-        # The rows also have the figures of `--before` and `--server`.
-        header = report[0][0]
-        rates = {
-            load: {server: rate for server, rate in by_server.items() if server in header}
-            for load, by_server in by_load(report, "requests_per_s").items()
-        }
-        page.with_name("mixes.svg").write_text(chart.draw_bars("Requests a second, measured", rates))
-    if name == "projection":
-        title = "Projected throughput, as a multiple of one core's"
-        page.with_name("projection.svg").write_text(chart.draw_gains(title, by_load(report, "gains"), core_counts))
+def chart_path(page: pathlib.Path, name: str) -> pathlib.Path | None:
+    """The file NAME.svg that the page shows, if any."""
+    link = re.search(rf"\]\(((?:[\w.-]+/)*{name}\.svg)\)", page.read_text())
+    return page.parent / link[1] if link else None
+
+
+def rewrite(page: pathlib.Path, name: str, table: list[tuple[str, ...]], chart: str | None = None) -> None:
+    """Replaces one table, and its chart if the page shows it."""
+    section = f"<!-- {name} -->\n\n{markdown(table)}"
+    page.write_text(re.sub(rf"<!-- {name} -->\n(?:\n(?:\|.*\n)+)?", lambda _: section, page.read_text()))
+    if chart and (path := chart_path(page, name)):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(chart)

@@ -17,6 +17,8 @@ from benchmark.server import Failure, Server
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+# Where tools/test installs Redis 8 and Valkey 9.
+INSTALLED_PEERS = ROOT / "target/peers"
 CPUS = sorted(os.sched_getaffinity(0))
 SUBJECT = "slotcore"
 BASELINE = "redis"
@@ -40,7 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--redis8",
         metavar="BINARY",
         default=os.environ.get("REDIS8"),
-        help="Redis 8 (default: $REDIS8, or else the redis-server on PATH)",
+        help="Redis 8 (default: $REDIS8, or else the redis-server in target/peers or on PATH)",
     )
     group.add_argument(
         "--valkey9",
@@ -164,8 +166,9 @@ def without_io_threads(templates: dict[str, str]) -> dict[str, str]:
 
 def peers(options: argparse.Namespace) -> dict[str, str]:
     """The command lines of the peers that are chosen and found, by name. The baseline is the first."""
-    found = {BASELINE: command_line(options.redis8) if options.redis8 and not options.redis else system_redis(options)}
-    of_tests = shutil.which("valkey-server", path=ROOT / "target/peers/valkey9/bin")
+    redis = options.redis8 or shutil.which("redis-server", path=INSTALLED_PEERS / "redis8/bin")
+    found = {BASELINE: command_line(redis) if redis and not options.redis else system_redis(options)}
+    of_tests = shutil.which("valkey-server", path=INSTALLED_PEERS / "valkey9/bin")
     if valkey := options.valkey9 or shutil.which("valkey-server") or of_tests:
         found["valkey"] = command_line(valkey)
     for name, template in list(found.items()):
@@ -173,15 +176,23 @@ def peers(options: argparse.Namespace) -> dict[str, str]:
         if name != BASELINE or not options.redis or name + WITH_IO_THREADS in (options.peers or ()):
             found[name + WITH_IO_THREADS] = with_io_threads(template, options.io_threads)
     if missing := set(options.peers or ()) - set(found):
-        raise Failure(f"--peers: {', '.join(sorted(missing))} is not found; set VALKEY9 or --valkey9")
+        raise Failure(
+            f"--peers: {', '.join(sorted(missing))} is not found. Set VALKEY9 to a valkey-server, or run:\n"
+            f"  micromamba create -y -c conda-forge -p {INSTALLED_PEERS}/redis8 redis-server=8.8\n"
+            f"  micromamba create -y -c conda-forge -p {INSTALLED_PEERS}/valkey9 valkey-server=9.1"
+        )
     return {name: found[name] for name in PEERS if name in found and name in (BASELINE, *(options.peers or PEERS))}
 
 
+def version(name: str, template: str) -> str:
+    """Such as "valkey 9.1.0". It asks the server, so a wrapper does no harm."""
+    with Server(name, template) as server:
+        fields = server.info_section("server")
+    kinds = [kind for kind in ("slotcore", "valkey", "redis") if f"{kind}_version" in fields]
+    return f"{kinds[0]} {fields[f'{kinds[0]}_version']}" if kinds else "unknown version"
+
+
 def print_versions(templates: dict[str, str]) -> None:
-    """Prints the version and the command line of each server. It asks the server, so a wrapper does no harm."""
+    """Prints the version and the command line of each server."""
     for name, template in templates.items():
-        with Server(name, template) as server:
-            fields = server.info_section("server")
-        kinds = [kind for kind in ("slotcore", "valkey", "redis") if f"{kind}_version" in fields]
-        version = f"{kinds[0]} {fields[f'{kinds[0]}_version']}" if kinds else "unknown version"
-        print(f"{name}: {version}: {template}", flush=True)
+        print(f"{name}: {version(name, template)}: {template}", flush=True)

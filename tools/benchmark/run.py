@@ -46,8 +46,10 @@ class Run:
         self.options = options
         self.rounds: int = options.rounds
         # Command lines. `redis` is the redis-server on PATH.
-        self.slotcore, self.redis = programs.slotcore(options), programs.system_redis(options)
+        self.redis = programs.system_redis(options)
         self.peers = programs.peers(options) if uses_peers else {programs.BASELINE: self.redis}
+        # It comes last, so that a missing peer is reported before a long build.
+        self.slotcore = programs.slotcore(options)
         # `compared` has the peers. `servers` has the redis-server on PATH instead.
         self.compared = contestants(options, self.peers, self.slotcore)
         self.servers = contestants(options, {programs.BASELINE: self.redis}, self.slotcore)

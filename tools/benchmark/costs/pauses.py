@@ -1,4 +1,4 @@
-"""The table "Known pauses" of docs/reference/costs.md: `tools/bench --only pauses --cores 1`.
+"""The "Known pauses" of docs/reference/costs.md: `tools/bench --only pauses --cores 1`.
 
 Each row gets a new server in each round. The figure is the longest GET of another client while the operation runs.
 The table has the median and the maximum over the rounds. `--command TEXT` picks the rows whose title contains TEXT.

@@ -31,6 +31,10 @@ class Interval(NamedTuple):
             return f"{self.value:.{digits}f}"
         return f"{self.value:.{digits}f} ({self.bounds[0]:.{digits}f} to {self.bounds[1]:.{digits}f})"
 
+    def short_text(self) -> str:
+        """With the distance to the upper bound, which is the farther one."""
+        return self.text() if self.bounds is None else f"{self.value:.2f} ±{self.bounds[1] - self.value:.2f}"
+
     def mark(self, is_higher_better: bool) -> str:
         """The word "better" or "worse" if 1 is outside of the bounds, or else nothing."""
         if self.bounds is None or self.bounds[0] <= 1 <= self.bounds[1]:

@@ -1,4 +1,4 @@
-"""What the measurements of workloads share, and memory per key: `tools/bench --only memory-table`."""
+"""What the measurements of workloads share, and memory per key."""
 
 import argparse
 import contextlib
@@ -8,9 +8,8 @@ from collections.abc import Iterator, Sequence
 from benchmark.load import Generator
 from benchmark.memory import packing
 from benchmark.pairs.turns import Figures
-from benchmark.programs import SUBJECT, WITH_IO_THREADS
 from benchmark.resp import request
-from benchmark.rounds import Item, Report
+from benchmark.rounds import Item
 from benchmark.server import Failure, Server, wait_until
 from benchmark.workload import Workload, data_requests
 
@@ -58,13 +57,3 @@ def memory(server: Server, count: int) -> dict[str, float]:
         "used": (server.info("used_memory") - used) / count,
         "resident": (server.resident_bytes() - resident) / count,
     }
-
-
-def memory_table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
-    """Resident bytes of a key of 16 bytes with a value of 16."""
-    sizes = {}
-    for name, template in {SUBJECT: slotcore, **peers}.items():
-        if not name.endswith(WITH_IO_THREADS):
-            with Server(name, template) as server:
-                sizes[name] = memory(server, options.memory_keys)["resident"]
-    return [tuple(sizes), tuple(f"{size:.1f}" for size in sizes.values())], [{"test": "key", "bytes": sizes}]

@@ -1,6 +1,7 @@
 """The loads of workloads.py in pairs, beside the peers: `tools/bench --only paired,commands,mixes,shards`."""
 
 import argparse
+from typing import Any
 
 from benchmark import programs
 from benchmark.pairs import generated
@@ -40,6 +41,15 @@ def commands_table(options: argparse.Namespace, slotcore: str, peers: dict[str, 
     groups = [Group(chosen(COMMANDS, options), ONE_CPU)]
     results = generated.compare(schedule, sides.templates(), groups, Pace.short(options.seconds * COMMANDS_SHARE))
     return Comparison(schedule, sides, results, has_mean=True).report(cpu_alone, [CPU])
+
+
+def commands_behind(measured: Report) -> list[tuple[str, ...]]:
+    """A result of `commands_table`, with only the mean and the loads that take more CPU time than on a peer."""
+    (header, *lines, mean), rows = measured
+    ratios: list[Any] = [row["ratios"] for row in rows]
+    values = [one[f"{programs.SUBJECT} to better peer"][CPU.field]["value"] for one in ratios]
+    behind = [line for line, value in zip(lines, values, strict=True) if value > 1]
+    return [header, (f"{mean[0]} of all {len(lines)} loads", *mean[1:]), *behind]
 
 
 def all_cpus_table(name: str, options: argparse.Namespace, sides: Sides, groups: list[Group]) -> Report:

@@ -12,12 +12,11 @@ from unittest import mock
 from benchmark import arguments, page, programs
 from benchmark.cluster import six_nodes
 from benchmark.cores import scaling
-from benchmark.rounds import Report
-from benchmark.run import contestants
+from benchmark.run import Run, contestants
 from benchmark.server import Failure
 from benchmark.speed import comparison, redis_benchmark
 
-PAGE = "<!-- paired -->\n\nText\n\n<!-- mixes -->\n\n| old |\n|---|\n| 1 |\n\nEnd\n"
+PAGE = "<!-- paired -->\n\nText\n\n<!-- commands -->\n\n| old |\n|---|\n| 1 |\n\nEnd\n"
 
 
 def parse(*words: object) -> argparse.Namespace:
@@ -33,7 +32,7 @@ class Pages(unittest.TestCase):
     def test_one_table_is_written_and_the_others_stay(self) -> None:
         self.assertEqual(parse("--page", self.page, "--only", "paired").only, {"paired"})
         for cell in ("first", "second"):
-            page.rewrite(self.page, "paired", ([("new",), (cell,)], []), [])
+            page.rewrite(self.page, "paired", [("new",), (cell,)])
             self.assertEqual(self.page.read_text(), PAGE.replace("Text", f"| new |\n|---|\n| {cell} |\n\nText"))
 
     def test_a_part_of_the_rows_cannot_replace_a_table(self) -> None:
@@ -41,14 +40,19 @@ class Pages(unittest.TestCase):
             parse("--page", self.page, "--only", "paired", "--command", "GET")
 
     def test_a_whole_page_goes_with_before(self) -> None:
-        self.assertLessEqual({"paired", "mixes"}, parse("--page", self.page, "--before", "HEAD").only)
+        self.assertLessEqual({"paired", "commands"}, parse("--page", self.page, "--before", "HEAD").only)
 
-    def test_the_chart_has_only_the_servers_of_its_table(self) -> None:
-        rates = {"slotcore": 3000, "before": 2000, "redis": 1000}
-        report: Report = [("Load", "slotcore", "redis")], [{"parameter": "Cache", "requests_per_s": rates}]
-        page.rewrite(self.page, "mixes", report, [])
-        chart = self.page.with_name("mixes.svg").read_text()
-        self.assertEqual([name for name in rates if name in chart], ["slotcore", "redis"])
+    def test_a_chart_is_written_only_where_the_page_shows_it(self) -> None:
+        page.rewrite(self.page, "paired", [("new",)], "<svg/>")
+        self.assertEqual(list(self.page.parent.iterdir()), [self.page])
+        self.page.write_text(f"![Ratios](docs/paired.svg)\n\n{PAGE}")
+        page.rewrite(self.page, "paired", [("new",)], "<svg/>")
+        self.assertEqual((self.page.parent / "docs/paired.svg").read_text(), "<svg/>")
+
+    def test_the_readme_has_a_place_for_the_overview_and_its_chart(self) -> None:
+        readme = programs.ROOT / "README.md"
+        self.assertEqual(parse("--page", readme).only, {"page", "overview"})
+        self.assertEqual(page.chart_path(readme, "overview"), programs.ROOT / "docs/reference/overview.svg")
 
 
 class Rows(unittest.TestCase):
@@ -65,6 +69,13 @@ class Rows(unittest.TestCase):
 
 
 class Programs(unittest.TestCase):
+    def test_a_missing_peer_is_reported_before_the_build(self) -> None:
+        options = parse("--redis", "other", "--peers", "redis,valkey", "--valkey9", "")
+        self.enterContext(mock.patch("shutil.which", return_value=None))
+        with mock.patch.object(programs, "build_local") as build, self.assertRaisesRegex(Failure, "micromamba create"):
+            Run(options, uses_peers=True)
+        build.assert_not_called()
+
     def test_another_server_cannot_take_the_place_of_a_peer(self) -> None:
         options = parse("--server", "valkey=other")
         self.assertEqual(contestants(options, {"redis": ""}, "")[-1].name, "valkey")

@@ -299,7 +299,7 @@ fn a_replica_has_what_the_cores_have() {
     );
 }
 
-/// The figure of docs/reference/costs.md. With `SLOTCORE_HAND_OVER_KEYS` a slot of so many keys.
+/// Prints how long the cores stop. With `SLOTCORE_HAND_OVER_KEYS` a slot of so many keys.
 #[test]
 fn the_time_without_service_is_logged_and_a_large_slot_stays_whole() {
     if !has_several_cores() {

@@ -1,4 +1,4 @@
-"""Reads the blocks of a Markdown page, with their marks and commands. docs/internals/testing.md lists the marks."""
+"""Reads the blocks of a Markdown page, with their marks and commands. tools/manual-test lists the marks."""
 
 import re
 import shlex

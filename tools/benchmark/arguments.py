@@ -9,7 +9,7 @@ from benchmark.cluster import full_load
 from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
-from benchmark.memory import container, hit_rates, records
+from benchmark.memory import container, hit_rates, records, sweep
 from benchmark.pairs import turns
 from benchmark.replicas import compressed_link, new_replica
 from benchmark.rounds import ROUNDS_DEFAULT
@@ -32,13 +32,16 @@ WITH_OPTIONS = (
     hit_rates,
     container,
     records,
+    sweep,
     projection,
     floor,
     search,
     page,
 )
 # The measurements that compare with `--before`.
-WITH_BEFORE = "paired redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica".split()
+WITH_BEFORE = (
+    "paired redis-benchmark file-cost six-nodes slow-disks shards mixes commands scaling new-replica sweep-times"
+).split()
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
 POSITIVE += "record_pipeline replica_mb link_rate replica_seconds replicated_mb".split()
@@ -97,7 +100,7 @@ def make_parser() -> argparse.ArgumentParser:
         "--command",
         help="only rows that contain this: of paired, commands, shards, mixes, projection, scaling, defaults, "
         "redis-benchmark, six-nodes, active-cores, complexity, growth, pauses, shapes, compression, "
-        "compressed-cache and compression-latency",
+        "compressed-cache, compression-latency, sweep-memory and sweep-times",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(

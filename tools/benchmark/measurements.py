@@ -8,7 +8,17 @@ from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migr
 from benchmark.cores import active_cores, core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, cost, everysec, persistence
-from benchmark.memory import compressed_cache, compression, container, hit_rates, policy_model, resident, shapes, sizes
+from benchmark.memory import (
+    compressed_cache,
+    compression,
+    container,
+    hit_rates,
+    policy_model,
+    resident,
+    shapes,
+    sizes,
+    sweep,
+)
 from benchmark.replicas import compressed_link, group_port, new_replica, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
@@ -126,6 +136,10 @@ TABLE = (
                 lambda run: hit_rates.table(run.options, run.slotcore, run.peers), page="hit-rates"),
     Measurement("shapes", "memory per key of small hashes, sets, sorted sets and lists (--record-keys)", PEERS,
                 lambda run: shapes.table(run.options, run.slotcore, run.peers), page="shapes"),
+    Measurement("sweep-memory", "resident size of each type, with few to many and short to long elements", PEERS,
+                lambda run: sweep.memory_table(run.options, run.slotcore, run.peers)),
+    Measurement("sweep-times", "CPU time of a read and an update of the same shapes", PEERS,
+                lambda run: sweep.times_table(run.options, run.slotcore, run.peers)),
     Measurement("compression", "memory per key with value-compression (--records, --record-keys)", PEERS,
                 lambda run: compression.sizes_table(run.options, run.slotcore, run.peers), page="compression"),
     Measurement("compressed-cache", "misses and CPU time of full caches of records (--record-cache-mib)", PEERS,

@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--before",
         metavar="COMMIT|BINARY",
         help="an earlier slotcore, to compare with in paired, commands, mixes, shards, redis-benchmark, file-cost, "
-        "six-nodes, slow-disks, scaling and new-replica",
+        "six-nodes, slow-disks, scaling, new-replica and sweep-times",
     )
     group.add_argument("--redis", help="another command line for the baseline, with {port} and {dir}")
     group.add_argument(

@@ -109,10 +109,12 @@ fn edit_in<T: Editable, R>(
     change: impl FnOnce(&mut T) -> R,
 ) -> (usize, R) {
     let start = block.as_ptr();
+    let room_len = block.len();
     let mut collection = T::in_block(form, block, len);
     let result = change(&mut collection);
     match collection.as_inline() {
-        Some(inline) if inline.bytes.as_ptr() == start => (inline.bytes.len(), result),
+        // An empty block begins where its entry ends, and the next allocation may begin there too.
+        Some(InlineValue { bytes, .. }) if bytes.as_ptr() == start && bytes.len() <= room_len => (bytes.len(), result),
         _ => {
             *moved = Some(collection.into_object());
             (len, result)

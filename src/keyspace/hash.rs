@@ -1,4 +1,5 @@
 //! Hashes: fields with a value each. A listpack of pairs while small, a `PackedMap` from then on; never back.
+//! A `tiny` hash keeps its listpack beside a long field or value, although its encoding is "hashtable".
 //!
 //! Called by the hash commands, by SORT and by whatever writes values out. The limits of the small form come with every call
 //! that adds: the keyspace knows no configuration.
@@ -25,15 +26,13 @@ use super::block::Block;
 use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
+use super::tiny::is_tiny;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::base::sharing::Share;
 
 /// A listpack does not grow beyond this, whatever the settings say.
 pub(super) const LISTPACK_MAX_BYTES: usize = 1 << 30;
-/// A hash with at most so many fields, and so many bytes in its fields and values, is tiny.
-const TINY_FIELDS_MAX: usize = 16;
-const TINY_BYTES_MAX: usize = 4096;
 
 /// When a hash leaves its small form.
 #[derive(Clone, Copy, Debug)]
@@ -120,8 +119,10 @@ impl Hash {
         limits: HashLimits,
     ) -> Option<Hash> {
         let parts = pairs.clone().flat_map(|(field, value)| [field, value]);
-        if limits.admit(pairs.len(), parts.clone()) {
-            let mut listpack = Listpack::new();
+        let is_admitted = limits.admit(pairs.len(), parts.clone());
+        let bytes = || parts.clone().map(<[u8]>::len).sum();
+        if is_admitted || pairs.len() as u64 <= limits.entries && is_tiny(pairs.len(), bytes()) {
+            let mut listpack = Listpack::new().with_outgrown(!is_admitted);
             listpack.push_back_all(parts.map(Needle::new));
             listpack.check_unique(2).ok()?;
             return Hash::from_listpack(listpack);
@@ -156,9 +157,15 @@ impl Hash {
         Hash { form: Form::Large(Box::new(map), None) }
     }
 
-    /// The pairs as a listpack, while the hash is small and no field has an expiry.
+    /// The pairs, if the encoding is "listpack".
     #[inline]
     pub fn listpack(&self) -> Option<&Listpack> {
+        self.pairs().filter(|pairs| !pairs.is_outgrown())
+    }
+
+    /// The pairs, if the hash is small and no field has an expiry, whatever the encoding is.
+    #[inline]
+    pub(super) fn pairs(&self) -> Option<&Listpack> {
         if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
     }
 
@@ -176,9 +183,18 @@ impl Hash {
     /// What OBJECT ENCODING answers: Redis's name for the like form.
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
-            Form::Small(_) => "listpack",
+            Form::Small(pairs) if !pairs.is_outgrown() => "listpack",
             Form::SmallExpiring(small) if !small.has_outgrown() => "listpackex",
-            Form::SmallExpiring(_) | Form::Large(..) => "hashtable",
+            Form::Small(_) | Form::SmallExpiring(_) | Form::Large(..) => "hashtable",
+        }
+    }
+
+    /// Whether the encoding is "hashtable".
+    fn has_outgrown(&self) -> bool {
+        match &self.form {
+            Form::Small(pairs) => pairs.is_outgrown(),
+            Form::SmallExpiring(small) => small.has_outgrown(),
+            Form::Large(..) => true,
         }
     }
 
@@ -265,15 +281,28 @@ impl Hash {
     /// change its form in between changes it now. Counts fields that are there already, as Redis does.
     pub fn make_room<'a>(&mut self, parts: impl ExactSizeIterator<Item = &'a [u8]>, limits: HashLimits) {
         let Form::Small(listpack) = &self.form else { return };
-        let fits = parts.len() as u64 / 2 <= limits.entries && {
-            let mut total_bytes = listpack.total_bytes();
-            let each_fits = parts.into_iter().all(|part| {
-                total_bytes = total_bytes.saturating_add(part.len());
-                part.len() as u64 <= limits.value_bytes
-            });
-            each_fits && total_bytes <= LISTPACK_MAX_BYTES
-        };
-        if !fits {
+        let (count, mut total_bytes) = (parts.len() / 2, listpack.total_bytes());
+        if count as u64 > limits.entries {
+            return self.make_large();
+        }
+        let each_fits = parts.into_iter().all(|part| {
+            total_bytes = total_bytes.saturating_add(part.len());
+            part.len() as u64 <= limits.value_bytes
+        });
+        if total_bytes > LISTPACK_MAX_BYTES {
+            self.make_large();
+        } else if !each_fits {
+            self.outgrow_listpack(count, 0);
+        }
+    }
+
+    /// Makes a listpack outgrown before it gets so many fields and bytes, or large if either they or it are not tiny.
+    #[inline(never)]
+    fn outgrow_listpack(&mut self, count: usize, bytes: usize) {
+        let Form::Small(pairs) = &mut self.form else { return };
+        if is_tiny(count, bytes) && is_tiny(pairs.len() / 2, pairs.total_bytes()) {
+            pairs.mark_outgrown();
+        } else {
             self.make_large();
         }
     }
@@ -282,7 +311,7 @@ impl Hash {
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {
         let longest = field.len().max(value.len()) as u64;
         if longest > limits.value_bytes && matches!(self.form, Form::Small(_)) {
-            self.make_large();
+            self.outgrow_listpack(1, field.len() + value.len());
         }
         match &mut self.form {
             Form::Large(map, expiring) => map.insert(field, value) && !remove_expiring(expiring, field),
@@ -298,7 +327,8 @@ impl Hash {
                         listpack.push_back(value);
                     }
                 }
-                if listpack.len() as u64 / 2 > limits.entries {
+                let count = listpack.len() / 2;
+                if count as u64 > limits.entries || listpack.is_outgrown() && !is_tiny(count, listpack.total_bytes()) {
                     self.make_large();
                 }
                 found.is_none()
@@ -453,7 +483,7 @@ impl Hash {
                 && old_bytes + lengths().sum::<usize>() <= LISTPACK_MAX_BYTES / 2
         };
         let changed = match &self.form {
-            Form::Small(old) if may_fit(old.total_bytes()) => {
+            Form::Small(old) if !old.is_outgrown() && may_fit(old.total_bytes()) => {
                 Some(SmallExpiring::of_pairs(old).with_all(pairs, expiry))
             }
             Form::SmallExpiring(old) if !old.has_outgrown() && may_fit(old.as_bytes().len()) => {
@@ -533,13 +563,13 @@ impl Hash {
         };
         let longest = field.len().max(value.len());
         let is_too_long = longest as u64 > limits.value_bytes;
-        if is_too_long && longest > TINY_BYTES_MAX || total_bytes + field.len() + value.len() > LISTPACK_MAX_BYTES {
+        if is_too_long && !is_tiny(1, longest) || total_bytes + field.len() + value.len() > LISTPACK_MAX_BYTES {
             self.make_large();
         }
         let is_new = self.store(field, value, expiry);
-        let had_outgrown = matches!(&self.form, Form::SmallExpiring(small) if small.has_outgrown());
-        if !self.is_large() && (had_outgrown || is_too_long || self.len() as u64 > limits.entries) {
+        if !self.is_large() && (self.has_outgrown() || is_too_long || self.len() as u64 > limits.entries) {
             match (self.is_tiny(), &mut self.form) {
+                (true, Form::Small(pairs)) => pairs.mark_outgrown(),
                 (true, Form::SmallExpiring(small)) => small.mark_outgrown(),
                 _ => self.make_large(),
             }
@@ -568,18 +598,15 @@ impl Hash {
         }
         let Form::SmallExpiring(small) = &mut self.form else { unreachable!("the hash is small") };
         let outcome = edit(small);
-        match small.earliest() {
-            None if small.has_outgrown() => self.make_large(),
-            None => self.form = Form::Small(small.to_pairs()),
-            Some(_) => {}
+        if small.earliest().is_none() {
+            self.form = Form::Small(small.to_pairs());
         }
         outcome
     }
 
     fn is_tiny(&self) -> bool {
         let bytes_of = |element: Element<'_>| element.as_bytes(&mut Default::default()).len();
-        self.len() <= TINY_FIELDS_MAX
-            && self.iter().map(|(field, value)| bytes_of(field) + bytes_of(value)).sum::<usize>() <= TINY_BYTES_MAX
+        is_tiny(self.len(), 0) && is_tiny(0, self.iter().map(|(field, value)| bytes_of(field) + bytes_of(value)).sum())
     }
 
     /// Turns a large hash that has expiries into records, if it is tiny.

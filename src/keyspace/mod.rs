@@ -21,7 +21,7 @@
 //! In memory, `table` and `bucket` find entries, `prefetch` does that ahead for a pipeline, and `entry` defines their layout.
 //! Strings are part of their entry.
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set`, `stream`, or one of the `modules`. Most of them
-//! use a `listpack` while they are small, which then is part of the entry too (`inline`).
+//! use a `listpack` while they are small, which then is part of the entry too (`inline`). `tiny` ones keep it beside a long element.
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
@@ -52,6 +52,7 @@ pub mod hash;
 mod inline;
 pub mod intset;
 mod key_map;
+mod linear_hashing;
 mod links;
 pub mod list;
 pub mod listpack;
@@ -68,6 +69,7 @@ mod recorder;
 mod relocation;
 mod scan;
 pub mod search;
+mod segments;
 pub mod set;
 mod slot_tables;
 mod snapshot;
@@ -75,6 +77,7 @@ pub mod sorted_set;
 mod staging;
 pub mod stream;
 mod table;
+mod tiny;
 mod trail;
 pub mod undo;
 mod value;

@@ -1,4 +1,5 @@
 //! Sets: an intset while all members are integers, a listpack while small, a `PackedMap` without values from then on.
+//! A `tiny` set keeps its listpack beside a long member, although its encoding is "hashtable".
 //!
 //! Called by the set commands, by SORT, and by the sorted sets that are made from sets. The limits of the small forms come
 //! with every call that adds: the keyspace knows no configuration. A set never changes its form by itself to a smaller one.
@@ -8,6 +9,7 @@ use super::hash::LISTPACK_MAX_BYTES;
 use super::intset::{INTSET_MAX_LEN, IntSet};
 use super::listpack::{self, Digits, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
+use super::tiny::is_tiny;
 use crate::base::number::parse_i64;
 use crate::base::random::Random;
 use crate::base::sharing::Share;
@@ -30,6 +32,11 @@ impl SetLimits {
     fn intset_max(self) -> u64 {
         self.intset_entries.min(INTSET_MAX_LEN as u64)
     }
+
+    /// Whether a set with the encoding "hashtable" may be a listpack.
+    fn allow_outgrown(self, count: usize, total_bytes: usize) -> bool {
+        count as u64 <= self.listpack_entries && is_tiny(count, total_bytes)
+    }
 }
 
 /// A set.
@@ -42,7 +49,7 @@ pub struct Set {
 #[derive(Clone, Debug)]
 pub enum SetForm {
     Integers(IntSet),
-    /// In the order in which the members came.
+    /// In the order in which the members came. It may be outgrown.
     Small(Listpack),
     /// Members with empty values.
     Large(Box<PackedMap>),
@@ -140,8 +147,8 @@ impl Set {
             let fits = count as u64 <= limits.listpack_entries
                 && members.clone().all(|member| member.len() as u64 <= limits.listpack_value_bytes)
                 && total <= LISTPACK_MAX_BYTES;
-            if fits {
-                let mut listpack = Listpack::new();
+            if fits || limits.allow_outgrown(count, total) {
+                let mut listpack = Listpack::new().with_outgrown(!fits);
                 listpack.push_back_all(members.map(Needle::new));
                 listpack.check_unique(1).ok()?;
                 return Some(Set::from_listpack(listpack));
@@ -175,8 +182,8 @@ impl Set {
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
             SetForm::Integers(_) => "intset",
-            SetForm::Small(_) => "listpack",
-            SetForm::Large(_) => "hashtable",
+            SetForm::Small(members) if !members.is_outgrown() => "listpack",
+            SetForm::Small(_) | SetForm::Large(_) => "hashtable",
         }
     }
 
@@ -268,7 +275,7 @@ impl Set {
                     if fits_listpack(integers, bytes, limits) {
                         self.make_small();
                     } else {
-                        self.make_large();
+                        self.outgrow(bytes, limits);
                     }
                     self.push(member);
                     true
@@ -283,8 +290,9 @@ impl Set {
                 let fits = (listpack.len() as u64) < limits.listpack_entries
                     && bytes as u64 <= limits.listpack_value_bytes
                     && listpack.total_bytes().saturating_add(bytes) <= LISTPACK_MAX_BYTES;
-                if !fits {
-                    self.make_large();
+                if !fits || listpack.is_outgrown() {
+                    let total_bytes = listpack.total_bytes().saturating_add(bytes);
+                    self.outgrow(total_bytes, limits);
                 }
                 self.push(member);
                 true
@@ -346,6 +354,19 @@ impl Set {
         }
         if let Some(integers) = self.iter().map(|member| member.integer()).collect() {
             self.form = SetForm::Integers(IntSet::from_integers(integers));
+        }
+    }
+
+    /// Gives a small set the encoding "hashtable", in the form that suits one more member and about so many bytes in all.
+    fn outgrow(&mut self, total_bytes: usize, limits: SetLimits) {
+        if !limits.allow_outgrown(self.len() + 1, total_bytes) {
+            return self.make_large();
+        }
+        if let SetForm::Integers(_) = self.form {
+            self.make_small();
+        }
+        if let SetForm::Small(members) = &mut self.form {
+            members.mark_outgrown();
         }
     }
 
@@ -484,6 +505,25 @@ mod tests {
             [form("1", 6), form("1", 7), form("x", 4), form("x", 5)],
             ["intset", "hashtable", "listpack", "hashtable"]
         );
+    }
+
+    #[test]
+    fn a_tiny_set_with_a_long_member_is_a_listpack_that_clients_know_as_a_table() {
+        let limits = SetLimits { intset_entries: 512, listpack_entries: 128, listpack_value_bytes: 64 };
+        for (short_count, long_bytes, is_small) in [(0, 65, true), (15, 3000, true), (16, 65, false), (1, 5000, false)]
+        {
+            let mut members: Vec<Vec<u8>> = (0..short_count).map(|number: u8| number.to_string().into()).collect();
+            members.push(vec![b'm'; long_bytes]);
+            let mut grown = Set::default();
+            assert!(members.iter().all(|member| grown.add(Element::Bytes(member), limits)));
+            for mut set in [grown, Set::from_members(members.iter().map(Vec::as_slice), limits).unwrap()] {
+                assert_eq!(matches!(set.form(), SetForm::Small(_)), is_small, "{short_count} and {long_bytes}");
+                assert!(set.remove(Element::Bytes(&members[usize::from(short_count)])));
+                assert_eq!(set.encoding_name(), "hashtable");
+                assert!((100..117).all(|number| set.add(Element::Integer(number), limits)));
+                assert!(matches!(set.form(), SetForm::Large(_)));
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The memory of a small collection depends only on its content.
 
-use crate::support::{Client, Server};
+use crate::support::table::on_newer_with;
+use crate::support::{Client, Server, check};
 
 /// The command that adds an element, the words of an element, and the request that removes it. `#` is its number.
 const SHAPES: [(&str, &str, &str); 5] = [
@@ -46,6 +47,53 @@ fn a_collection_has_one_size_however_it_came() {
         assert_eq!(client.cmd(&[b"RESTORE", &b"k"[..], b"0", payload.bytes(), b"REPLACE"]).to_string(), "+OK");
         check(client, "RESTORE");
         client.must("DEL k");
+    }
+}
+
+/// The request that adds an element to `k` and the one that removes it, and the large encoding with its type in RDB.
+const LARGE_ENCODINGS: [(&str, &str, &str, u8); 3] = [
+    ("HSET k # #", "HDEL k #", "'hashtable'", 4),
+    ("SADD k #", "SREM k #", "'hashtable'", 2),
+    ("ZADD k 1.5 #", "ZREM k #", "'skiplist'", 5),
+];
+
+#[test]
+fn a_long_element_gives_the_large_encoding_for_good() {
+    on_newer_with("a long element", &["--enable-debug-command", "yes"], |server| {
+        let (client, long) = (&mut server.connect(), "x".repeat(65));
+        for (add, remove, encoding, rdb_type) in LARGE_ENCODINGS {
+            client.must(&add.replace('#', "short"));
+            client.must(&add.replace('#', &long));
+            let digest = client.must("DEBUG DIGEST-VALUE k");
+            let payload = client.must("DUMP k");
+            assert_eq!(payload.bytes()[0], rdb_type, "{add}");
+            assert_eq!(client.cmd(&[b"RESTORE", &b"k"[..], b"0", payload.bytes(), b"REPLACE"]).to_string(), "+OK");
+            check(client, &[("OBJECT ENCODING k", encoding), ("DEBUG RELOAD", "+OK"), ("OBJECT ENCODING k", encoding)]);
+            assert_eq!(client.must("DEBUG DIGEST-VALUE k"), digest, "{add}");
+            client.must(&remove.replace('#', &long));
+            check(client, &[("COPY k other", ":1"), ("RENAME other k", "+OK"), ("OBJECT ENCODING k", encoding)]);
+            assert_eq!(client.must("DUMP k").bytes()[0], rdb_type, "{add}");
+            check(client, &[("DEBUG RELOAD", "+OK"), ("OBJECT ENCODING k", "'listpack'"), ("DEL k", ":1")]);
+        }
+    });
+}
+
+#[test]
+fn a_long_element_adds_little_more_than_its_bytes() {
+    let server = Server::slotcore(&["--enable-debug-command", "yes"]);
+    let client = &mut server.connect();
+    for (add, ..) in LARGE_ENCODINGS {
+        let [short_bytes, long_bytes] = [64, 65].map(|length| {
+            client.must("DEL k");
+            for element in ["a", &"x".repeat(length), "b"] {
+                client.must(&add.replace('#', element));
+            }
+            let bytes = usage(client);
+            client.must("DEBUG RELOAD");
+            assert_eq!(usage(client), bytes, "{add} with {length} bytes");
+            bytes
+        });
+        assert!(long_bytes <= short_bytes + 32, "{add}: {short_bytes} and {long_bytes}");
     }
 }
 

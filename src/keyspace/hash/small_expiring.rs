@@ -33,7 +33,7 @@ pub struct SmallExpiring(Block);
 impl SmallExpiring {
     /// The fields and values of a small hash, all without an expiry.
     pub fn of_pairs(pairs: &Listpack) -> SmallExpiring {
-        let mut bytes = header(pairs.len() / 2, false).to_vec();
+        let mut bytes = header(pairs.len() / 2, pairs.is_outgrown()).to_vec();
         let mut elements = pairs.iter();
         while let Some((field, value)) = elements.next().zip(elements.next()) {
             write_record((field.as_bytes(&mut Digits::new()), value.as_bytes(&mut Digits::new()), None), &mut bytes);
@@ -55,7 +55,7 @@ impl SmallExpiring {
     pub fn to_pairs(&self) -> Listpack {
         let mut pairs = Listpack::new();
         pairs.push_back_all(self.iter().flat_map(|(field, value, _)| [field, value]).map(Needle::new));
-        pairs
+        pairs.with_outgrown(self.has_outgrown())
     }
 
     pub fn len(&self) -> usize {

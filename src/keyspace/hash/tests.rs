@@ -37,6 +37,29 @@ fn room_is_made_before_too_much_is_set() {
     assert_eq!(encoding_after(&["abcdef", ""]), "hashtable");
 }
 
+#[test]
+fn a_tiny_hash_with_a_long_value_is_small_and_known_as_a_table() {
+    let limits = HashLimits { entries: 512, value_bytes: 64 };
+    for (short_count, long_bytes, is_small) in [(0, 65, true), (15, 3000, true), (16, 65, false), (1, 5000, false)] {
+        let mut fields = vec![(b"token".to_vec(), vec![b'v'; long_bytes])];
+        fields.extend((0..short_count).map(|number| (vec![number], vec![number])));
+        let pairs = fields.iter().map(|(field, value)| (&field[..], &value[..]));
+        let mut grown = Hash::default();
+        assert!(pairs.clone().all(|(field, value)| grown.set(field, value, limits)));
+        for mut hash in [grown, Hash::from_pairs(pairs, limits).unwrap()] {
+            assert!(!hash.set(b"token", &vec![b'w'; long_bytes], limits));
+            assert_eq!((hash.is_large(), hash.listpack()), (!is_small, None), "{short_count} and {long_bytes}");
+            for expiry in [Some(UnixMillis(5)), None] {
+                hash.set_expiry(b"token", expiry);
+                assert_eq!((hash.is_large(), hash.encoding_name()), (!is_small, "hashtable"));
+            }
+            assert!(hash.remove(b"token"));
+            assert_eq!(hash.encoding_name(), "hashtable");
+            assert!((100..117).all(|number| hash.set(&[number], b"", limits)) && hash.is_large());
+        }
+    }
+}
+
 fn any_text() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         (-5i64..5).prop_map(|number| number.to_string().into_bytes()),

@@ -30,7 +30,8 @@ const INLINE_BYTES_MAX: usize = 2048;
 /// Without elements, a listpack has 7 bytes, and an intset 0 or 8. An element takes at least 2, and an expiring field 8.
 const EMPTY_BYTES_MAX: usize = 8;
 
-/// What the bytes of an inline collection are: the listpack of one type, an intset, or records with expiries.
+/// What the bytes of an inline collection are: the listpack of one type, an intset, records with expiries, or the listpack of
+/// an outgrown collection (`keyspace::tiny`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum InlineForm {
@@ -40,6 +41,9 @@ pub enum InlineForm {
     Hash,
     IntSet,
     ExpiringHash,
+    OutgrownSet,
+    OutgrownSortedSet,
+    OutgrownHash,
 }
 
 impl InlineForm {
@@ -52,7 +56,10 @@ impl InlineForm {
             2 => InlineForm::SortedSet,
             3 => InlineForm::Hash,
             4 => InlineForm::IntSet,
-            _ => InlineForm::ExpiringHash,
+            5 => InlineForm::ExpiringHash,
+            6 => InlineForm::OutgrownSet,
+            7 => InlineForm::OutgrownSortedSet,
+            _ => InlineForm::OutgrownHash,
         }
     }
 
@@ -60,9 +67,9 @@ impl InlineForm {
     pub fn kind(self) -> ValueKind {
         match self {
             InlineForm::List => ValueKind::List,
-            InlineForm::Set | InlineForm::IntSet => ValueKind::Set,
-            InlineForm::SortedSet => ValueKind::SortedSet,
-            InlineForm::Hash | InlineForm::ExpiringHash => ValueKind::Hash,
+            InlineForm::Set | InlineForm::IntSet | InlineForm::OutgrownSet => ValueKind::Set,
+            InlineForm::SortedSet | InlineForm::OutgrownSortedSet => ValueKind::SortedSet,
+            InlineForm::Hash | InlineForm::ExpiringHash | InlineForm::OutgrownHash => ValueKind::Hash,
         }
     }
 }
@@ -74,7 +81,13 @@ pub struct InlineValue<'a> {
     pub bytes: &'a [u8],
 }
 
-impl InlineValue<'_> {
+impl<'a> InlineValue<'a> {
+    /// A listpack in one of two forms.
+    #[inline(always)]
+    fn of_listpack(listpack: &'a Listpack, plain: InlineForm, outgrown: InlineForm) -> InlineValue<'a> {
+        InlineValue { form: if listpack.is_outgrown() { outgrown } else { plain }, bytes: listpack.as_bytes() }
+    }
+
     /// Whether the collection has no elements.
     #[inline]
     pub fn is_empty(self) -> bool {
@@ -99,55 +112,62 @@ pub trait Editable: Collection {
     fn as_inline(&self) -> Option<InlineValue<'_>>;
 }
 
-macro_rules! editable_listpack {
-    ($kind:ident) => {
-        impl Editable for $kind {
-            const FORMS: &[InlineForm] = &[InlineForm::$kind];
+impl Editable for List {
+    const FORMS: &[InlineForm] = &[InlineForm::List];
 
-            #[inline(always)]
-            fn in_block(_: InlineForm, block: Block, len: usize) -> Self {
-                $kind::from_listpack(Listpack::in_block(block, len))
-            }
+    #[inline(always)]
+    fn in_block(_: InlineForm, block: Block, len: usize) -> List {
+        List::from_listpack(Listpack::in_block(block, len))
+    }
 
-            #[inline(always)]
-            fn as_inline(&self) -> Option<InlineValue<'_>> {
-                Some(InlineValue { form: InlineForm::$kind, bytes: self.listpack()?.as_bytes() })
-            }
-        }
-    };
+    #[inline(always)]
+    fn as_inline(&self) -> Option<InlineValue<'_>> {
+        Some(InlineValue { form: InlineForm::List, bytes: self.listpack()?.as_bytes() })
+    }
 }
 
-editable_listpack!(List);
-editable_listpack!(SortedSet);
+impl Editable for SortedSet {
+    const FORMS: &[InlineForm] = &[InlineForm::SortedSet, InlineForm::OutgrownSortedSet];
+
+    #[inline(always)]
+    fn in_block(form: InlineForm, block: Block, len: usize) -> SortedSet {
+        SortedSet::from_listpack(Listpack::in_block(block, len).with_outgrown(form == InlineForm::OutgrownSortedSet))
+    }
+
+    #[inline(always)]
+    fn as_inline(&self) -> Option<InlineValue<'_>> {
+        Some(InlineValue::of_listpack(self.compact()?, InlineForm::SortedSet, InlineForm::OutgrownSortedSet))
+    }
+}
 
 impl Editable for Hash {
-    const FORMS: &[InlineForm] = &[InlineForm::Hash, InlineForm::ExpiringHash];
+    const FORMS: &[InlineForm] = &[InlineForm::Hash, InlineForm::ExpiringHash, InlineForm::OutgrownHash];
 
     #[inline(always)]
     fn in_block(form: InlineForm, block: Block, len: usize) -> Hash {
         match form {
-            InlineForm::Hash => Hash::small(Listpack::in_block(block, len)),
-            _ => Hash::small_expiring(block.truncated(len)),
+            InlineForm::ExpiringHash => Hash::small_expiring(block.truncated(len)),
+            _ => Hash::small(Listpack::in_block(block, len).with_outgrown(form == InlineForm::OutgrownHash)),
         }
     }
 
     #[inline(always)]
     fn as_inline(&self) -> Option<InlineValue<'_>> {
-        Some(match self.listpack() {
-            Some(pairs) => InlineValue { form: InlineForm::Hash, bytes: pairs.as_bytes() },
+        Some(match self.pairs() {
+            Some(pairs) => InlineValue::of_listpack(pairs, InlineForm::Hash, InlineForm::OutgrownHash),
             None => InlineValue { form: InlineForm::ExpiringHash, bytes: self.records()? },
         })
     }
 }
 
 impl Editable for Set {
-    const FORMS: &[InlineForm] = &[InlineForm::IntSet, InlineForm::Set];
+    const FORMS: &[InlineForm] = &[InlineForm::IntSet, InlineForm::Set, InlineForm::OutgrownSet];
 
     #[inline(always)]
     fn in_block(form: InlineForm, block: Block, len: usize) -> Set {
         match form {
             InlineForm::IntSet => Set::from_intset(IntSet::in_block(block)),
-            _ => Set::from_listpack(Listpack::in_block(block, len)),
+            _ => Set::from_listpack(Listpack::in_block(block, len).with_outgrown(form == InlineForm::OutgrownSet)),
         }
     }
 
@@ -155,7 +175,9 @@ impl Editable for Set {
     fn as_inline(&self) -> Option<InlineValue<'_>> {
         match self.form() {
             SetForm::Integers(integers) => Some(InlineValue { form: InlineForm::IntSet, bytes: integers.as_bytes() }),
-            SetForm::Small(listpack) => Some(InlineValue { form: InlineForm::Set, bytes: listpack.as_bytes() }),
+            SetForm::Small(members) => {
+                Some(InlineValue::of_listpack(members, InlineForm::Set, InlineForm::OutgrownSet))
+            }
             SetForm::Large(_) => None,
         }
     }
@@ -169,15 +191,24 @@ impl Editable for Object {
         InlineForm::Hash,
         InlineForm::IntSet,
         InlineForm::ExpiringHash,
+        InlineForm::OutgrownSet,
+        InlineForm::OutgrownSortedSet,
+        InlineForm::OutgrownHash,
     ];
 
     #[inline(always)]
     fn in_block(form: InlineForm, block: Block, len: usize) -> Object {
         match form {
             InlineForm::List => Object::List(List::in_block(form, block, len)),
-            InlineForm::Set | InlineForm::IntSet => Object::Set(Set::in_block(form, block, len)),
-            InlineForm::SortedSet => Object::SortedSet(SortedSet::in_block(form, block, len)),
-            InlineForm::Hash | InlineForm::ExpiringHash => Object::Hash(Hash::in_block(form, block, len)),
+            InlineForm::Set | InlineForm::IntSet | InlineForm::OutgrownSet => {
+                Object::Set(Set::in_block(form, block, len))
+            }
+            InlineForm::SortedSet | InlineForm::OutgrownSortedSet => {
+                Object::SortedSet(SortedSet::in_block(form, block, len))
+            }
+            InlineForm::Hash | InlineForm::ExpiringHash | InlineForm::OutgrownHash => {
+                Object::Hash(Hash::in_block(form, block, len))
+            }
         }
     }
 

@@ -15,13 +15,15 @@ use crate::keyspace::sorted_set::{AddRules, Limits};
 use crate::keyspace::{Value, WrongKind};
 
 const ENTRIES_MAX: u64 = 30;
+/// Only the longest elements exceed this.
+const VALUE_BYTES_MAX: u64 = 250;
 const ACCESS: u32 = 0xab_cdef;
 
 /// Adds or removes an element.
 fn change(object: &mut Object, element: &[u8], adds: bool, end: End) {
     let list_limits = ListLimits { size: ENTRIES_MAX as i32, compress_depth: 0 };
     let set_limits =
-        SetLimits { intset_entries: ENTRIES_MAX, listpack_entries: ENTRIES_MAX, listpack_value_bytes: 999 };
+        SetLimits { intset_entries: ENTRIES_MAX, listpack_entries: ENTRIES_MAX, listpack_value_bytes: VALUE_BYTES_MAX };
     match (object, adds) {
         (Object::List(list), true) => {
             list.grow_for(1, element.len(), list_limits);
@@ -35,7 +37,7 @@ fn change(object: &mut Object, element: &[u8], adds: bool, end: End) {
         (Object::Set(set), false) => _ = set.remove(Element::Bytes(element)),
         (Object::Hash(hash), true) => {
             let value = if end == End::Front { element } else { b"1" };
-            let limits = HashLimits { entries: ENTRIES_MAX, value_bytes: 999 };
+            let limits = HashLimits { entries: ENTRIES_MAX, value_bytes: VALUE_BYTES_MAX };
             match value.len() % 16 {
                 0 => hash.set_expiring(element, value, UnixMillis(9), limits),
                 _ => hash.set(element, value, limits),
@@ -43,7 +45,7 @@ fn change(object: &mut Object, element: &[u8], adds: bool, end: End) {
         }
         (Object::Hash(hash), false) => _ = hash.remove(element),
         (Object::SortedSet(set), true) => {
-            let limits = Limits { entries: ENTRIES_MAX, value_bytes: 999 };
+            let limits = Limits { entries: ENTRIES_MAX, value_bytes: VALUE_BYTES_MAX };
             set.add(f64::from(end as u8) / 3.0, element, AddRules::default(), limits).unwrap();
         }
         (Object::SortedSet(set), false) => _ = set.remove(element),

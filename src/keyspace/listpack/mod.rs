@@ -179,6 +179,28 @@ impl Listpack {
         Listpack { bytes: Room::in_block(block, len) }
     }
 
+    /// Whether its collection has exceeded the limits of a listpack, so that clients know it by its large encoding
+    /// (`keyspace::tiny`). This is no part of the bytes.
+    #[inline(always)]
+    pub fn is_outgrown(&self) -> bool {
+        self.bytes.is_outgrown
+    }
+
+    /// The listpack leaves its entry, because an entry's header names the form of its bytes.
+    pub(super) fn mark_outgrown(&mut self) {
+        if !self.is_outgrown() {
+            self.bytes.leave_entry();
+            self.bytes.is_outgrown = true;
+        }
+    }
+
+    /// Restores [`Listpack::is_outgrown`] for a listpack that was kept as its bytes.
+    #[inline(always)]
+    pub(super) fn with_outgrown(mut self, is_outgrown: bool) -> Listpack {
+        self.bytes.is_outgrown = is_outgrown;
+        self
+    }
+
     /// Takes over bytes from outside after a look at every element of them.
     ///
     /// # Errors

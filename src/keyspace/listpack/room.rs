@@ -25,14 +25,9 @@ pub(super) struct Room {
     memory: Block,
     length: u32,
     start: u16,
-    _spare: Spare,
-}
-
-/// Values of this byte that are never used: who holds a listpack or something else needs no byte to tell which.
-#[derive(Clone, Copy, Debug)]
-#[repr(u8)]
-enum Spare {
-    Unused,
+    /// Kept here for the listpack, which has no other room for it. Its unused values also tell the holder of a listpack
+    /// or something else which it has.
+    pub is_outgrown: bool,
 }
 
 const _: () = assert!(size_of::<Room>() == 24 && size_of::<Option<Option<Room>>>() == 24);
@@ -48,7 +43,7 @@ impl Room {
     /// The first `length` bytes of a block.
     #[inline(always)]
     pub fn in_block(memory: Block, length: usize) -> Room {
-        Room { memory, length: length_of(length), start: 0, _spare: Spare::Unused }
+        Room { memory, length: length_of(length), start: 0, is_outgrown: false }
     }
 
     /// The bytes with the room at both ends.
@@ -135,6 +130,13 @@ impl Room {
         }
     }
 
+    /// Moves bytes that are borrowed from an entry to an allocation.
+    pub fn leave_entry(&mut self) {
+        if self.memory.is_borrowed() {
+            self.memory = Room::with_capacity(self, room_for(self.len() + SPILL_BYTES)).memory;
+        }
+    }
+
     /// Drops what stands behind the first `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.length = self.length.min(length_of(length));
@@ -175,7 +177,7 @@ impl From<Vec<u8>> for Room {
 
 impl Clone for Room {
     fn clone(&self) -> Room {
-        Room::with_capacity(self, self.len())
+        Room { is_outgrown: self.is_outgrown, ..Room::with_capacity(self, self.len()) }
     }
 }
 

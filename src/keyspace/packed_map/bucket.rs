@@ -26,9 +26,12 @@ pub const MAX_ENTRIES: usize = u16::MAX as usize;
 const LARGE: u8 = u8::MAX;
 const _: () = assert!(INLINE_MAX_BYTES < LARGE as usize);
 
-/// A large entry: the length of its key, the key, the value.
+/// A large entry: a byte with the length of its key, the key, the value.
 type LargeEntry = Box<[u8]>;
-const LARGE_HEADER_BYTES: usize = 8;
+/// In place of that length: the value is empty.
+const KEY_ONLY: u8 = u8::MAX - 1;
+/// In place of that length: it follows in eight bytes.
+const LONG_KEY: u8 = u8::MAX;
 
 /// The large entries of a bucket, in the order of their tags.
 #[derive(Clone, Debug, Default)]
@@ -165,7 +168,7 @@ impl Bucket {
     /// Gives the entry at a place, whose tag and key these are, another value.
     pub fn replace(&mut self, place: PairPlace, tag: u8, key: &[u8], value: &[u8], figures: &mut LargeFigures) {
         if self.is_large(place.index) || is_large(key, value) {
-            if let Some(old) = self.large_value_mut(place.index, key.len())
+            if let Some(old) = self.large_value_mut(place.index)
                 && old.len() == value.len()
             {
                 old.copy_from_slice(value);
@@ -220,47 +223,6 @@ impl Bucket {
         }
         self.count -= 1;
         self.give_back();
-    }
-
-    /// Removes the entries for which `keeps` is false; the order of the others stays.
-    pub fn retain(&mut self, mut keeps: impl FnMut(&[u8], &[u8]) -> bool, figures: &mut LargeFigures) {
-        let kept: Vec<bool> = self.iter().map(|(key, value)| keeps(key, value)).collect();
-        if kept.iter().all(|kept| *kept) {
-            return;
-        }
-        self.retain_large(&kept, figures);
-        let (slots, arrays) = (usize::from(self.slots), self.arrays());
-        let (mut count, mut from, mut to) = (0, self.data_start(), self.data_start());
-        for (index, kept) in kept.iter().enumerate() {
-            let length = inline_length(self.key_lengths()[index]) + self.value_length(index);
-            if *kept {
-                (0..arrays).for_each(|array| self.bytes[array * slots + count] = self.bytes[array * slots + index]);
-                self.bytes.copy_within(from..from + length, to);
-                to += length;
-                count += 1;
-            }
-            from += length;
-        }
-        self.set_data_bytes(to - self.data_start());
-        self.count = count as u16;
-        self.give_back();
-    }
-
-    /// The part of `retain` that concerns the large entries; their marks are still there.
-    fn retain_large(&mut self, kept: &[bool], figures: &mut LargeFigures) {
-        let Some(mut large) = self.large.take() else { return };
-        let mut kept = kept.iter().enumerate().filter(|(index, _)| self.is_large(*index)).map(|(_, kept)| *kept);
-        large.0.retain(|entry| {
-            let keeps = kept.next().unwrap_or(true);
-            if !keeps {
-                figures.subtract(entry);
-            }
-            keeps
-        });
-        if !large.0.is_empty() {
-            large.0.shrink_to_fit();
-            self.large = Some(large);
-        }
     }
 
     /// Moves the entries whose keys go up to a bucket of their own.
@@ -319,7 +281,11 @@ impl Bucket {
 
     fn push_large(&mut self, tag: u8, entry: LargeEntry) {
         self.make_room(self.len() + 1, self.data_bytes(), self.has_values());
-        self.large.get_or_insert_default().0.push(entry);
+        let entries = &mut self.large.get_or_insert_default().0;
+        if entries.len() == entries.capacity() {
+            entries.reserve_exact(room_for(size_of_val(&entries[..]) + 1) / size_of::<LargeEntry>() - entries.len());
+        }
+        entries.push(entry);
         self.push_numbers(tag, LARGE, 0);
     }
 
@@ -458,12 +424,14 @@ impl Bucket {
     }
 
     /// The value of an entry if it is large.
-    fn large_value_mut(&mut self, index: usize, key_length: usize) -> Option<&mut [u8]> {
+    fn large_value_mut(&mut self, index: usize) -> Option<&mut [u8]> {
         if !self.is_large(index) {
             return None;
         }
         let nth = self.large_before(index);
-        self.large.as_deref_mut()?.0.get_mut(nth)?.get_mut(LARGE_HEADER_BYTES + key_length..)
+        let entry = self.large.as_deref_mut()?.0.get_mut(nth)?;
+        let start = entry.len() - split_large(entry).1.len();
+        entry.get_mut(start..)
     }
 
     /// How many large entries stand in front.
@@ -493,12 +461,24 @@ fn is_large(key: &[u8], value: &[u8]) -> bool {
 }
 
 fn join_large(key: &[u8], value: &[u8]) -> LargeEntry {
-    [&(key.len() as u64).to_le_bytes()[..], key, value].concat().into_boxed_slice()
+    match u8::try_from(key.len()) {
+        Ok(length) if length < KEY_ONLY => [&[length], key, value].concat(),
+        _ if value.is_empty() => [&[KEY_ONLY], key].concat(),
+        _ => [&[LONG_KEY][..], &(key.len() as u64).to_le_bytes(), key, value].concat(),
+    }
+    .into_boxed_slice()
 }
 
+#[inline]
 fn split_large(entry: &[u8]) -> (&[u8], &[u8]) {
-    let (header, rest) = entry.split_first_chunk::<LARGE_HEADER_BYTES>().expect("a large entry has a header");
-    rest.split_at(u64::from_le_bytes(*header) as usize)
+    match entry.split_first().expect("a large entry has a header") {
+        (&KEY_ONLY, key) => (key, &[]),
+        (&LONG_KEY, rest) => {
+            let (length, rest) = rest.split_first_chunk().expect("a length follows");
+            rest.split_at(u64::from_le_bytes(*length) as usize)
+        }
+        (length, rest) => rest.split_at(usize::from(*length)),
+    }
 }
 
 /// Entries of a bucket. The default is of no bucket.

@@ -25,7 +25,11 @@ impl MapBuilder {
     /// A builder that gets at most `count` entries.
     pub fn new(count: usize) -> MapBuilder {
         let map = PackedMap::for_entries(count);
-        MapBuilder { waiting: vec![(0, Vec::new()); map.segments.len()], map, has_duplicate: false }
+        MapBuilder {
+            waiting: vec![(0, Vec::new()); map.buckets.len().div_ceil(SEGMENT_BUCKETS)],
+            map,
+            has_duplicate: false,
+        }
     }
 
     /// Takes an entry. Returns false if it is known by now that some key was added twice.
@@ -68,8 +72,8 @@ impl MapBuilder {
             let (count, data_bytes, has_values) = needs[bucket];
             needs[bucket] = (count + 1, data_bytes + key.len() + value.len(), has_values || !value.is_empty());
         }
-        for (bucket, (count, data_bytes, has_values)) in self.map.segments[segment].iter_mut().zip(needs) {
-            bucket.reserve(count, data_bytes, has_values);
+        for (index, (count, data_bytes, has_values)) in (segment * SEGMENT_BUCKETS..self.map.buckets.len()).zip(needs) {
+            self.map.buckets[index].reserve(count, data_bytes, has_values);
         }
         split(entries).for_each(|(_, key, value)| self.insert(key, value));
     }
@@ -95,7 +99,7 @@ mod tests {
         assert!((0..1000).map(entry).all(|(key, value)| builder.add(&key, &value)));
         assert!(builder.fill_next());
         let map = builder.finish().unwrap();
-        map.segments.iter().flatten().for_each(|bucket| bucket.check());
+        map.buckets.iter().for_each(|bucket| bucket.check());
         assert!((0..1000).map(entry).all(|(key, value)| map.get(&key) == Some(&value[..])));
     }
 

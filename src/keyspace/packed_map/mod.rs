@@ -1,12 +1,8 @@
-//! A map from bytes to bytes for the large forms of hashes, sets and sorted sets: lean, and without a pause however far
-//! it grows.
+//! A map from bytes to bytes for the large forms of hashes and sets: lean, and without a pause however far it grows.
 //!
-//! Linear hashing over buckets of a few dozen entries, each bucket one buffer ([`bucket`]). With `n` buckets, an entry stands in
-//! the bucket that the lowest bits of its hash name: as many bits as count to `n`, one less where that would be `n` or
-//! more. So growing by one bucket splits one other, shrinking by one merges two, and nothing else moves. The buckets
-//! stand in segments, which are never copied either.
+//! `linear_hashing` over buckets of a few dozen entries, each bucket one buffer ([`bucket`]). The buckets stand in `segments`.
 //!
-//! Used by `hash`, `set` and `sorted_set`, which decide what keys and values mean. Nothing here knows limits or configuration.
+//! Used by `hash` and `set`, which decide what keys and values mean. Nothing here knows limits or configuration.
 //!
 //! All maps of the process have one hash, whose secret is drawn when it starts: a cursor names the same place in each of them. So a
 //! client's walk goes on when a command has put a new collection in place of the old one.
@@ -19,10 +15,12 @@ mod tests;
 
 use std::hash::{BuildHasher, Hasher};
 
+use super::linear_hashing::{self, depth_of, origin_of};
 use super::object::extrapolate;
+use super::segments::{self, Segments};
 use crate::base::hash::SeededState;
 use crate::base::random::Random;
-use crate::base::sharing::{CopyOnWrite, Share};
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use bucket::{Bucket, LargeFigures};
 pub use builder::MapBuilder;
@@ -39,14 +37,11 @@ const RANDOM_DRAWS_MAX: usize = 256;
 /// Buckets that stand together.
 const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
 
-type Segment = CopyOnWrite<Vec<Bucket>>;
-
 /// Keys and values, both any bytes; a set has empty values.
 #[derive(Clone, Debug, Default)]
 pub struct PackedMap {
-    /// All but the last are full. None as long as nothing was inserted.
-    segments: Vec<Segment>,
-    buckets_count: usize,
+    /// None as long as nothing was inserted.
+    buckets: Segments<Bucket, SEGMENT_BUCKETS>,
     len: usize,
     /// No bucket has more entries: what random draws go by.
     fullest: usize,
@@ -70,12 +65,12 @@ impl PackedMap {
     /// An empty map. If it gets the entries of a map with as many buckets in their order, it has that order too.
     pub(super) fn with_buckets(count: usize) -> PackedMap {
         let mut map = PackedMap::default();
-        (0..count).for_each(|_| map.push_bucket(Bucket::default()));
+        (0..count).for_each(|_| map.buckets.push(Bucket::default()));
         map
     }
 
     pub(super) fn buckets_count(&self) -> usize {
-        self.buckets_count
+        self.buckets.len()
     }
 
     #[inline]
@@ -95,7 +90,7 @@ impl PackedMap {
             return None;
         }
         let hash = self.hash(key);
-        let bucket = self.bucket(self.bucket_of(hash));
+        let bucket = &self.buckets[self.bucket_of(hash)];
         bucket.find(tag_of(hash), key).map(|place| bucket.value(place, key.len()))
     }
 
@@ -106,11 +101,12 @@ impl PackedMap {
 
     /// Sets the value at `key`; true when the key is new. A value of the same length is written over the old one.
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
-        if self.buckets_count == 0 {
-            self.push_bucket(Bucket::default());
+        if self.buckets.len() == 0 {
+            self.buckets.push(Bucket::default());
         }
         let (hash, mut large) = (self.hash(key), self.large);
-        let bucket = self.bucket_mut(self.bucket_of(hash));
+        let index = self.bucket_of(hash);
+        let bucket = &mut self.buckets[index];
         let found = bucket.find(tag_of(hash), key);
         match found {
             Some(place) => {
@@ -126,18 +122,18 @@ impl PackedMap {
     fn push(&mut self, hash: u64, key: &[u8], value: &[u8]) {
         let mut index = self.bucket_of(hash);
         // Only who chooses keys by what scans have told of their hashes gets a bucket this full.
-        while self.bucket(index).len() >= BUCKET_MAX_ENTRIES {
+        while self.buckets[index].len() >= BUCKET_MAX_ENTRIES {
             self.grow();
             index = self.bucket_of(hash);
         }
         let mut large = self.large;
-        let bucket = self.bucket_mut(index);
+        let bucket = &mut self.buckets[index];
         bucket.push(tag_of(hash), key, value, &mut large);
         let count = bucket.len();
         self.large = large;
         self.note_fullest(count);
         self.len += 1;
-        if self.len > self.buckets_count * LOAD_MAX {
+        if self.len > self.buckets.len() * LOAD_MAX {
             self.grow();
         }
     }
@@ -148,38 +144,21 @@ impl PackedMap {
             return false;
         }
         let (hash, mut large) = (self.hash(key), self.large);
-        let bucket = self.bucket_mut(self.bucket_of(hash));
+        let index = self.bucket_of(hash);
+        let bucket = &mut self.buckets[index];
         let Some(place) = bucket.find(tag_of(hash), key) else { return false };
         bucket.remove(place, &mut large);
         self.large = large;
         self.len -= 1;
-        if self.len < self.buckets_count * LOAD_MIN && self.buckets_count > 1 {
+        if self.len < self.buckets.len() * LOAD_MIN && self.buckets.len() > 1 {
             self.shrink();
         }
         true
     }
 
-    /// Removes the entries for which `keeps` is false. Passes over all of them in the order of memory, which for many costs
-    /// far less than to look each up.
-    pub fn retain(&mut self, mut keeps: impl FnMut(&[u8], &[u8]) -> bool) {
-        let (mut large, mut len) = (self.large, 0);
-        for bucket in self.segments.iter_mut().flat_map(|segment| segment.iter_mut()) {
-            bucket.retain(&mut keeps, &mut large);
-            len += bucket.len();
-        }
-        (self.large, self.len) = (large, len);
-        while self.len < self.buckets_count * LOAD_MIN && self.buckets_count > 1 {
-            let before = self.buckets_count;
-            self.shrink();
-            if self.buckets_count == before {
-                return;
-            }
-        }
-    }
-
     /// Every entry once, in no particular order.
     pub fn iter(&self) -> Iter<'_> {
-        Iter { segments: self.segments.iter(), buckets: [].iter(), entries: bucket::Iter::default() }
+        Iter { buckets: self.buckets.iter(), entries: bucket::Iter::default() }
     }
 
     /// Any entry, each with the same probability; `None` when there is none.
@@ -189,13 +168,13 @@ impl PackedMap {
         }
         // A place in a bucket as full as the fullest is drawn until there is an entry in it: every few draws, as a rule.
         for _ in 0..RANDOM_DRAWS_MAX {
-            let bucket = self.bucket(random.below(self.buckets_count as u64) as usize);
+            let bucket = &self.buckets[random.below(self.buckets.len() as u64) as usize];
             if let Some(entry) = bucket.nth(random.below(self.fullest as u64) as usize) {
                 return Some(entry);
             }
         }
         let mut nth = random.below(self.len as u64) as usize;
-        for bucket in self.segments.iter().flatten() {
+        for bucket in self.buckets.iter() {
             match nth.checked_sub(bucket.len()) {
                 None => return bucket.nth(nth),
                 Some(left) => nth = left,
@@ -219,11 +198,11 @@ impl PackedMap {
         let mut visited = 0;
         loop {
             let index = self.bucket_of(place.reverse_bits());
-            let bucket = self.bucket(index);
+            let bucket = &self.buckets[index];
             bucket.iter().for_each(|(key, value)| visit(key, value));
             // A bucket that is empty costs a little, too.
             visited += bucket.len().max(1);
-            let stretch = u64::MAX.checked_shr(self.depth_of(index)).unwrap_or(0);
+            let stretch = u64::MAX.checked_shr(depth_of(index, self.buckets.len())).unwrap_or(0);
             match (place | stretch).checked_add(1) {
                 None => return 0,
                 Some(next) => place = next,
@@ -253,38 +232,26 @@ impl PackedMap {
 
     /// The entries of all buckets that may have a key whose hash ends in these `bits` bits.
     pub fn near_hash(&self, low_bits: u64, bits: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let first = if self.buckets_count == 0 { 0 } else { self.bucket_of(low_bits) };
-        (first..self.buckets_count).step_by(1 << bits).flat_map(|index| self.bucket(index).iter())
+        let first = if self.buckets.len() == 0 { 0 } else { self.bucket_of(low_bits) };
+        (first..self.buckets.len()).step_by(1 << bits).flat_map(|index| self.buckets[index].iter())
     }
 
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
-        let segments = self.segments.iter().map(|segment| segment.capacity() * size_of::<Bucket>()).sum::<usize>();
-        let buckets = self.segments.iter().flatten().map(|bucket| (bucket.len(), bucket.memory_bytes()));
+        let buckets = self.buckets.iter().map(|bucket| (bucket.len(), bucket.memory_bytes()));
         let buckets = extrapolate(buckets, self.len, samples);
-        self.segments.capacity() * size_of::<Segment>() + segments + buckets + self.large.bytes
+        self.buckets.memory_bytes() + buckets + self.large.bytes
     }
 
     /// Allocations, about.
     pub fn free_effort(&self) -> usize {
-        self.buckets_count + self.large.count
+        self.buckets.len() + self.large.count
     }
 
     /// Frees buckets from the last, one for each of `budget`, which it takes them off; true when none is left. The map is of no
     /// other use after.
     pub fn dismantle(&mut self, budget: &mut usize) -> bool {
-        while let Some(segment) = self.segments.last_mut() {
-            if let Some(segment) = segment.unshared() {
-                let kept = segment.len().saturating_sub(*budget);
-                *budget -= segment.len() - kept;
-                segment.truncate(kept);
-                if kept > 0 {
-                    return false;
-                }
-            }
-            self.segments.pop();
-        }
-        true
+        self.buckets.dismantle(budget, |_| 1)
     }
 
     /// The hash of a key, which is the same in all maps.
@@ -298,43 +265,24 @@ impl PackedMap {
     /// The bucket in which keys with `hash` belong. There must be buckets.
     #[inline]
     fn bucket_of(&self, hash: u64) -> usize {
-        let half = 1 << self.buckets_count.ilog2();
-        let index = hash as usize & (2 * half - 1);
-        if index < self.buckets_count { index } else { index - half }
-    }
-
-    /// How many bits of a hash say that it belongs in this bucket.
-    fn depth_of(&self, index: usize) -> u32 {
-        let bits = self.buckets_count.ilog2();
-        let half = 1 << bits;
-        bits + u32::from(index >= half || index + half < self.buckets_count)
-    }
-
-    #[inline]
-    fn bucket(&self, index: usize) -> &Bucket {
-        &self.segments[index / SEGMENT_BUCKETS][index % SEGMENT_BUCKETS]
-    }
-
-    #[inline]
-    fn bucket_mut(&mut self, index: usize) -> &mut Bucket {
-        &mut self.segments[index / SEGMENT_BUCKETS][index % SEGMENT_BUCKETS]
+        linear_hashing::bucket_of(hash, self.buckets.len())
     }
 
     /// One bucket more, which takes its entries from the one whose turn it is.
     fn grow(&mut self) {
-        let bit = self.buckets_count.ilog2();
+        let (origin, bit) = origin_of(self.buckets.len());
         let hasher = self.hasher.clone();
         let goes_up = |key: &[u8]| {
             let mut hasher = hasher.build_hasher();
             hasher.write(key);
             hasher.finish() >> bit & 1 == 1
         };
-        let lower = self.bucket_mut(self.buckets_count - (1 << bit));
+        let lower = &mut self.buckets[origin];
         let upper = lower.split(goes_up);
         let count = lower.len().max(upper.len());
         self.note_fullest(count);
-        self.push_bucket(upper);
-        if self.buckets_count.is_power_of_two() {
+        self.buckets.push(upper);
+        if self.buckets.len().is_power_of_two() {
             self.fullest = std::mem::take(&mut self.fullest_lately);
         }
     }
@@ -348,20 +296,13 @@ impl PackedMap {
 
     /// One bucket less: the last one goes back to where it came from, unless both together were too full.
     fn shrink(&mut self) {
-        let last = self.buckets_count - 1;
-        let lower = last - (1 << last.ilog2());
-        if self.bucket(last).len() + self.bucket(lower).len() > BUCKET_MAX_ENTRIES / 2 {
+        let last = self.buckets.len() - 1;
+        let (lower, _) = origin_of(last);
+        if self.buckets[last].len() + self.buckets[lower].len() > BUCKET_MAX_ENTRIES / 2 {
             return;
         }
-        let Some(last) = self.segments.last_mut().and_then(|segment| segment.pop()) else { return };
-        if self.segments.last().is_some_and(|segment| segment.is_empty()) {
-            self.segments.pop();
-            if self.segments.capacity() / 4 > self.segments.len() {
-                self.segments.shrink_to_fit();
-            }
-        }
-        self.buckets_count -= 1;
-        let lower = self.bucket_mut(lower);
+        let Some(last) = self.buckets.pop() else { return };
+        let lower = &mut self.buckets[lower];
         lower.merge(last);
         let count = lower.len();
         self.fullest = self.fullest.max(count);
@@ -369,43 +310,15 @@ impl PackedMap {
         self.fullest_lately = self.fullest;
     }
 
-    fn push_bucket(&mut self, bucket: Bucket) {
-        match self.segments.last_mut() {
-            Some(segment) if segment.len() < SEGMENT_BUCKETS => segment.push(bucket),
-            Some(_) => {
-                let mut segment = Vec::with_capacity(SEGMENT_BUCKETS);
-                segment.push(bucket);
-                self.segments.push(segment.into());
-            }
-            None => self.segments = vec![vec![bucket].into()],
-        }
-        self.buckets_count += 1;
-    }
-
     /// Defragments one part, for `Object::move_part`.
     pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
-        if part >= self.buckets_count {
-            return false;
-        }
-        if part == 0 {
-            mover.list(&mut self.segments);
-        }
-        let Some(segment) = self.segments[part / SEGMENT_BUCKETS].unshared() else { return true };
-        if part.is_multiple_of(SEGMENT_BUCKETS) {
-            mover.list(segment);
-        }
-        segment[part % SEGMENT_BUCKETS].move_blocks(mover);
-        true
+        self.buckets.move_part(part, mover, Bucket::move_blocks)
     }
 }
 
 impl Share for PackedMap {
     fn share(&mut self) -> Self {
-        PackedMap {
-            segments: self.segments.iter_mut().map(Share::share).collect(),
-            hasher: self.hasher.clone(),
-            ..*self
-        }
+        PackedMap { buckets: self.buckets.share(), hasher: self.hasher.clone(), ..*self }
     }
 }
 
@@ -418,8 +331,7 @@ fn tag_of(hash: u64) -> u8 {
 /// Entries of a map, bucket by bucket.
 #[derive(Clone)]
 pub struct Iter<'a> {
-    segments: std::slice::Iter<'a, Segment>,
-    buckets: std::slice::Iter<'a, Bucket>,
+    buckets: segments::Iter<'a, Bucket>,
     entries: bucket::Iter<'a>,
 }
 
@@ -432,10 +344,7 @@ impl<'a> Iterator for Iter<'a> {
             if let Some(entry) = self.entries.next() {
                 return Some(entry);
             }
-            match self.buckets.next() {
-                Some(bucket) => self.entries = bucket.iter(),
-                None => self.buckets = self.segments.next()?.iter(),
-            }
+            self.entries = self.buckets.next()?.iter();
         }
     }
 }

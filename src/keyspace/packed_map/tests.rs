@@ -9,12 +9,8 @@ use super::*;
 impl PackedMap {
     /// Asserts everything that must hold between calls.
     fn check(&self) {
-        let buckets: Vec<&Bucket> = self.segments.iter().flatten().collect();
-        assert_eq!(buckets.len(), self.buckets_count);
-        assert!(self.segments.iter().rev().skip(1).all(|segment| segment.len() == SEGMENT_BUCKETS));
-        assert!(self.segments.iter().all(|segment| !segment.is_empty()));
         let (mut len, mut large) = (0, LargeFigures::default());
-        for (index, bucket) in buckets.iter().enumerate() {
+        for (index, bucket) in self.buckets.iter().enumerate() {
             bucket.check();
             assert!(bucket.len() <= self.fullest && self.fullest_lately <= self.fullest);
             assert!(bucket.iter().all(|(key, _)| self.bucket_of(self.hash(key)) == index));
@@ -23,9 +19,9 @@ impl PackedMap {
             large = LargeFigures { count: large.count + figures.count, bytes: large.bytes + figures.bytes };
         }
         assert_eq!((len, large), (self.len, self.large));
-        assert!(self.len <= self.buckets_count * LOAD_MAX);
+        assert!(self.len <= self.buckets_count() * LOAD_MAX);
         let clumped = self.fullest > BUCKET_MAX_ENTRIES / 2;
-        assert!(clumped || self.buckets_count <= 1 || self.len + 1 >= self.buckets_count * LOAD_MIN);
+        assert!(clumped || self.buckets_count() <= 1 || self.len + 1 >= self.buckets_count() * LOAD_MIN);
     }
 }
 
@@ -132,7 +128,7 @@ proptest! {
                 assert_eq!(model.get(key).map(Vec::as_slice), Some(value));
                 seen.insert(key.to_vec());
             });
-            prop_assert!(cursor == 0 || cursor < map.buckets_count as u64);
+            prop_assert!(cursor == 0 || cursor < map.buckets_count() as u64);
             if cursor == 0 {
                 break;
             }
@@ -153,7 +149,7 @@ proptest! {
         loop {
             cursor = map.scan(cursor, 1, &mut |_, _| {});
             calls += 1;
-            prop_assert!(calls <= map.buckets_count + 1);
+            prop_assert!(calls <= map.buckets_count() + 1);
             if cursor == 0 {
                 break;
             }
@@ -292,7 +288,7 @@ fn keys_chosen_by_their_hashes_make_the_map_grow_early() {
         map.check();
         assert!(map.fullest <= BUCKET_MAX_ENTRIES);
     }
-    assert!(map.buckets_count > chosen.len());
+    assert!(map.buckets_count() > chosen.len());
     assert!(chosen.iter().all(|key| map.get(key) == Some(key)));
     let mut random = Random::new(1);
     for key in &chosen {
@@ -317,31 +313,17 @@ fn removing_gives_memory_back() {
 }
 
 #[test]
-fn retaining_removes_what_looking_up_would() {
-    let mut random = Random::new(11);
-    for round in 0..40 {
-        let (mut map, mut model) = (PackedMap::new(), HashMap::new());
-        for number in 0..random.below(900) {
-            // Short and long keys and values: some entries are large.
-            let key = number.to_string().repeat(if number % 7 == 0 { 60 } else { 1 }).into_bytes();
-            let value = vec![b'v'; if round % 3 == 0 { 0 } else { number as usize * 13 % 170 }];
-            map.insert(&key, &value);
-            model.insert(key, value);
+fn a_large_entry_takes_little_more_than_its_bytes() {
+    let mut map = PackedMap::new();
+    for length in [0, 129, 253, 254, 255, 70_000] {
+        for value in [&b""[..], &[b'v'; 129], &[b'w'; 129], b"short"] {
+            map.insert(&vec![b'k'; length], value);
+            assert_eq!(map.get(&vec![b'k'; length]), Some(value));
         }
-        let part = random.below(5);
-        let keeps = |key: &[u8]| key.iter().map(|byte| u64::from(*byte)).sum::<u64>() % 4 < part;
-        map.retain(|key, value| {
-            assert_eq!(model.get(key).map(Vec::as_slice), Some(value));
-            keeps(key)
-        });
-        model.retain(|key, _| keeps(key));
-        map.check();
-        assert_eq!(map.len(), model.len());
-        assert!(model.iter().all(|(key, value)| map.get(key) == Some(value)));
-        // It is as good as any other map.
-        for number in 0..200u32 {
-            map.insert(&number.to_le_bytes(), b"later");
-        }
-        map.check();
+    }
+    for (key, value) in [(&[b'k'; 319][..], &[][..]), (b"key", &[b'v'; 316])] {
+        let (mut bucket, mut figures) = (Bucket::default(), LargeFigures::default());
+        bucket.push(0, key, value, &mut figures);
+        assert_eq!(figures.bytes, 320);
     }
 }

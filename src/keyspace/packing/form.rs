@@ -10,6 +10,7 @@
 //! form                       content
 //! String                     its bytes
 //! List, Set, Hash, SortedSet the elements of the listpack, without their backward lengths
+//! Outgrown...                the same, of an outgrown set, hash or sorted set (`keyspace::tiny`)
 //! IntSet                     what `IntSet::write_packed` writes
 //! SetTable, HashTable        buckets (1), then each member, or each field and value, as length (1 or 3) and bytes
 //! Json                       the bytes of a document that is one allocation
@@ -64,12 +65,29 @@ pub enum Form {
     SortedSet,
     Json,
     JsonText,
+    OutgrownSet,
+    OutgrownHash,
+    OutgrownSortedSet,
 }
 
 /// By their numbers.
-const FORMS: [Form; 10] = {
+const FORMS: [Form; 13] = {
     use Form::*;
-    [String, List, IntSet, Set, SetTable, Hash, HashTable, SortedSet, Json, JsonText]
+    [
+        String,
+        List,
+        IntSet,
+        Set,
+        SetTable,
+        Hash,
+        HashTable,
+        SortedSet,
+        Json,
+        JsonText,
+        OutgrownSet,
+        OutgrownHash,
+        OutgrownSortedSet,
+    ]
 };
 
 /// The part of a plain value that holds its content.
@@ -104,18 +122,23 @@ impl Form {
 #[inline]
 fn source_of(value: Value<'_>) -> Option<(Form, Source<'_>)> {
     let table = |form, map| (PackedMap::len(map) <= TABLE_ENTRIES_MAX).then_some((form, Source::Table(map)));
+    let listpack = |elements, plain, outgrown| {
+        (if Listpack::is_outgrown(elements) { outgrown } else { plain }, Source::Listpack(elements))
+    };
     match value {
         Value::String(StringValue::Bytes(bytes)) => Some((Form::String, Source::Bytes(bytes))),
         Value::String(StringValue::Shared(bytes)) => Some((Form::String, Source::Bytes(bytes))),
         Value::Object(Object::List(list)) => Some((Form::List, Source::Listpack(list.listpack()?))),
-        Value::Object(Object::SortedSet(set)) => Some((Form::SortedSet, Source::Listpack(set.listpack()?))),
-        Value::Object(Object::Hash(hash)) => match hash.listpack() {
-            Some(listpack) => Some((Form::Hash, Source::Listpack(listpack))),
+        Value::Object(Object::SortedSet(set)) => {
+            Some(listpack(set.compact()?, Form::SortedSet, Form::OutgrownSortedSet))
+        }
+        Value::Object(Object::Hash(hash)) => match hash.pairs() {
+            Some(pairs) => Some(listpack(pairs, Form::Hash, Form::OutgrownHash)),
             None => table(Form::HashTable, hash.map()?),
         },
         Value::Object(Object::Set(set)) => match set.form() {
             SetForm::Integers(integers) => Some((Form::IntSet, Source::Integers(integers))),
-            SetForm::Small(listpack) => Some((Form::Set, Source::Listpack(listpack))),
+            SetForm::Small(members) => Some(listpack(members, Form::Set, Form::OutgrownSet)),
             SetForm::Large(map) => table(Form::SetTable, map),
         },
         Value::Object(Object::Module(ModuleValue::Json(document))) => Some(match document.as_packed() {
@@ -259,7 +282,8 @@ impl<'a> PackedValue<'a> {
             Form::String => string_encoding_name(key_bytes + self.plain_bytes(), is_raw),
             Form::List | Form::Set | Form::Hash | Form::SortedSet => "listpack",
             Form::IntSet => "intset",
-            Form::SetTable | Form::HashTable => "hashtable",
+            Form::SetTable | Form::HashTable | Form::OutgrownSet | Form::OutgrownHash => "hashtable",
+            Form::OutgrownSortedSet => "skiplist",
             Form::Json | Form::JsonText => "raw",
         }
     }
@@ -268,9 +292,9 @@ impl<'a> PackedValue<'a> {
         match self.form() {
             Form::String => ValueKind::String,
             Form::List => ValueKind::List,
-            Form::IntSet | Form::Set | Form::SetTable => ValueKind::Set,
-            Form::Hash | Form::HashTable => ValueKind::Hash,
-            Form::SortedSet => ValueKind::SortedSet,
+            Form::IntSet | Form::Set | Form::SetTable | Form::OutgrownSet => ValueKind::Set,
+            Form::Hash | Form::HashTable | Form::OutgrownHash => ValueKind::Hash,
+            Form::SortedSet | Form::OutgrownSortedSet => ValueKind::SortedSet,
             Form::Json | Form::JsonText => ValueKind::Module(ModuleKind::Json),
         }
     }
@@ -286,6 +310,7 @@ impl Unpacked {
     /// Reads the uncompressed content of a body that [`write_body`] has made.
     pub fn new(form: Form, content: &[u8]) -> Unpacked {
         const OWN: &str = "the content was written from a sound value";
+        let outgrown = || Listpack::from_bare(content).with_outgrown(true);
         Unpacked::Object(match form {
             Form::String => return Unpacked::String(content.to_vec()),
             Form::List => List::from_listpack(Listpack::from_bare(content)).into_object(),
@@ -295,6 +320,9 @@ impl Unpacked {
             Form::Hash => Hash::from_listpack(Listpack::from_bare(content)).expect(OWN).into_object(),
             Form::HashTable => Hash::from_map(read_table(content, true)).into_object(),
             Form::SortedSet => SortedSet::from_listpack(Listpack::from_bare(content)).into_object(),
+            Form::OutgrownSet => Set::from_listpack(outgrown()).into_object(),
+            Form::OutgrownHash => Hash::small(outgrown()).into_object(),
+            Form::OutgrownSortedSet => SortedSet::from_listpack(outgrown()).into_object(),
             Form::Json => Document::from_packed(content).into_object(),
             Form::JsonText => json::parse(content, Strictness::Stored).expect(OWN).document.into_object(),
         })

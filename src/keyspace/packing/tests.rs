@@ -109,7 +109,9 @@ fn values_of(elements: &[Vec<u8>]) -> Vec<LoadedValue<'static>> {
     }
     let members =
         elements.iter().enumerate().map(|(at, element)| (at as f64 / 4.0, [element, &[at as u8][..]].concat()));
-    let sorted_set = SortedSet::from_entries(members.collect(), Limits { entries: 128, value_bytes: 9000 });
+    // Only a tiny sorted set is packed if it has a member beyond the limit.
+    let value_bytes = if elements.len() <= 8 && elements.concat().len() < 4000 { 64 } else { 9000 };
+    let sorted_set = SortedSet::from_entries(members.collect(), Limits { entries: 128, value_bytes });
     let lengths: Vec<usize> = elements.iter().map(Vec::len).collect();
     let document = json::parse(format!("{{\"a\":{lengths:?}}}").as_bytes(), Strictness::Client).unwrap().document;
     let objects =

@@ -1,12 +1,14 @@
 //! Sorted sets: members with scores, in the order of score, then bytes.
 //!
-//! `packed` is the compact form, a listpack; `large` the one for many or long members, an index and an order tree
-//! (`tree`, its leaves in `leaf`). This file chooses between them as Redis 7.2 does, and gives both one face: members
+//! `packed` is the compact form, a listpack. The large one is an order tree (`tree`), whose leaves (`leaf`, `leaves`) have
+//! the members, and an `index` of their hashes. This file names the encoding as Redis 7.2 does, keeps a tiny set
+//! (`keyspace::tiny`) compact whatever its encoding, and gives both forms one face: members
 //! are looked for by themselves, by rank, or by a range of scores or members, which is always made ranks first.
 //! Called by the commands of sorted sets and of geography; reads no arguments, writes no replies.
 
-mod large;
+mod index;
 mod leaf;
+mod leaves;
 mod packed;
 mod range;
 mod tree;
@@ -15,13 +17,14 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::listpack::{Digits, Element, Listpack};
+use super::tiny::is_tiny;
 use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 
 pub use range::{LexBound, LexRange, ScoreRange};
 
-use large::Large;
 use packed::Packed;
+use tree::OrderTree;
 
 /// A sorted set. Scores are never NaN.
 #[derive(Clone, Debug)]
@@ -32,7 +35,7 @@ pub struct SortedSet {
 #[derive(Clone, Debug)]
 enum Form {
     Packed(Packed),
-    Large(Box<Large>),
+    Large(Box<OrderTree>),
 }
 
 impl Default for SortedSet {
@@ -52,6 +55,26 @@ impl Limits {
     fn allow(&self, entries: usize, value_bytes: usize) -> bool {
         entries as u64 <= self.entries && value_bytes as u64 <= self.value_bytes
     }
+
+    /// Whether a set that has left the encoding "listpack" may keep the compact form.
+    fn allow_outgrown(&self, entries: usize, total_bytes: usize) -> bool {
+        entries as u64 <= self.entries && is_tiny(entries, total_bytes)
+    }
+
+    /// An empty set in the compact form that suits members of these lengths, if one does.
+    fn packed_for(&self, lengths: impl Iterator<Item = usize>) -> Option<Packed> {
+        let (mut count, mut longest, mut total) = (0, 0, 0usize);
+        for bytes in lengths {
+            (count, longest, total) = (count + 1, bytes.max(longest), total.saturating_add(bytes));
+            if count as u64 > self.entries {
+                return None;
+            }
+        }
+        if self.allow(count, longest) && Packed::may_hold(total) {
+            return Some(Packed::default());
+        }
+        self.allow_outgrown(count, total).then(|| Packed::default().to_outgrown())
+    }
 }
 
 /// What a member must satisfy for [`SortedSet::add`] to touch it.
@@ -67,6 +90,25 @@ pub struct AddRules {
     pub lt: bool,
     /// The score is added to the one that is there.
     pub incr: bool,
+}
+
+impl AddRules {
+    /// What to do with a member that has the score `current`, or is not there.
+    #[inline]
+    fn decide(self, current: Option<f64>, score: f64) -> Result<Added, NotANumber> {
+        let Some(current) = current else { return Ok(if self.xx { Added::Skipped } else { Added::New(score) }) };
+        if self.nx {
+            return Ok(Added::Skipped);
+        }
+        let score = if self.incr { current + score } else { score };
+        if score.is_nan() {
+            return Err(NotANumber);
+        }
+        if (self.lt && score >= current) || (self.gt && score <= current) {
+            return Ok(Added::Skipped);
+        }
+        Ok(if score == current { Added::Same(score) } else { Added::Updated(score) })
+    }
 }
 
 /// What adding did.
@@ -102,60 +144,42 @@ impl SortedSet {
     /// them. `None` when a member is there twice.
     pub fn from_stored<M: AsRef<[u8]>>(mut entries: Vec<(f64, M)>, limits: Limits) -> Option<SortedSet> {
         entries.sort_unstable_by(|one, other| leaf::order((one.0, one.1.as_ref()), (other.0, other.1.as_ref())));
-        let longest = entries.iter().map(|(_, member)| member.as_ref().len()).max().unwrap_or(0);
-        let total = entries.iter().fold(0usize, |sum, (_, member)| sum.saturating_add(member.as_ref().len()));
-        if limits.allow(entries.len(), longest) && Packed::may_hold(total) {
-            let mut packed = Packed::default();
+        if let Some(mut packed) = limits.packed_for(entries.iter().map(|(_, member)| member.as_ref().len())) {
             entries.iter().for_each(|(score, member)| packed.push_back(*score, member.as_ref()));
             packed.listpack().check_unique(2).ok()?;
             return Some(SortedSet { form: Form::Packed(packed) });
         }
         let sorted = entries.iter().map(|(score, member)| (Element::Bytes(member.as_ref()), *score));
-        Large::of_sorted(sorted, entries.len()).map(|large| SortedSet { form: Form::Large(Box::new(large)) })
+        OrderTree::of_sorted(sorted, entries.len()).map(|large| SortedSet { form: Form::Large(Box::new(large)) })
     }
 
     /// A set of members, each given once, that come in order; in the compact form if it fits.
     pub fn from_sorted<'a>(entries: impl Iterator<Item = (Element<'a>, f64)> + Clone, limits: Limits) -> SortedSet {
         let mut digits = Digits::new();
-        let (mut count, mut longest, mut total) = (0, 0, 0usize);
-        for (member, _) in entries.clone() {
-            let bytes = member.as_bytes(&mut digits).len();
-            (count, longest, total) = (count + 1, bytes.max(longest), total.saturating_add(bytes));
-        }
-        if limits.allow(count, longest) && Packed::may_hold(total) {
-            let mut packed = Packed::default();
+        let lengths = entries.clone().map(|(member, _)| member.as_bytes(&mut digits).len());
+        if let Some(mut packed) = limits.packed_for(lengths) {
             entries.for_each(|(member, score)| packed.push_back(score, member.as_bytes(&mut digits)));
             return SortedSet { form: Form::Packed(packed) };
         }
-        let large = Large::of_sorted(entries.clone(), count).unwrap_or_else(|| {
-            // A listpack from outside may be out of order.
-            let mut large = Large::default();
-            entries.for_each(|(member, score)| _ = large.insert(score, member.as_bytes(&mut digits)));
-            large
-        });
-        SortedSet { form: Form::Large(Box::new(large)) }
+        SortedSet { form: Form::Large(tree_of(entries)) }
     }
 
-    /// Makes it large if so many members are about to come, or the first of them into an empty one is that long.
+    /// Leaves the encoding "listpack" if so many members are about to come, or the first of them into an empty set is
+    /// that long.
     pub fn expect(&mut self, entries: usize, first_bytes: usize, limits: Limits) {
         let value_bytes = if self.is_empty() { first_bytes } else { 0 };
         if !limits.allow(entries, value_bytes) {
-            self.grow_large();
+            self.outgrow(entries, value_bytes, limits);
         }
     }
 
-    fn grow_large(&mut self) -> &mut Large {
-        if let Form::Packed(packed) = &self.form {
-            let mut large = Box::<Large>::default();
-            let mut digits = Digits::new();
-            packed.walk(0, usize::MAX, false).for_each(|(member, score)| {
-                large.insert(score, member.as_bytes(&mut digits));
-            });
-            self.form = Form::Large(large);
-        }
-        match &mut self.form {
-            Form::Large(large) => large,
-            Form::Packed(_) => unreachable!("it was made large"),
+    /// Leaves the encoding "listpack", in the form that suits so many members in all, and so many bytes more.
+    fn outgrow(&mut self, entries: usize, added_bytes: usize, limits: Limits) {
+        let Form::Packed(packed) = &self.form else { return };
+        if !limits.allow_outgrown(entries, packed.listpack().total_bytes().saturating_add(added_bytes)) {
+            self.form = Form::Large(tree_of(packed.walk(0, usize::MAX, false)));
+        } else if !packed.is_outgrown() {
+            self.form = Form::Packed(packed.to_outgrown());
         }
     }
 
@@ -177,15 +201,18 @@ impl SortedSet {
 
     /// What OBJECT ENCODING answers.
     pub fn encoding_name(&self) -> &'static str {
-        match self.form {
-            Form::Packed(_) => "listpack",
-            Form::Large(_) => "skiplist",
-        }
+        if self.listpack().is_some() { "listpack" } else { "skiplist" }
     }
 
-    /// The compact form's bytes, members and scores in turn.
+    /// Members and scores in turn as Redis has them, if the encoding is "listpack".
     #[inline]
     pub fn listpack(&self) -> Option<&Listpack> {
+        self.compact().filter(|listpack| !listpack.is_outgrown())
+    }
+
+    /// The bytes of the compact form, whatever the encoding is.
+    #[inline]
+    pub(super) fn compact(&self) -> Option<&Listpack> {
         match &self.form {
             Form::Packed(packed) => Some(packed.listpack()),
             Form::Large(_) => None,
@@ -195,7 +222,7 @@ impl SortedSet {
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match &self.form {
             Form::Packed(packed) => packed.score(member),
-            Form::Large(large) => large.score(member),
+            Form::Large(large) => large.find(large.hashed(member)).map(|found| found.score),
         }
     }
 
@@ -232,48 +259,45 @@ impl SortedSet {
     /// # Errors
     /// [`NotANumber`]: the sum would be none; nothing has changed.
     pub fn add(&mut self, score: f64, member: &[u8], rules: AddRules, limits: Limits) -> Result<Added, NotANumber> {
-        let Some(current) = self.score(member) else {
-            if rules.xx {
-                return Ok(Added::Skipped);
-            }
-            self.insert(score, member, limits);
-            return Ok(Added::New(score));
-        };
-        if rules.nx {
-            return Ok(Added::Skipped);
-        }
-        let score = if rules.incr { current + score } else { score };
-        if score.is_nan() {
-            return Err(NotANumber);
-        }
-        if (rules.lt && score >= current) || (rules.gt && score <= current) {
-            return Ok(Added::Skipped);
-        }
-        if score == current {
-            return Ok(Added::Same(score));
-        }
         match &mut self.form {
             Form::Packed(packed) => {
-                packed.remove(member);
-                packed.insert(score, member);
+                let added = rules.decide(packed.score(member), score)?;
+                match added {
+                    Added::New(score) => self.insert(score, member, limits),
+                    Added::Updated(score) => {
+                        packed.remove(member);
+                        packed.insert(score, member);
+                    }
+                    Added::Same(_) | Added::Skipped => {}
+                }
+                Ok(added)
             }
-            Form::Large(large) => large.update(current, score, member),
+            Form::Large(large) => {
+                let member = large.hashed(member);
+                let found = large.find(member);
+                let added = rules.decide(found.map(|found| found.score), score)?;
+                if let Added::New(score) | Added::Updated(score) = added {
+                    if let Some(found) = found {
+                        large.remove(found, member);
+                    }
+                    large.insert(score, member);
+                }
+                Ok(added)
+            }
         }
-        Ok(Added::Updated(score))
     }
 
     /// Inserts a member that is not there.
     fn insert(&mut self, score: f64, member: &[u8], limits: Limits) {
+        if let Form::Packed(packed) = &self.form
+            && let entries = packed.len() + 1
+            && (packed.is_outgrown() || !limits.allow(entries, member.len()) || !packed.has_room(member.len()))
+        {
+            self.outgrow(entries, member.len(), limits);
+        }
         match &mut self.form {
-            Form::Packed(packed) if limits.allow(packed.len() + 1, member.len()) && packed.has_room(member.len()) => {
-                packed.insert(score, member);
-            }
-            Form::Packed(_) => {
-                self.grow_large().insert(score, member);
-            }
-            Form::Large(large) => {
-                large.insert(score, member);
-            }
+            Form::Packed(packed) => packed.insert(score, member),
+            Form::Large(large) => large.insert(score, large.hashed(member)),
         }
     }
 
@@ -281,7 +305,12 @@ impl SortedSet {
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match &mut self.form {
             Form::Packed(packed) => packed.remove(member),
-            Form::Large(large) => large.remove(member),
+            Form::Large(large) => {
+                let member = large.hashed(member);
+                let found = large.find(member)?;
+                large.remove(found, member);
+                Some(found.score)
+            }
         }
     }
 
@@ -302,7 +331,7 @@ impl SortedSet {
         }
         let count = |before: &dyn Fn(f64) -> bool| match &self.form {
             Form::Packed(packed) => packed.count_while(before),
-            Form::Large(large) => large.count_while(before),
+            Form::Large(large) => large.count_while(|score, _| before(score)),
         };
         let start = count(&|score| !range.is_above_min(score));
         start..count(&|score| range.is_below_max(score)).max(start)
@@ -341,7 +370,7 @@ impl SortedSet {
                 packed.walk(0, usize::MAX, false).for_each(|(member, score)| visit(member, score));
                 0
             }
-            Form::Large(large) => large.scan(cursor, count, &mut |member, score| visit(Element::Bytes(member), score)),
+            Form::Large(large) => large.scan(cursor, count, |score, member| visit(Element::Bytes(member), score)),
         }
     }
 
@@ -374,6 +403,16 @@ impl SortedSet {
         }
         false
     }
+}
+
+/// The large form of members that are each given once, and as a rule come in order.
+fn tree_of<'a>(entries: impl Iterator<Item = (Element<'a>, f64)> + Clone) -> Box<OrderTree> {
+    Box::new(OrderTree::of_sorted(entries.clone(), entries.size_hint().0).unwrap_or_else(|| {
+        // A listpack from outside may be out of order.
+        let (mut tree, mut digits) = (OrderTree::default(), Digits::new());
+        entries.for_each(|(member, score)| tree.insert(score, tree.hashed(member.as_bytes(&mut digits))));
+        tree
+    }))
 }
 
 impl Share for SortedSet {

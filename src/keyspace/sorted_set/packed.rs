@@ -1,7 +1,8 @@
 //! The compact form of a sorted set: one listpack with each member followed by its score, in order.
 //!
 //! Scores are written as Redis writes them there: as an integer where the score is one, which has no negative zero,
-//! else as the shortest text. Everything walks the listpack; `SortedSet` holds it small.
+//! else as the shortest text. An outgrown set (`keyspace::tiny`) has the eight bytes of each score instead, because it must
+//! keep a negative zero, and nobody outside sees its bytes. Everything walks the listpack; `SortedSet` holds it small.
 
 use std::ops::Range;
 
@@ -42,6 +43,21 @@ impl Packed {
         self.listpack.is_empty()
     }
 
+    #[inline]
+    pub fn is_outgrown(&self) -> bool {
+        self.listpack.is_outgrown()
+    }
+
+    /// The same members and scores as an outgrown set.
+    pub fn to_outgrown(&self) -> Packed {
+        let mut outgrown = Packed::default();
+        outgrown.listpack.mark_outgrown();
+        for (member, score) in self.walk(0, usize::MAX, false) {
+            outgrown.push_back(score, member.as_bytes(&mut Digits::new()));
+        }
+        outgrown
+    }
+
     /// Whether a member of so many bytes may still be added.
     pub fn has_room(&self, bytes: usize) -> bool {
         self.listpack.total_bytes().saturating_add(bytes) <= BYTES_MAX
@@ -57,7 +73,7 @@ impl Packed {
     }
 
     fn score_behind(&self, member: At) -> f64 {
-        self.listpack.next(member).map_or(0.0, |at| score_of(self.listpack.get(at)))
+        self.listpack.next(member).map_or(0.0, |at| score_at(&self.listpack, at))
     }
 
     /// The member behind another one.
@@ -106,8 +122,7 @@ impl Packed {
             let other = self.score_behind(here);
             other < score || other == score && compare(self.listpack.get(here), member).is_le()
         });
-        let mut text = Vec::with_capacity(24);
-        score_text(score, &mut text);
+        let text = self.stored_score(score);
         match at {
             None => self.push(member, &text),
             Some(at) => {
@@ -117,6 +132,17 @@ impl Packed {
         }
     }
 
+    #[inline]
+    fn stored_score(&self, score: f64) -> Vec<u8> {
+        let mut stored = Vec::with_capacity(24);
+        if self.is_outgrown() {
+            stored.extend(score.to_le_bytes())
+        } else {
+            score_text(score, &mut stored)
+        }
+        stored
+    }
+
     fn push(&mut self, member: &[u8], score: &[u8]) {
         self.listpack.push_back(member);
         self.listpack.push_back(score);
@@ -124,8 +150,7 @@ impl Packed {
 
     /// Appends a member that belongs behind all others.
     pub fn push_back(&mut self, score: f64, member: &[u8]) {
-        let mut text = Vec::with_capacity(24);
-        score_text(score, &mut text);
+        let text = self.stored_score(score);
         self.push(member, &text);
     }
 
@@ -222,7 +247,7 @@ impl<'a> Iterator for Walk<'a> {
         } else {
             self.listpack.next(score)
         };
-        Some((self.listpack.get(at), score_of(self.listpack.get(score))))
+        Some((self.listpack.get(at), score_at(self.listpack, score)))
     }
 }
 
@@ -233,11 +258,18 @@ pub fn score_text(score: f64, out: &mut Vec<u8>) {
 
 /// A score read back; what is none, which only damaged data has, counts as 0.
 #[inline]
-fn score_of(element: Element<'_>) -> f64 {
-    match element {
+fn score_at(listpack: &Listpack, at: At) -> f64 {
+    match listpack.get(at) {
+        stored if listpack.is_outgrown() => score_of_bits(stored),
         Element::Integer(integer) => integer as f64,
         Element::Bytes(text) => parse_f64(text).unwrap_or(0.0),
     }
+}
+
+/// The score of an outgrown set. Its eight bytes may happen to spell an integer.
+#[inline(never)]
+fn score_of_bits(stored: Element<'_>) -> f64 {
+    stored.as_bytes(&mut Digits::new()).try_into().map_or(0.0, f64::from_le_bytes)
 }
 
 #[cfg(test)]
@@ -263,6 +295,14 @@ mod tests {
         assert_eq!(packed.rank(b"10"), Some((3, 3e17)));
         assert_eq!((packed.rank(b"1"), packed.score(b"1.5")), (None, None), "scores are no members");
         assert!(packed.score(b"z").unwrap().is_sign_positive());
+    }
+
+    #[test]
+    fn an_outgrown_set_keeps_each_bit_of_a_score() {
+        let mut outgrown = packed(&[(1.5, "a")]).to_outgrown();
+        let scores = [f64::NEG_INFINITY, -0.0, f64::from_le_bytes(*b"12345678"), 1.5];
+        scores[..3].iter().zip(["7", "b", "c"]).for_each(|(score, member)| outgrown.insert(*score, member.as_bytes()));
+        assert!(outgrown.walk(0, 9, false).map(|(_, score)| score.to_bits()).eq(scores.map(f64::to_bits)));
     }
 
     #[test]

@@ -110,7 +110,67 @@ fn a_large_set_takes_little_memory_for_a_member() {
     };
     let in_order = bytes_per_member(|number| number as f64);
     let anyhow = bytes_per_member(|number| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) as f64);
-    assert!(in_order < 72 && anyhow < 76, "{in_order} {anyhow}");
+    assert!(in_order < 56 && anyhow < 60, "{in_order} {anyhow}");
+}
+
+#[test]
+fn each_byte_of_a_member_is_stored_once() {
+    for length in [8, 64, 129, 205, 4000] {
+        let mut set = SortedSet::default();
+        (0..1000)
+            .for_each(|number| _ = add(&mut set, f64::from(number * 7 % 1000), &format!("{number:0length$}"), NEVER));
+        let bytes_per_member = set.memory_bytes(usize::MAX) / 1000;
+        assert!((length..length + 64).contains(&bytes_per_member), "{bytes_per_member} for {length}");
+    }
+}
+
+#[test]
+fn a_tiny_set_with_a_long_member_is_compact_and_known_as_a_skiplist() {
+    let limits = Limits { entries: 128, value_bytes: 64 };
+    for (short_count, long_bytes, is_compact) in [(0, 65, true), (15, 3000, true), (16, 65, false), (1, 5000, false)] {
+        let long = "m".repeat(long_bytes);
+        let pairs =
+            Vec::from_iter((0..short_count).map(|number| (1.5, number.to_string())).chain([(-0.0, long.clone())]));
+        let mut grown = SortedSet::default();
+        pairs.iter().for_each(|(score, member)| _ = add(&mut grown, *score, member, limits));
+        let built = SortedSet::from_entries(pairs.clone(), limits);
+        for mut set in [grown, built, SortedSet::from_stored(pairs, limits).unwrap()] {
+            assert_eq!((set.compact().is_some(), set.listpack()), (is_compact, None), "{short_count} and {long_bytes}");
+            assert_eq!(set.remove(long.as_bytes()).map(f64::to_bits), Some((-0.0f64).to_bits()));
+            assert_eq!(set.encoding_name(), "skiplist");
+            (100..117).for_each(|number| _ = add(&mut set, 2.0, &number.to_string(), limits));
+            assert_eq!((set.compact(), set.len()), (None, short_count + 17));
+        }
+    }
+}
+
+#[test]
+fn a_stored_set_with_a_member_twice_is_refused() {
+    let pairs = Vec::from_iter((0..5000).map(|number| (f64::from(number), number.to_string())));
+    assert!(SortedSet::from_stored(pairs.clone(), NEVER).is_some());
+    for score in [0.0, 0.5, 4000.5] {
+        assert!(SortedSet::from_stored([&pairs[..], &[(score, "0".to_owned())]].concat(), NEVER).is_none());
+    }
+}
+
+#[test]
+fn a_scan_visits_once_what_stays_while_the_set_shrinks_and_grows() {
+    let mut set = SortedSet::from_entries((0..6000).map(|n| (f64::from(n % 3), n.to_string())).collect(), NEVER);
+    let (mut seen, mut cursor) = (Vec::new(), 0);
+    for call in 0..6000 {
+        cursor = set.scan(cursor, 10, &mut |member, _| seen.extend(member.integer().filter(|number| number % 20 == 0)));
+        for number in (call % 30 * 200..).take(200).filter(|number| number % 20 != 0) {
+            match call / 30 % 2 {
+                0 => _ = set.remove(number.to_string().as_bytes()),
+                _ => _ = add(&mut set, f64::from(call), &number.to_string(), NEVER),
+            }
+        }
+        if cursor == 0 {
+            break;
+        }
+    }
+    seen.sort_unstable();
+    assert!(seen.into_iter().eq((0..6000).step_by(20)));
 }
 
 #[derive(Clone, Debug)]
@@ -132,8 +192,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(crate::base::assertions::repetitions(64)))]
 
     #[test]
-    fn does_what_a_sorted_list_does(steps in proptest::collection::vec(any_step(), 1..200), which in 0usize..3) {
-        let limits = [SMALL, NEVER, ALWAYS][which];
+    fn does_what_a_sorted_list_does(steps in proptest::collection::vec(any_step(), 1..200), which in 0usize..4) {
+        let limits = [SMALL, NEVER, ALWAYS, Limits { entries: 128, value_bytes: 1 }][which];
         let (mut set, mut model) = (SortedSet::default(), Vec::<(f64, Vec<u8>)>::new());
         for step in steps {
             match step {
@@ -205,9 +265,9 @@ fn large_parts_of_a_large_set_are_removed_at_once() {
 
 #[test]
 fn a_set_that_is_built_at_once_is_like_one_that_has_grown() {
-    for count in [1, 63, 64, 65, 2048, 2049, 2200] {
+    for count in [1, 55, 56, 57, 1792, 1793, 2200] {
         let member =
-            |number: usize| if number.is_multiple_of(9) { format!("{number:0>70}") } else { number.to_string() };
+            |number: usize| if number.is_multiple_of(9) { format!("{number:0>170}") } else { number.to_string() };
         let pairs: Vec<(f64, String)> =
             (0..count).map(|number| ((number % 700) as f64 / 2.0, member(number))).collect();
         let (mut built, mut grown) = (SortedSet::from_entries(pairs.clone(), NEVER), SortedSet::default());

@@ -2,32 +2,51 @@
 //!
 //! A B+-tree whose inner nodes know how many entries lie below each child, and a bound that parts it from the child
 //! before. Insertion, removal, rank and selection take O(log n) steps and touch one leaf; nothing ever walks the
-//! whole tree but iteration. Used by `large`, which keeps each member once; the tree itself would hold one entry
-//! twice.
+//! whole tree but iteration. The tree names its leaves by id. `leaves` keeps them, and finds a member without its score.
+//!
+//! This is the large form of a sorted set, which OBJECT ENCODING calls "skiplist".
 
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use super::index::{Hashed, LeafId};
 use super::leaf::{LEAF_MAX, Leaf, order};
+use super::leaves::{Found, Leaves};
+use super::range::LexRange;
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::listpack::Element;
 
 /// Children that an inner node has at most.
 const INNER_MAX: usize = 32;
 
 /// Scored members in order.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct OrderTree {
-    root: Node,
+    /// No other leaf is empty.
+    root: Subtree,
+    leaves: Leaves,
     len: usize,
 }
 
+impl Default for OrderTree {
+    fn default() -> Self {
+        let mut leaves = Leaves::default();
+        OrderTree { root: Subtree::Leaf(leaves.add_empty()), leaves, len: 0 }
+    }
+}
+
 #[derive(Clone, Debug)]
-enum Node {
-    Leaf(Box<Leaf>),
+enum Subtree {
+    Leaf(LeafId),
     Inner(Box<Inner>),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    /// Only leaves are shared, so a write copies those of one node.
+    /// Only the nodes right above the leaves are shared.
     children: CopyOnWrite<Vec<Child>>,
 }
 
@@ -37,7 +56,7 @@ struct Child {
     count: usize,
     /// Not above any entry below, and above all entries of the child before. Nobody looks at the first child's.
     bound: Bound,
-    node: Node,
+    node: Subtree,
 }
 
 impl Child {
@@ -45,7 +64,15 @@ impl Child {
     fn of_children(mut children: Vec<Child>) -> Child {
         let bound = std::mem::take(&mut children[0].bound);
         let count = children.iter().map(|child| child.count).sum();
-        Child { count, bound, node: Node::Inner(Box::new(Inner { children: children.into() })) }
+        Child { count, bound, node: Subtree::Inner(Box::new(Inner { children: children.into() })) }
+    }
+
+    /// Entries of a leaf, or children of an inner node, and how many it may have.
+    fn fill(&self) -> (usize, usize) {
+        match &self.node {
+            Subtree::Leaf(_) => (self.count, LEAF_MAX),
+            Subtree::Inner(inner) => (inner.children.len(), INNER_MAX),
+        }
     }
 }
 
@@ -80,72 +107,70 @@ struct Edge {
     last: bool,
 }
 
-impl Default for Node {
-    fn default() -> Self {
-        Node::Leaf(Box::default())
-    }
-}
-
-impl Node {
-    /// Entries of a leaf, children of an inner node.
-    fn size(&self) -> usize {
-        match self {
-            Node::Leaf(leaf) => leaf.len(),
-            Node::Inner(inner) => inner.children.len(),
-        }
-    }
-
+impl Subtree {
     /// Returns the upper part, if the node was full.
-    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
+    fn insert(&mut self, leaves: &mut Leaves, entry: (f64, Hashed<'_>), edge: Edge) -> Option<Child> {
         match self {
-            Node::Leaf(leaf) => insert_into_leaf(leaf, entry, edge),
-            Node::Inner(inner) => inner.insert(entry, edge),
+            Subtree::Leaf(id) => insert_into_leaf(leaves, id, entry, edge),
+            Subtree::Inner(inner) => inner.insert(leaves, entry, edge),
         }
     }
 
-    fn remove(&mut self, entry: (f64, &[u8])) -> bool {
+    fn remove(&mut self, leaves: &mut Leaves, found: Found, member: Hashed<'_>) {
         match self {
-            Node::Leaf(leaf) => {
-                let found = leaf.find(entry.0, entry.1);
-                if let Ok(at) = found {
-                    leaf.remove(at..at + 1);
-                }
-                found.is_ok()
+            Subtree::Leaf(id) => {
+                assert_eq!(*id, found.leaf, "the index and the tree agree");
+                leaves.remove(found, member.hash);
             }
-            Node::Inner(inner) => {
-                let at = inner.child_of(entry);
-                let removed = inner.children[at].node.remove(entry);
-                if removed {
-                    inner.shrunk(at, 1);
-                }
-                removed
+            Subtree::Inner(inner) => {
+                let at = inner.child_of((found.score, member.bytes));
+                inner.children[at].node.remove(leaves, found, member);
+                inner.shrunk(leaves, at, 1);
             }
         }
     }
 
     /// Removes up to `count` entries of one leaf from the rank on; how many.
-    fn remove_run(&mut self, rank: usize, count: usize, visit: &mut impl FnMut(f64, &[u8])) -> usize {
+    fn remove_run(&mut self, leaves: &mut Leaves, rank: usize, count: usize) -> usize {
         match self {
-            Node::Leaf(leaf) => {
-                let run = rank..(rank + count).min(leaf.len());
-                run.clone().map(|index| leaf.get(index)).for_each(|(score, member)| visit(score, member));
-                leaf.remove(run.clone());
+            Subtree::Leaf(id) => {
+                let run = rank..(rank + count).min(leaves[*id].len());
+                leaves.remove_run(*id, run.clone());
                 run.len()
             }
-            Node::Inner(inner) => {
+            Subtree::Inner(inner) => {
                 let (at, rank) = inner.child_at(rank);
-                let removed = inner.children[at].node.remove_run(rank, count, visit);
-                inner.shrunk(at, removed);
+                let removed = inner.children[at].node.remove_run(leaves, rank, count);
+                inner.shrunk(leaves, at, removed);
                 removed
             }
         }
     }
 
+    /// Frees the leaf below a node without entries.
+    fn remove_empty(&self, leaves: &mut Leaves) {
+        match self {
+            Subtree::Leaf(id) => leaves.remove_empty(*id),
+            Subtree::Inner(inner) => inner.children.iter().for_each(|child| child.node.remove_empty(leaves)),
+        }
+    }
+
+    /// Notes the new id of a leaf.
+    fn renumber(&mut self, leaf: &Leaf, new_id: LeafId) {
+        match self {
+            Subtree::Leaf(id) => *id = new_id,
+            Subtree::Inner(inner) => {
+                let at = inner.child_of(leaf.get(0));
+                inner.children[at].node.renumber(leaf, new_id);
+            }
+        }
+    }
+
     /// Takes over the entries of the node behind it, which `bound` parts from this one.
-    fn append(&mut self, other: Node, bound: Bound) {
+    fn append(&mut self, leaves: &mut Leaves, other: Subtree, bound: Bound) {
         match (self, other) {
-            (Node::Leaf(leaf), Node::Leaf(other)) => leaf.append(*other),
-            (Node::Inner(inner), Node::Inner(mut other)) => {
+            (Subtree::Leaf(id), Subtree::Leaf(other)) => leaves.merge(*id, other),
+            (Subtree::Inner(inner), Subtree::Inner(mut other)) => {
                 if let Some(first) = other.children.first_mut() {
                     first.bound = bound;
                 }
@@ -155,29 +180,22 @@ impl Node {
         }
     }
 
-    #[cfg(test)]
-    fn for_each_leaf(&self, visit: &mut impl FnMut(&Leaf)) {
-        match self {
-            Node::Leaf(leaf) => visit(leaf),
-            Node::Inner(inner) => inner.children.iter().for_each(|child| child.node.for_each_leaf(visit)),
-        }
-    }
-
     /// Adds up the bytes of nodes and bounds until `samples` entries have been seen. An inner node is spread over the children
     /// that it has: those that are not visited bring their own part.
-    fn sample_bytes(&self, samples: usize, seen: &mut usize) -> usize {
+    fn sample_bytes(&self, leaves: &Leaves, samples: usize, seen: &mut usize) -> usize {
         match self {
-            Node::Leaf(leaf) => {
+            Subtree::Leaf(id) => {
+                let leaf = &leaves[*id];
                 *seen += leaf.len();
-                size_of::<Leaf>() + leaf.memory_bytes()
+                leaf.memory_bytes()
             }
-            Node::Inner(inner) => {
+            Subtree::Inner(inner) => {
                 let (mut visited, mut bytes) = (0, 0);
                 for child in &inner.children {
                     if *seen >= samples {
                         break;
                     }
-                    bytes += child.bound.member.len() + child.node.sample_bytes(samples, seen);
+                    bytes += child.bound.member.len() + child.node.sample_bytes(leaves, samples, seen);
                     visited += 1;
                 }
                 let own = size_of::<Inner>() + inner.children.capacity() * size_of::<Child>();
@@ -186,14 +204,14 @@ impl Node {
         }
     }
 
-    /// Frees leaves from the last; true when this node may be dropped. Goes as deep as the tree is high.
+    /// Frees children from the last; true when this node may be dropped. Goes as deep as the tree is high.
     fn dismantle(&mut self, budget: &mut usize) -> bool {
         if *budget == 0 {
             return false;
         }
         match self {
-            Node::Leaf(leaf) => *budget = budget.saturating_sub(1 + leaf.long_count()),
-            Node::Inner(inner) => {
+            Subtree::Leaf(_) => *budget -= 1,
+            Subtree::Inner(inner) => {
                 while let Some(last) = inner.children.unshared().and_then(|children| children.last_mut()) {
                     if !last.node.dismantle(budget) {
                         return false;
@@ -205,70 +223,64 @@ impl Node {
         true
     }
 
-    /// Defragments the nodes whose first entry has one of these ranks. That of this node has `first_rank`.
-    fn move_blocks(&mut self, mut first_rank: usize, ranks: &std::ops::Range<usize>, mover: &mut Mover<'_>) {
-        let is_due = ranks.contains(&first_rank);
-        match self {
-            Node::Leaf(leaf) if is_due => {
-                mover.boxed(leaf);
-                leaf.move_blocks(mover);
+    /// Defragments the inner nodes whose first entry has one of these ranks. That of this node has `first_rank`.
+    fn move_blocks(&mut self, mut first_rank: usize, ranks: &Range<usize>, mover: &mut Mover<'_>) {
+        let Subtree::Inner(inner) = self else { return };
+        if inner.children.unshared().is_none() {
+            return;
+        }
+        if ranks.contains(&first_rank) {
+            mover.boxed(inner);
+            mover.list(&mut inner.children);
+            inner.children.iter_mut().for_each(|child| mover.bytes(&mut child.bound.member));
+        }
+        for child in inner.children.iter_mut() {
+            if first_rank < ranks.end && first_rank + child.count > ranks.start {
+                child.node.move_blocks(first_rank, ranks, mover);
             }
-            Node::Leaf(_) => {}
-            Node::Inner(inner) => {
-                if inner.children.unshared().is_none() {
-                    return;
-                }
-                if is_due {
-                    mover.boxed(inner);
-                    mover.list(&mut inner.children);
-                    inner.children.iter_mut().for_each(|child| mover.bytes(&mut child.bound.member));
-                }
-                for child in inner.children.iter_mut() {
-                    if first_rank < ranks.end && first_rank + child.count > ranks.start {
-                        child.node.move_blocks(first_rank, ranks, mover);
-                    }
-                    first_rank += child.count;
-                }
-            }
+            first_rank += child.count;
         }
     }
 }
 
-impl Share for Node {
+impl Share for Subtree {
     fn share(&mut self) -> Self {
-        let Node::Inner(inner) = self else { return self.clone() };
+        let Subtree::Inner(inner) = self else { return self.clone() };
         let share =
             |child: &mut Child| Child { count: child.count, bound: child.bound.clone(), node: child.node.share() };
         let children = match inner.children[0].node {
-            Node::Leaf(_) => inner.children.share(),
-            Node::Inner(_) => inner.children.iter_mut().map(share).collect::<Vec<Child>>().into(),
+            Subtree::Leaf(_) => inner.children.share(),
+            Subtree::Inner(_) => inner.children.iter_mut().map(share).collect::<Vec<Child>>().into(),
         };
-        Node::Inner(Box::new(Inner { children }))
+        Subtree::Inner(Box::new(Inner { children }))
     }
 }
 
-fn insert_into_leaf(leaf: &mut Leaf, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
-    let (Ok(at) | Err(at)) = leaf.find(entry.0, entry.1);
+fn insert_into_leaf(leaves: &mut Leaves, id: &mut LeafId, entry: (f64, Hashed<'_>), edge: Edge) -> Option<Child> {
+    let (score, member) = entry;
+    let leaf = &leaves[*id];
+    let at = leaf.position(score, member.bytes);
     if leaf.len() < LEAF_MAX {
-        leaf.insert(at, entry.0, entry.1);
+        leaves.insert(*id, at, score, member);
         return None;
     }
-    let mut upper = if edge.last && at == leaf.len() {
-        leaf.shrink_to_fit();
-        Leaf::default()
+    let upper = if edge.last && at == LEAF_MAX {
+        leaves.shrink_to_fit(*id);
+        leaves.add_empty()
     } else if edge.first && at == 0 {
-        leaf.shrink_to_fit();
-        std::mem::take(leaf)
+        leaves.shrink_to_fit(*id);
+        std::mem::replace(id, leaves.add_empty())
     } else {
-        leaf.split_off(LEAF_MAX / 2)
+        leaves.split_off(*id, LEAF_MAX / 2)
     };
-    if at > leaf.len() || leaf.len() == LEAF_MAX {
-        upper.insert(at - leaf.len(), entry.0, entry.1);
+    let lower_len = leaves[*id].len();
+    if at > lower_len || lower_len == LEAF_MAX {
+        leaves.insert(upper, at - lower_len, score, member);
     } else {
-        leaf.insert(at, entry.0, entry.1);
+        leaves.insert(*id, at, score, member);
     }
-    let bound = Bound::between(leaf.get(leaf.len() - 1), upper.get(0));
-    Some(Child { bound, count: upper.len(), node: Node::Leaf(Box::new(upper)) })
+    let bound = Bound::between(leaves[*id].last(), leaves[upper].get(0));
+    Some(Child { bound, count: leaves[upper].len(), node: Subtree::Leaf(upper) })
 }
 
 impl Inner {
@@ -290,13 +302,13 @@ impl Inner {
         (last, rank)
     }
 
-    fn insert(&mut self, entry: (f64, &[u8]), edge: Edge) -> Option<Child> {
-        let at = self.child_of(entry);
+    fn insert(&mut self, leaves: &mut Leaves, entry: (f64, Hashed<'_>), edge: Edge) -> Option<Child> {
+        let at = self.child_of((entry.0, entry.1.bytes));
         let is_last = at + 1 == self.children.len();
         let edge = Edge { first: edge.first && at == 0, last: edge.last && is_last };
         let child = &mut self.children[at];
         child.count += 1;
-        let upper = child.node.insert(entry, edge)?;
+        let upper = child.node.insert(leaves, entry, edge)?;
         child.count -= upper.count;
         self.children.insert(at + 1, upper);
         if self.children.len() <= INNER_MAX {
@@ -308,52 +320,50 @@ impl Inner {
 
     /// Notes that a child has lost entries: it goes when it has none, and is merged with a neighbour when both are
     /// small.
-    fn shrunk(&mut self, at: usize, removed: usize) {
+    fn shrunk(&mut self, leaves: &mut Leaves, at: usize, removed: usize) {
         self.children[at].count -= removed;
         if self.children[at].count == 0 && self.children.len() > 1 {
-            self.children.remove(at);
+            self.children.remove(at).node.remove_empty(leaves);
             return;
         }
-        let max = match self.children[at].node {
-            Node::Leaf(_) => LEAF_MAX,
-            Node::Inner(_) => INNER_MAX,
-        };
         // Merged nodes are three quarters full at most, so that they neither split nor merge again soon.
-        let size = self.children[at].node.size();
+        let (size, max) = self.children[at].fill();
         if size > max * 3 / 8 {
             return;
         }
-        let fits = |other: Option<&Child>| other.is_some_and(|other| other.node.size() + size <= max * 3 / 4);
+        let fits = |other: Option<&Child>| other.is_some_and(|other| other.fill().0 + size <= max * 3 / 4);
         if fits(self.children.get(at + 1)) {
-            self.merge(at);
+            self.merge(leaves, at);
         } else if at > 0 && fits(self.children.get(at - 1)) {
-            self.merge(at - 1);
+            self.merge(leaves, at - 1);
         }
     }
 
     /// Merges the child behind `at` into the one at `at`.
-    fn merge(&mut self, at: usize) {
+    fn merge(&mut self, leaves: &mut Leaves, at: usize) {
         let Child { count, bound, node } = self.children.remove(at + 1);
         let child = &mut self.children[at];
         child.count += count;
-        child.node.append(node, bound);
+        child.node.append(leaves, node, bound);
     }
 }
 
 impl OrderTree {
-    /// The tree of these leaves, none of which is empty. Their entries must be in order.
-    pub fn of_leaves(leaves: Vec<Leaf>) -> OrderTree {
-        let between = |pair: &[Leaf]| Bound::between(pair[0].get(pair[0].len() - 1), pair[1].get(0));
-        let bounds: Vec<Bound> = [Bound::default()].into_iter().chain(leaves.windows(2).map(between)).collect();
-        let child = |(leaf, bound): (Leaf, Bound)| Child { count: leaf.len(), bound, node: Node::Leaf(Box::new(leaf)) };
-        let mut level: Vec<Child> = leaves.into_iter().zip(bounds).map(child).collect();
+    /// The tree of `count` entries that come in order. `None` if they do not, or if a member is there twice.
+    pub fn of_sorted<'a>(entries: impl Iterator<Item = (Element<'a>, f64)>, count: usize) -> Option<OrderTree> {
+        let leaves = Leaves::of_sorted(entries, count)?;
+        let child = |id: LeafId| {
+            let bound = id.checked_sub(1).map(|before| Bound::between(leaves[before].last(), leaves[id].get(0)));
+            Child { count: leaves[id].len(), bound: bound.unwrap_or_default(), node: Subtree::Leaf(id) }
+        };
+        let mut level: Vec<Child> = (0..leaves.count() as LeafId).map(child).collect();
         while level.len() > 1 {
             let mut below = std::mem::take(&mut level).into_iter();
             while below.len() > 0 {
                 level.push(Child::of_children(below.by_ref().take(INNER_MAX).collect()));
             }
         }
-        level.pop().map_or_else(OrderTree::default, |Child { count, node, .. }| OrderTree { root: node, len: count })
+        Some(level.pop().map_or_else(OrderTree::default, |top| OrderTree { root: top.node, leaves, len: top.count }))
     }
 
     #[inline]
@@ -361,33 +371,38 @@ impl OrderTree {
         self.len
     }
 
-    /// Adds an entry that is not there.
-    pub fn insert(&mut self, score: f64, member: &[u8]) {
-        if let Some(upper) = self.root.insert((score, member), Edge { first: true, last: true }) {
-            let first = Child {
-                count: self.len + 1 - upper.count,
-                bound: Bound::default(),
-                node: std::mem::take(&mut self.root),
-            };
+    #[inline]
+    pub fn hashed<'a>(&self, member: &'a [u8]) -> Hashed<'a> {
+        self.leaves.hashed(member)
+    }
+
+    #[inline]
+    pub fn find(&self, member: Hashed<'_>) -> Option<Found> {
+        self.leaves.find(member)
+    }
+
+    /// Adds a member that is not there.
+    pub fn insert(&mut self, score: f64, member: Hashed<'_>) {
+        if let Some(upper) = self.root.insert(&mut self.leaves, (score, member), Edge { first: true, last: true }) {
+            let node = std::mem::replace(&mut self.root, Subtree::Leaf(0));
             let mut children = Vec::with_capacity(4);
-            children.extend([first, upper]);
-            self.root = Node::Inner(Box::new(Inner { children: children.into() }));
+            children.extend([Child { count: self.len + 1 - upper.count, bound: Bound::default(), node }, upper]);
+            self.root = Subtree::Inner(Box::new(Inner { children: children.into() }));
         }
         self.len += 1;
     }
 
-    /// Removes an entry; whether it was there.
-    pub fn remove(&mut self, score: f64, member: &[u8]) -> bool {
-        let removed = self.root.remove((score, member));
-        self.shrunk(usize::from(removed));
-        removed
+    /// Removes a member that has just been found.
+    pub fn remove(&mut self, found: Found, member: Hashed<'_>) {
+        self.root.remove(&mut self.leaves, found, member);
+        self.shrunk(1);
     }
 
-    /// Removes `count` entries from a rank on, as many as there are, and shows each.
-    pub fn remove_range(&mut self, rank: usize, count: usize, mut visit: impl FnMut(f64, &[u8])) {
+    /// Removes `count` entries from a rank on, as many as there are.
+    pub fn remove_range(&mut self, rank: usize, count: usize) {
         let mut left = count.min(self.len.saturating_sub(rank));
         while left > 0 {
-            let removed = self.root.remove_run(rank, left, &mut visit);
+            let removed = self.root.remove_run(&mut self.leaves, rank, left);
             self.shrunk(removed);
             left -= removed;
         }
@@ -395,21 +410,31 @@ impl OrderTree {
 
     fn shrunk(&mut self, removed: usize) {
         self.len -= removed;
-        while let Node::Inner(inner) = &mut self.root
+        while let Subtree::Inner(inner) = &mut self.root
             && inner.children.len() == 1
         {
             let only = inner.children.pop().expect("it has one child");
             self.root = only.node;
         }
+        while let Some(id) = self.leaves.renumber_one() {
+            self.root.renumber(&self.leaves[id], id);
+        }
     }
 
     /// How many entries from the first on satisfy `before`, which holds for none behind one that it does not hold for.
     pub fn count_while(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
+        let (count, id) = self.descend(&before);
+        count + self.leaves[id].count_while(&before)
+    }
+
+    /// The last leaf whose bound satisfies `before`, and how many entries the leaves in front of it have.
+    #[inline]
+    fn descend(&self, before: &impl Fn(f64, &[u8]) -> bool) -> (usize, LeafId) {
         let (mut node, mut count) = (&self.root, 0);
         loop {
             match node {
-                Node::Leaf(leaf) => return count + leaf.count_while(&before),
-                Node::Inner(inner) => {
+                Subtree::Leaf(id) => return (count, *id),
+                Subtree::Inner(inner) => {
                     let at = inner.children[1..].partition_point(|child| {
                         let (score, member) = child.bound.as_entry();
                         before(score, member)
@@ -421,31 +446,50 @@ impl OrderTree {
         }
     }
 
-    /// The rank of an entry, or the one that it would have.
-    pub fn rank(&self, score: f64, member: &[u8]) -> usize {
+    /// How many entries come before this place in the order.
+    pub fn count_before(&self, score: f64, member: &[u8]) -> usize {
         self.count_while(|s, m| order((s, m), (score, member)).is_lt())
     }
 
+    /// Rank and score of a member.
+    pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
+        let Found { at, score, .. } = self.find(self.hashed(member))?;
+        Some((self.descend(&|s, m| order((s, m), (score, member)).is_le()).0 + at, score))
+    }
+
+    /// The ranks of a range by members, when the scores are all the same; some ranks when they are not, but none, as in Redis, when
+    /// the last member is below the range or the first above it.
+    pub fn lex_range(&self, range: &LexRange<'_>, offset: usize, reverse: bool) -> Range<usize> {
+        let (first, last) = (self.walk(0, 1, false).next(), self.walk(self.len().saturating_sub(1), 1, true).next());
+        let (Some((_, first)), Some((_, last))) = (first, last) else { return 0..0 };
+        if range.is_empty() || !range.is_above_min(last) || !range.is_below_max(first) {
+            return 0..0;
+        }
+        let start = self.count_while(|_, member| !range.is_above_min(member));
+        let end = self.count_while(|_, member| range.is_below_max(member)).max(start);
+        let offset = offset.min(end - start);
+        if reverse { start..end - offset } else { start + offset..end }
+    }
+
+    /// See [`Leaves::scan`].
+    pub fn scan(&self, cursor: u64, count: usize, visit: impl FnMut(f64, &[u8])) -> u64 {
+        self.leaves.scan(cursor, count, visit)
+    }
+
     /// The leaf with the entry of a rank, and its index there.
+    #[inline(never)]
     fn locate(&self, mut rank: usize) -> (&Leaf, usize) {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(leaf) => return (leaf, rank),
-                Node::Inner(inner) => {
+                Subtree::Leaf(id) => return (&self.leaves[*id], rank),
+                Subtree::Inner(inner) => {
                     let (at, below) = inner.child_at(rank);
                     rank = below;
                     node = &inner.children[at].node;
                 }
             }
         }
-    }
-
-    /// The entry of a rank.
-    #[cfg(test)]
-    pub fn get(&self, rank: usize) -> Option<(f64, &[u8])> {
-        let (leaf, index) = (rank < self.len).then(|| self.locate(rank))?;
-        Some(leaf.get(index))
     }
 
     /// Up to `count` entries from a rank on, downwards when `reverse`.
@@ -462,39 +506,19 @@ impl OrderTree {
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         let mut seen = 0;
-        let bytes = self.root.sample_bytes(samples.max(1), &mut seen);
-        if seen == 0 { bytes } else { (bytes as u128 * self.len as u128 / seen as u128) as usize }
+        let bytes = self.root.sample_bytes(&self.leaves, samples.max(1), &mut seen);
+        let nodes = if seen == 0 { bytes } else { (bytes as u128 * self.len as u128 / seen as u128) as usize };
+        size_of::<OrderTree>() + nodes + self.leaves.tables_bytes(samples)
     }
 
-    /// Allocations, about: those of a leaf of usual size, and the long members.
+    /// Allocations, about.
     pub fn free_effort(&self) -> usize {
-        let long = match &self.root {
-            Node::Leaf(leaf) => leaf.long_count(),
-            // A look at one leaf stands for all.
-            Node::Inner(_) => self.locate(self.len / 2).0.long_count() * (self.len / LEAF_MAX),
-        };
-        self.len / 8 + long
+        1 + self.leaves.free_effort()
     }
 
     /// Frees parts, for `Object::dismantle`.
     pub fn dismantle(&mut self, budget: &mut usize) -> bool {
-        self.root.dismantle(budget)
-    }
-
-    #[cfg(test)]
-    pub fn check(&self) {
-        let mut total = 0;
-        self.root.for_each_leaf(&mut |leaf| total += leaf.len());
-        assert_eq!(total, self.len);
-        check_node(&self.root, None, None, true);
-    }
-
-    /// Leaves, for tests about how full they are.
-    #[cfg(test)]
-    pub fn leaf_count(&self) -> usize {
-        let mut leaves = 0;
-        self.root.for_each_leaf(&mut |_| leaves += 1);
-        leaves
+        self.leaves.dismantle(budget) && self.root.dismantle(budget)
     }
 
     /// Defragments one part, for `Object::move_part`.
@@ -503,13 +527,13 @@ impl OrderTree {
         if ranks.start < self.len {
             self.root.move_blocks(0, &ranks, mover);
         }
-        ranks.end < self.len
+        self.leaves.move_part(part, mover) | (ranks.end < self.len)
     }
 }
 
 impl Share for OrderTree {
     fn share(&mut self) -> Self {
-        OrderTree { root: self.root.share(), len: self.len }
+        OrderTree { root: self.root.share(), leaves: self.leaves.share(), len: self.len }
     }
 }
 
@@ -548,138 +572,5 @@ impl<'a> Iterator for Walk<'a> {
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         (self.left, Some(self.left))
-    }
-}
-
-#[cfg(test)]
-fn check_node(node: &Node, low: Option<(f64, &[u8])>, high: Option<(f64, &[u8])>, is_root: bool) -> usize {
-    let within = |entry: (f64, &[u8])| {
-        assert!(low.is_none_or(|low| order(low, entry).is_le()) && high.is_none_or(|high| order(entry, high).is_lt()));
-    };
-    match node {
-        Node::Leaf(leaf) => {
-            assert!(is_root || leaf.len() > 0);
-            (0..leaf.len()).for_each(|index| within(leaf.get(index)));
-            assert!((1..leaf.len()).all(|index| order(leaf.get(index - 1), leaf.get(index)).is_lt()));
-            leaf.len()
-        }
-        Node::Inner(inner) => {
-            assert!(!inner.children.is_empty() && inner.children.len() <= INNER_MAX);
-            let mut total = 0;
-            for (index, child) in inner.children.iter().enumerate() {
-                let low = if index == 0 { low } else { Some(child.bound.as_entry()) };
-                let high = inner.children.get(index + 1).map_or(high, |next| Some(next.bound.as_entry()));
-                assert_eq!(check_node(&child.node, low, high, false), child.count);
-                total += child.count;
-            }
-            total
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::random::Random;
-
-    fn all(tree: &OrderTree) -> Vec<(f64, Vec<u8>)> {
-        tree.walk(0, usize::MAX, false).map(|(score, member)| (score, member.to_vec())).collect()
-    }
-
-    fn sort(model: &mut [(f64, Vec<u8>)]) {
-        model.sort_by(|one, other| order((one.0, &one.1), (other.0, &other.1)));
-    }
-
-    /// Members that share long beginnings, with few scores: bounds are members then.
-    fn entry(random: &mut Random) -> (f64, Vec<u8>) {
-        let score = random.below(5) as f64 - 2.0;
-        let mut member = vec![b'p'; random.below(3) as usize * 50];
-        member.extend_from_slice(random.below(100_000).to_string().as_bytes());
-        (score, member)
-    }
-
-    #[test]
-    fn a_tree_does_what_a_sorted_list_does() {
-        let mut random = Random::new(7);
-        let (mut tree, mut model) = (OrderTree::default(), Vec::new());
-        for step in 0..30_000 {
-            // It grows, then shrinks, then grows again.
-            let grows = [true, false, true][step / 10_000];
-            if random.below(10) < if grows { 7 } else { 2 } || model.is_empty() {
-                let (score, member) = entry(&mut random);
-                if !model.contains(&(score, member.clone())) {
-                    tree.insert(score, &member);
-                    let at = tree.rank(score, &member);
-                    model.insert(at, (score, member));
-                }
-            } else {
-                let (score, member) = model.remove(random.below(model.len() as u64) as usize);
-                assert!(tree.remove(score, &member));
-                assert!(!tree.remove(score, &member));
-            }
-            if step % 1000 == 0 {
-                tree.check();
-                let mut sorted = model.clone();
-                sort(&mut sorted);
-                assert_eq!(sorted, model);
-                assert_eq!(all(&tree), model);
-            }
-        }
-        for (rank, (score, member)) in model.iter().enumerate() {
-            assert_eq!(tree.get(rank), Some((*score, &**member)));
-            assert_eq!(tree.rank(*score, member), rank);
-        }
-        assert_eq!(tree.get(model.len()), None);
-        let backwards: Vec<_> = tree.walk(model.len() - 1, usize::MAX, true).map(|(_, m)| m.to_vec()).collect();
-        assert_eq!(backwards, model.iter().rev().map(|(_, m)| m.clone()).collect::<Vec<_>>());
-        assert_eq!(all(&tree.clone()), model);
-    }
-
-    #[test]
-    fn ranges_are_removed_across_leaves() {
-        let mut random = Random::new(3);
-        let mut tree = OrderTree::default();
-        let mut model: Vec<(f64, Vec<u8>)> = Vec::new();
-        (0..5000).for_each(|number| tree.insert(f64::from(number % 700), number.to_string().as_bytes()));
-        model.extend(all(&tree));
-        while !model.is_empty() {
-            let rank = random.below(model.len() as u64) as usize;
-            let count = random.below(900) as usize;
-            let mut removed = Vec::new();
-            tree.remove_range(rank, count, |score, member| removed.push((score, member.to_vec())));
-            let end = (rank + count).min(model.len());
-            assert_eq!(removed, model.drain(rank..end).collect::<Vec<_>>());
-            tree.check();
-            assert_eq!(all(&tree), model);
-        }
-        tree.remove_range(0, 5, |_, _| panic!("nothing is left"));
-        assert_eq!((tree.len(), tree.get(0)), (0, None));
-    }
-
-    #[test]
-    fn adding_in_order_fills_leaves() {
-        let (mut up, mut down) = (OrderTree::default(), OrderTree::default());
-        for number in 0..64_000 {
-            up.insert(f64::from(number), b"m");
-            down.insert(f64::from(-number), b"m");
-        }
-        assert_eq!((up.leaf_count(), down.leaf_count()), (1000, 1000));
-        up.check();
-        down.check();
-        (0..63_900).for_each(|number| assert!(up.remove(f64::from(number), b"m")));
-        up.check();
-        assert!(up.leaf_count() <= 4, "{}", up.leaf_count());
-    }
-
-    #[test]
-    fn walks_begin_anywhere_and_end_where_told() {
-        let mut tree = OrderTree::default();
-        assert_eq!(tree.walk(0, 5, false).count() + tree.walk(0, 5, true).count(), 0);
-        (0..1000).for_each(|number| tree.insert(f64::from(number), b""));
-        let scores = |rank, count, reverse| -> Vec<f64> { tree.walk(rank, count, reverse).map(|(s, _)| s).collect() };
-        assert_eq!(scores(998, 5, false), [998.0, 999.0]);
-        assert_eq!(scores(1, 5, true), [1.0, 0.0]);
-        assert_eq!(scores(64, 3, true), [64.0, 63.0, 62.0]);
-        assert!(scores(1000, 5, false).is_empty() && scores(1000, 5, true).is_empty());
     }
 }

@@ -392,6 +392,37 @@ fn in_a_group_a_refused_node_is_a_warning_and_an_unproven_member_a_note() {
 }
 
 #[test]
+fn a_guard_is_one_finding_while_it_acts_and_a_warning_if_no_load_calls_for_it() {
+    let mut tracker = six_nodes();
+    let fields = |active: u8| {
+        ["merge", "tls_handshake", "unknown"]
+            .map(|name| format!("guard_{name}:count=3,usec=0,active={active}"))
+            .join(" ")
+    };
+    tell(&mut tracker, 2, 1, &fields(1), &SIX);
+    tell(&mut tracker, 3, 1, "guard_merge:count=1,usec=9,active=1", &SIX);
+    let findings = &tracker.snapshot().findings;
+    let expected = [
+        (Severity::Warning, "The guard tls_handshake acts on 10.0.0.2:6379"),
+        (Severity::Note, "The guard merge acts on 10.0.0.2:6379 and 1 other node"),
+        (Severity::Note, "The guard unknown acts on 10.0.0.2:6379"),
+    ];
+    assert_eq!(findings.iter().map(|finding| (finding.severity, finding.title.as_str())).collect::<Vec<_>>(), expected);
+    assert!(findings[0].advice.ends_with("Check that the client uses TLS."), "{findings:?}");
+    assert_eq!(findings[0].command, "redis-cli -h 10.0.0.2 -p 6379 info guards");
+
+    (2..=3).for_each(|node| tell(&mut tracker, node, 2, &fields(0), &SIX));
+    assert_eq!(tracker.snapshot().findings, []);
+}
+
+#[test]
+fn a_guard_that_the_verdict_names_is_no_second_finding() {
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 2, 1, "paused_actions:write guard_client_pause:count=1,usec=9,active=1", &SIX);
+    assert_eq!(titles(&tracker), ["10.0.0.2:6379 takes no writes: CLIENT PAUSE is in force"]);
+}
+
+#[test]
 fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
     let mut snapshot = six_nodes().snapshot().clone();
     // The user knows it by a name.

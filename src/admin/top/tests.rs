@@ -258,6 +258,24 @@ fn a_node_has_six_panels_which_a_wide_terminal_shows_together() {
 }
 
 #[test]
+fn a_node_shows_the_guards_that_have_acted() {
+    for size in [NARROW, WIDE] {
+        let mut session = Session::new(cluster(1), size);
+        assert!(!session.press("\r").text().contains("guards"));
+        let guard = |name: &str, delay_us, is_active| GuardActions {
+            name: name.to_owned(),
+            count: 3,
+            delay_us,
+            is_active,
+            ..GuardActions::default()
+        };
+        session.snapshot.shards[0].primary.stats.as_mut().unwrap().failures.guards =
+            vec![guard("disk", 41_200, true), guard("size_limit", 0, false)];
+        session.shows(&["guards disk now 3× 41.2 ms size_limit 3×", "1 Cores"]);
+    }
+}
+
+#[test]
 fn text_from_nodes_has_no_control_characters_on_the_screen() {
     let mut session = Session::new(cluster(3), WIDE);
     session.press("\r").answer("a\x1b[2J\x1b]0;title\x07\u{9b}31m\r\nz").shows(&["KEYS a"]);

@@ -2,6 +2,7 @@
 
 mod bus;
 mod group;
+mod guards;
 mod outages;
 mod refusals;
 
@@ -51,6 +52,7 @@ fn apply_rules(mut findings: Findings<'_>) -> Vec<Finding> {
     findings.check_bus();
     findings.check_slots();
     findings.check_verdicts();
+    findings.check_guards();
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
         findings.check_sync_mode(shard);

@@ -14,7 +14,7 @@ use super::{
     with_remark,
 };
 use crate::admin::monitor::inspect::{ClientEntry, Clients, SlowEntry};
-use crate::admin::monitor::model::{Core, Node, Shard, Stats};
+use crate::admin::monitor::model::{Core, GuardActions, Node, Shard, Stats};
 use crate::admin::monitor::sample::{HotKey, HottestKeys, LargeKey, LargestKeys};
 use crate::admin::output::count;
 use crate::admin::top::app::{NodePage, Panel, role_name};
@@ -36,9 +36,11 @@ pub fn draw(page: &mut NodePage, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
     let Some((shard, node)) = nodes.find(|(_, node)| node.id == page.id) else {
         return draw_notice("This node is no longer known. Esc goes back.".yellow(), panel("Node"), area, buffer);
     };
-    let [head, charts_area, panels] =
-        Layout::vertical([Length(3), Length(charts::height(area.height)), Fill(1)]).areas(area);
+    let events = event_lines(node, area.width.saturating_sub(2));
+    let heights = [Length(3), Length(events.len() as u16), Length(charts::height(area.height)), Fill(1)];
+    let [head, events_area, charts_area, panels] = Layout::vertical(heights).areas(area);
     draw_head(shard, node, head.inner(Margin::new(1, 0)), buffer);
+    Paragraph::new(events).render(events_area.inner(Margin::new(1, 0)), buffer);
     charts::draw_node(node, scene.node_history, charts_area, buffer);
     page.shows_all = panels.width >= ALL_PANELS_SIZE.width && panels.height >= ALL_PANELS_SIZE.height;
     if !page.shows_all {
@@ -99,6 +101,23 @@ fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
         fact("policy", stats.memory_policy.clone().into()),
     ];
     Paragraph::new(vec![fitting(process, area.width), fitting(memory, area.width)]).render(below, buffer);
+}
+
+/// The lines below the head, which a quiet node does not have.
+fn event_lines(node: &Node, width: u16) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    if let Some(guards) = node.stats.as_ref().map(|stats| &stats.failures.guards).filter(|guards| !guards.is_empty()) {
+        lines.push(fitting(std::iter::once(vec!["guards".dim()]).chain(guards.iter().map(guard_actions)), width));
+    }
+    lines
+}
+
+/// `disk now 3× 41.2 ms`: whether it acts, how often it has, and the sum of its waits.
+fn guard_actions(guard: &GuardActions) -> Vec<Span<'static>> {
+    let name = if guard.is_active { format!("{} now", guard.name).yellow() } else { guard.name.clone().into() };
+    let mut spans = vec![name, format!(" {}×", format::number(guard.count as f64)).dim()];
+    spans.extend((guard.delay_us > 0).then(|| format!(" {}", format::microseconds(guard.delay_us as f64)).dim()));
+    spans
 }
 
 fn memory_limit(stats: &Stats) -> Vec<Span<'static>> {

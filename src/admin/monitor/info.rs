@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::model::{
-    BusAuthentication, Compression, Core, Failures, Group, GroupMember, GuardActions, Load, MemoryAccounts,
+    BusAuthentication, BusRefusal, Compression, Core, Failures, Group, GroupMember, GuardActions, Load, MemoryAccounts,
     ProcessMemory, Stats, SyncSet,
 };
 use super::text::{is_host, printable};
@@ -15,6 +15,8 @@ use crate::base::sorting::CompactSort;
 
 /// More than any version has.
 const GUARDS_MAX: usize = 128;
+/// A finding names so many refused addresses.
+const BUS_REFUSALS_MAX: usize = 3;
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
 const NOT_REQUESTS: [&str; 10] =
     ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping"];
@@ -202,6 +204,7 @@ impl Info {
                 has_aof_write_failed: self.text("aof_last_write_status") == "err",
                 errors,
                 guards: self.guards(),
+                bus_refusals: self.bus_refusals(),
             },
             bus: self.bus_authentication(),
         }
@@ -226,6 +229,16 @@ impl Info {
         let mut guards: Vec<GuardActions> = acted.take(GUARDS_MAX).collect();
         guards.compact_sort_by_key(|guard| !guard.is_active);
         guards
+    }
+
+    fn bus_refusals(&self) -> Vec<BusRefusal> {
+        let refusal = |(_, line): (u64, &str)| BusRefusal {
+            ip: printable(item(line, "ip").as_bytes()),
+            bus_port: count(line, "bus_port"),
+            is_by_peer: item(line, "refused_by") == "peer",
+            cause: printable(item(line, "cause").as_bytes()),
+        };
+        self.numbered("refused").into_iter().take(BUS_REFUSALS_MAX).map(refusal).collect()
     }
 
     /// Reads the fields of a group's member in INFO, or those of a cluster node in CLUSTER INFO.

@@ -373,6 +373,20 @@ pub struct Failures {
     pub errors: Vec<(String, u64)>,
     /// The guards that have acted since then.
     pub guards: Vec<GuardActions>,
+    /// The first of the addresses in [`BusAuthentication::refused_count`].
+    #[serde(skip)]
+    pub bus_refusals: Vec<BusRefusal>,
+}
+
+/// A link on the bus that has failed authentication.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BusRefusal {
+    pub ip: String,
+    pub bus_port: u64,
+    /// The other node has refused this one.
+    pub is_by_peer: bool,
+    /// The word in INFO, such as `other-secret`.
+    pub cause: String,
 }
 
 /// The values of the charts, over the last second. `None` means that there is nothing to measure.

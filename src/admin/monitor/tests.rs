@@ -423,6 +423,24 @@ fn a_guard_that_the_verdict_names_is_no_second_finding() {
 }
 
 #[test]
+fn a_refusal_on_the_bus_says_who_refuses_whom_and_why() {
+    let mut tracker = six_nodes();
+    let line = |number: u8, by: &str| {
+        format!("refused{number}:ip=10.0.1.{number},bus_port=16379,refused_by={by},cause=no-secret")
+    };
+    for (by, verb) in [("myself", "refuses"), ("peer", "is refused by")] {
+        tell(&mut tracker, 2, 1, &format!("cluster_refused_nodes:1 {}", line(0, by)), &SIX);
+        assert_eq!(titles(&tracker), [format!("10.0.0.2:6379 {verb} 10.0.1.0, bus port 16379: no-secret")]);
+        assert_eq!(tracker.snapshot().findings[0].advice, "Give all nodes the same cluster-secret.");
+    }
+    let lines = [0, 1, 2, 3].map(|number| line(number, "peer")).join(" ");
+    tell(&mut tracker, 2, 2, &format!("cluster_refused_nodes:4 {lines}"), &SIX);
+    assert_eq!(titles(&tracker), ["Authentication on the bus fails between 10.0.0.2:6379 and 4 addresses"]);
+    let advice = &tracker.snapshot().findings[0].advice;
+    assert!(advice.contains("It is refused by 10.0.1.2, bus port 16379: no-secret. The lines that"), "{advice}");
+}
+
+#[test]
 fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
     let mut snapshot = six_nodes().snapshot().clone();
     // The user knows it by a name.

@@ -1,7 +1,7 @@
 //! The findings about authentication on the bus. One wrong node shows on all others, so each kind is one finding.
 
 use super::Findings;
-use crate::admin::monitor::model::{BusAuthentication, Node, Severity};
+use crate::admin::monitor::model::{BusAuthentication, BusRefusal, Node, Severity};
 use crate::admin::output::count;
 
 impl<'a> Findings<'a> {
@@ -9,11 +9,8 @@ impl<'a> Findings<'a> {
         let is_cluster = self.snapshot.is_cluster;
         let words = if is_cluster { "info cluster cluster_info" } else { "info group" };
         if let Some((node, refused)) = self.node_with_most(|bus| bus.refused_count) {
-            let addresses = if refused == 1 { "1 address".to_owned() } else { format!("{refused} addresses") };
-            let title = format!("Authentication on the bus fails between {} and {addresses}", node.address());
-            let advice = "These links carry no messages. The lines that begin with 'refused', and the log, give each \
-                          address and the cause.";
-            self.add(Severity::Warning, title, advice, self.cli(node, words));
+            let (title, advice) = describe_refusals(node, refused);
+            self.add(Severity::Warning, title, &advice, self.cli(node, words));
         }
         if let Some((node, unproven)) = self.node_with_most(|bus| bus.unproven_count) {
             let (severity, kind, advice) = match is_cluster {
@@ -33,5 +30,39 @@ impl<'a> Findings<'a> {
     fn node_with_most(&self, number: fn(&BusAuthentication) -> u64) -> Option<(&'a Node, usize)> {
         let numbers = self.snapshot.nodes().filter_map(|node| Some((node, number(&node.stats.as_ref()?.bus) as usize)));
         numbers.filter(|(_, number)| *number > 0).max_by_key(|(_, number)| *number)
+    }
+}
+
+/// Returns the title and the advice for a node whose links with `refused_count` addresses fail.
+fn describe_refusals(node: &Node, refused_count: usize) -> (String, String) {
+    let address = node.address();
+    let refusals = node.stats.as_ref().map_or(&[][..], |stats| &stats.failures.bus_refusals[..]);
+    if let ([only], 1) = (refusals, refused_count) {
+        return (format!("{address} {}", describe(only)), remedy(&only.cause).to_owned());
+    }
+    let addresses = if refused_count == 1 { "1 address".to_owned() } else { format!("{refused_count} addresses") };
+    let mut advice = vec!["These links carry no messages.".to_owned()];
+    advice.extend(refusals.iter().map(|refusal| format!("It {}.", describe(refusal))));
+    if refusals.len() < refused_count {
+        advice.push("The lines that begin with 'refused' give all addresses.".to_owned());
+    }
+    advice.extend(refusals.first().map(|first| remedy(&first.cause).to_owned()));
+    (format!("Authentication on the bus fails between {address} and {addresses}"), advice.join(" "))
+}
+
+fn describe(BusRefusal { ip, bus_port, is_by_peer, cause }: &BusRefusal) -> String {
+    let verb = if *is_by_peer { "is refused by" } else { "refuses" };
+    format!("{verb} {ip}, bus port {bus_port}: {cause}")
+}
+
+fn remedy(cause: &str) -> &'static str {
+    match cause {
+        "no-secret" | "other-secret" => "Give all nodes the same cluster-secret.",
+        "no-password" => "Give the new member a masterauth with which it may replicate.",
+        "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
+        "other-group" => "Correct group-name or group-members.",
+        "earlier-release" => "Upgrade the node that runs a release before 0.11.",
+        "bad-handshake" => "Find out what else uses the bus port.",
+        _ => "The logs of both nodes explain the cause.",
     }
 }

@@ -1,15 +1,12 @@
 //! Figures as short text, with three significant digits.
 
 use crate::admin::monitor::model::Range;
+pub use crate::admin::output::bytes;
+use crate::admin::output::scaled;
 
 /// `999`, `1.23k`, `45.6M`.
 pub fn number(value: f64) -> String {
     scaled(value, 1000.0, &["", "k", "M", "G", "T", "P", "E"])
-}
-
-/// `512 B`, `1.50 MiB`.
-pub fn bytes(value: f64) -> String {
-    scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"])
 }
 
 /// `0.4 µs`, `250 µs`, `12.5 ms`.
@@ -42,21 +39,6 @@ pub fn ranges(ranges: &[Range]) -> String {
     let text =
         |Range { first, last }: &Range| if first == last { first.to_string() } else { format!("{first}-{last}") };
     ranges.iter().map(text).collect::<Vec<_>>().join(",")
-}
-
-/// Each of `units` is `step` times the one before it. Values in the first unit have no fraction.
-fn scaled(mut value: f64, step: f64, units: &[&str]) -> String {
-    let mut unit = 0;
-    while value >= 999.5 && unit + 1 < units.len() {
-        (value, unit) = (value / step, unit + 1);
-    }
-    let decimals = match value {
-        _ if unit == 0 => 0,
-        ..9.995 => 2,
-        ..99.95 => 1,
-        _ => 0,
-    };
-    format!("{value:.decimals$}{}", units[unit])
 }
 
 #[cfg(test)]

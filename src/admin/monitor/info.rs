@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::model::{
-    BusAuthentication, BusRefusal, Compression, Core, Failures, Group, GroupMember, GuardActions, Load, MemoryAccounts,
-    ProcessMemory, Stats, SyncSet,
+    BusAuthentication, BusRefusal, Compression, Core, Failures, FullSync, Group, GroupMember, GuardActions, Load,
+    MemoryAccounts, ProcessMemory, Stats, SyncSet,
 };
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
@@ -247,6 +247,21 @@ impl Info {
         BusAuthentication {
             refused_count: either("group_refused_nodes", "cluster_refused_nodes"),
             unproven_count: either("group_unproven_members", "cluster_unproven_nodes"),
+        }
+    }
+
+    /// Returns the progress of a replica's full synchronisation.
+    pub fn full_sync(&self) -> FullSync {
+        let number = |name| self.number(name).unwrap_or(0);
+        // Redis knows no size if it loads straight from the link.
+        let is_loading = self.is_set("master_sync_in_progress") && number("loading_total_bytes") > 0;
+        FullSync {
+            received_bytes: number("master_sync_read_bytes"),
+            total_bytes: number("master_sync_total_bytes"),
+            loaded_percent: is_loading.then(|| real(self.text("loading_loaded_perc")).clamp(0.0, 100.0) as u64),
+            // The second name is Valkey's.
+            buffered_bytes: number("replica_full_sync_buffer_size").max(number("replicas_repl_buffer_size")),
+            spilled_bytes: number("replica_full_sync_spill_size"),
         }
     }
 

@@ -6,6 +6,7 @@
 use serde::{Serialize, Serializer};
 
 use crate::admin::client::HostPort;
+use crate::admin::output::bytes;
 use crate::base::leadership::{Condition, DataCopy};
 use crate::base::verdict::{Impact, Question, Reason, Verdict};
 
@@ -428,6 +429,7 @@ pub struct Replication {
     pub is_link_up: bool,
     /// A full synchronisation is running.
     pub is_syncing: bool,
+    pub full_sync: FullSync,
     /// How far it has got in the stream. `None` if it has had no link since its start, so that it may have no data.
     pub offset: Option<u64>,
     /// Bytes of the stream that the replica lacks. `None` if the link is down, or the primary does not answer.
@@ -442,6 +444,48 @@ impl Replication {
     /// Whether the replica has stopped at a command that it could not apply.
     pub fn is_halted(&self) -> bool {
         self.data.is_some_and(|data| data.condition == Condition::Halted)
+    }
+
+    /// Whether the replica has loaded the snapshot, and applies the writes that have waited meanwhile.
+    pub fn is_catching_up(&self) -> bool {
+        self.is_link_up && self.full_sync.buffered_bytes > 0 && !self.is_halted()
+    }
+}
+
+/// How far a replica's full synchronisation has got. All 0 if none runs, or the replica does not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct FullSync {
+    /// What has arrived of the snapshot.
+    pub received_bytes: u64,
+    /// 0 if the primary sends the snapshot while it makes it.
+    pub total_bytes: u64,
+    /// `None` until the replica loads the snapshot.
+    pub loaded_percent: Option<u64>,
+    /// The writes since the snapshot that wait on the replica. It applies them after the load, with its link up.
+    pub buffered_bytes: u64,
+    /// The part of `buffered_bytes` that is on its disk.
+    pub spilled_bytes: u64,
+}
+
+impl FullSync {
+    /// `1.50 MiB received`, `1.50 MiB of 3.00 MiB received`, `40 % loaded`.
+    pub fn progress(&self) -> String {
+        let received = bytes(self.received_bytes as f64);
+        match (self.loaded_percent, self.total_bytes) {
+            (Some(percent), _) => format!("{percent} % loaded"),
+            (None, 0) => format!("{received} received"),
+            (None, total_bytes) => format!("{received} of {} received", bytes(total_bytes as f64)),
+        }
+    }
+
+    /// `12.0 MiB buffered, 10.0 MiB of it on disk`. `None` if no writes wait.
+    pub fn buffer(&self) -> Option<String> {
+        let buffered = bytes(self.buffered_bytes as f64);
+        match (self.buffered_bytes, self.spilled_bytes) {
+            (0, _) => None,
+            (_, 0) => Some(format!("{buffered} buffered")),
+            (_, spilled_bytes) => Some(format!("{buffered} buffered, {} of it on disk", bytes(spilled_bytes as f64))),
+        }
     }
 }
 

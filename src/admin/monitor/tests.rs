@@ -441,6 +441,36 @@ fn a_refusal_on_the_bus_says_who_refuses_whom_and_why() {
 }
 
 #[test]
+fn a_full_synchronisation_shows_its_progress_and_its_buffer_until_that_is_applied() {
+    let syncing = "master_link_status:down master_sync_in_progress:1 master_sync_read_bytes:1048576";
+    let spilled = "replica_full_sync_buffer_size:12582912 replica_full_sync_spill_size:10485760";
+    let loading = "async_loading:1 loading_total_bytes:1048576 loading_loaded_perc:32.50";
+    for (fields, expected) in [
+        (format!("{syncing} master_sync_total_bytes:-1"), "is in a full synchronisation: 1.00 MiB received"),
+        (
+            format!("{syncing} master_sync_total_bytes:4194304 replicas_repl_buffer_size:512"),
+            "is in a full synchronisation: 1.00 MiB of 4.00 MiB received, 512 B buffered",
+        ),
+        (
+            format!("{syncing} {loading} {spilled}"),
+            "is in a full synchronisation: 32 % loaded, 12.0 MiB buffered, 10.0 MiB of it on disk",
+        ),
+        (
+            format!("master_link_status:up replica_condition:loading {spilled}"),
+            "catches up after a full synchronisation: 12.0 MiB buffered, 10.0 MiB of it on disk",
+        ),
+    ] {
+        let mut tracker = six_nodes();
+        tell(&mut tracker, 4, 1, &format!("role:slave {fields}"), &SIX);
+        let expected = format!("10.0.0.4:6379 {expected}");
+        assert!(titles(&tracker).contains(&expected.as_str()), "{expected}: {:?}", titles(&tracker));
+        assert!(!titles(&tracker).contains(&"10.0.0.1:6379 has no working replica"), "{fields}");
+        tell(&mut tracker, 4, 2, "role:slave master_link_status:up slave_repl_offset:5 db0:keys=1", &SIX);
+        assert_eq!(tracker.snapshot().findings, []);
+    }
+}
+
+#[test]
 fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
     let mut snapshot = six_nodes().snapshot().clone();
     // The user knows it by a name.

@@ -111,6 +111,7 @@ fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
         data: Some(data),
         is_link_up,
         is_syncing: info.is_set("master_sync_in_progress"),
+        full_sync: info.full_sync(),
         offset,
         lag_bytes: lag.map(|(bytes, _)| bytes),
         lag_s: lag.map(|(_, seconds)| seconds).or(down_s),

@@ -276,6 +276,17 @@ fn a_node_shows_the_guards_that_have_acted() {
 }
 
 #[test]
+fn a_replica_shows_the_progress_and_the_buffer_of_its_full_synchronisation() {
+    let mut session = Session::new(cluster(1), NARROW);
+    assert!(!session.press("j\r").text().contains("full sync"));
+    let full_sync =
+        FullSync { received_bytes: 1 << 20, buffered_bytes: 12 << 20, spilled_bytes: 10 << 20, ..FullSync::default() };
+    session.snapshot.shards[0].replicas[0].replication =
+        Some(Replication { is_syncing: true, full_sync, ..Replication::default() });
+    session.shows(&["full sync 1.00 MiB received, 12.0 MiB buffered, 10.0 MiB of it on disk"]);
+}
+
+#[test]
 fn text_from_nodes_has_no_control_characters_on_the_screen() {
     let mut session = Session::new(cluster(3), WIDE);
     session.press("\r").answer("a\x1b[2J\x1b]0;title\x07\u{9b}31m\r\nz").shows(&["KEYS a"]);

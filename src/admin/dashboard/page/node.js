@@ -121,6 +121,8 @@ function facts(node, shard, isCluster) {
   };
   const accounts = stats?.memory_accounts;
   const budget = accounts?.work_max_bytes ? `, budget ${bytes(accounts.work_max_bytes)}` : "";
+  const sync = replication?.full_sync;
+  const spilled = sync?.spilled_bytes ? `, ${bytes(sync.spilled_bytes)} of it on disk` : "";
   /** @type {[string, Child][]} */
   const rows = [
     ["Server", stats?.server],
@@ -138,6 +140,7 @@ function facts(node, shard, isCluster) {
     ],
     [node === shard.primary ? "Replicas" : "Primary", others.length > 0 && others.map(nodeLink)],
     ["Replication", replication && lag(replication)],
+    ["Buffered writes", sync && sync.buffered_bytes > 0 && bytes(sync.buffered_bytes) + spilled],
     ["In-sync set", set && [set.members.map(member), hint(`version ${set.version}`)]],
     ["Loses no write since", set && set.since_s > 0 && localTime(set.since_s)],
     ["Replies wait", set && microseconds(stats?.load.sync_wait_us ?? null)],

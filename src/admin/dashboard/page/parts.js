@@ -201,9 +201,15 @@ export function statusBadge(node) {
   return answer && h("span.badge.critical", { title: `It ${answer.text}` }, answer.reason);
 }
 
+/** @param {FullSync} sync */
+function progress({ received_bytes, total_bytes, loaded_percent }) {
+  if (loaded_percent !== null) return `${loaded_percent} % loaded`;
+  return `${bytes(received_bytes)}${total_bytes ? ` of ${bytes(total_bytes)}` : ""} received`;
+}
+
 /** @param {Replication} replication */
-export function lag({ is_syncing, is_link_up, lag_bytes, lag_s }) {
-  if (is_syncing) return "full sync";
+export function lag({ is_syncing, full_sync, is_link_up, lag_bytes, lag_s }) {
+  if (is_syncing) return `full sync, ${progress(full_sync)}`;
   if (!is_link_up) return "link down";
   if (lag_bytes === null) return "link up";
   return lag_bytes === 0 ? "in sync" : `lag ${bytes(lag_bytes)}${lag_s ? `, ${duration(lag_s)}` : ""}`;

@@ -138,8 +138,17 @@ interface Core {
 interface Replication {
   is_link_up: boolean;
   is_syncing: boolean;
+  full_sync: FullSync;
   lag_bytes: number | null;
   lag_s: number | null;
+}
+
+interface FullSync {
+  received_bytes: number;
+  total_bytes: number;
+  loaded_percent: number | null;
+  buffered_bytes: number;
+  spilled_bytes: number;
 }
 
 interface Move {

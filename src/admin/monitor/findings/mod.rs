@@ -163,7 +163,8 @@ impl Findings<'_> {
         // Without cluster mode, nobody else says whether a replica that does not answer us is alive.
         let is_gone = |node: &Node| {
             let is_unfit = node.reason(Question::Promotion).is_some_and(|reason| reason != Reason::Primary);
-            node.status == Status::Failed || is_unfit && node.replication.is_some_and(|of| !of.is_syncing)
+            node.status == Status::Failed
+                || is_unfit && node.replication.is_some_and(|of| !of.is_syncing && !of.is_catching_up())
         };
         if self.serves(shard) && primary.status == Status::Up && shard.replicas.iter().all(is_gone) {
             let severity = if self.snapshot.is_cluster { Severity::Warning } else { Severity::Note };
@@ -231,9 +232,18 @@ impl Findings<'_> {
     fn check_replication(&mut self, node: &Node, primary: &Node) {
         let Some(replication) = node.replication else { return };
         let (address, command) = (node.address(), self.cli(node, "info replication"));
+        let buffer = replication.full_sync.buffer();
+        let is_late = replication.lag_s.is_some_and(|lag_s| lag_s >= LAG_WARNING_S);
         if replication.is_syncing {
+            let buffer = buffer.map_or_else(String::new, |buffer| format!(", {buffer}"));
+            let title = format!("{address} is in a full synchronisation: {}{buffer}", replication.full_sync.progress());
             let advice = "It cannot take over until it has all data.";
-            self.add(Severity::Note, format!("{address} is in a full synchronisation"), advice, command);
+            self.add(Severity::Note, title, advice, command);
+        } else if let Some(buffer) = buffer.filter(|_| replication.is_catching_up()) {
+            let title = format!("{address} catches up after a full synchronisation: {buffer}");
+            let advice =
+                "Its reads are stale until it has applied these writes. If they grow, check its CPU and its disk.";
+            self.add(if is_late { Severity::Warning } else { Severity::Note }, title, advice, command);
         } else if replication.is_halted() {
             let title = format!("{address} has halted at a command that it cannot apply");
             let advice = "It gets no writes, and a promotion would lose them. INFO names the command. Remove the cause, and \
@@ -246,8 +256,7 @@ impl Findings<'_> {
         } else if !replication.is_link_up && node.reason(Question::Reads) != Some(Reason::LinkDown) {
             let advice = "It gets no writes. Its log says why: often the primary is down, or masterauth is wrong.";
             self.add(Severity::Warning, format!("{address} has no link to its primary"), advice, command);
-        } else if let Some(lag_s) = replication.lag_s.filter(|lag_s| *lag_s >= LAG_WARNING_S && replication.is_link_up)
-        {
+        } else if let Some(lag_s) = replication.lag_s.filter(|_| is_late && replication.is_link_up) {
             let title = format!("{address} lags {} behind its primary", duration(lag_s as f64));
             let advice = "A failover now would lose these writes. Check its CPU, its slow log and the network.";
             self.add(Severity::Warning, title, advice, self.cli(node, "slowlog get"));

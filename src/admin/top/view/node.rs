@@ -106,6 +106,11 @@ fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
 /// The lines below the head, which a quiet node does not have.
 fn event_lines(node: &Node, width: u16) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
+    if let Some(replication) = node.replication {
+        let progress = replication.is_syncing.then(|| replication.full_sync.progress());
+        let parts: Vec<String> = progress.into_iter().chain(replication.full_sync.buffer()).collect();
+        lines.extend((!parts.is_empty()).then(|| Line::from(vec!["full sync ".dim(), parts.join(", ").yellow()])));
+    }
     if let Some(guards) = node.stats.as_ref().map(|stats| &stats.failures.guards).filter(|guards| !guards.is_empty()) {
         lines.push(fitting(std::iter::once(vec!["guards".dim()]).chain(guards.iter().map(guard_actions)), width));
     }

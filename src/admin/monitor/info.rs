@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::model::{
-    BusAuthentication, Compression, Core, Failures, Group, GroupMember, GuardActions, Load, MemoryAccounts,
-    ProcessMemory, Stats, SyncSet,
+    BusAuthentication, BusRefusal, Compression, Core, Failures, FullSync, Group, GroupMember, GuardActions, Load,
+    MemoryAccounts, ProcessMemory, Stats, SyncSet,
 };
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
@@ -15,6 +15,8 @@ use crate::base::sorting::CompactSort;
 
 /// More than any version has.
 const GUARDS_MAX: usize = 128;
+/// A finding names so many refused addresses.
+const BUS_REFUSALS_MAX: usize = 3;
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
 const NOT_REQUESTS: [&str; 10] =
     ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping"];
@@ -202,6 +204,7 @@ impl Info {
                 has_aof_write_failed: self.text("aof_last_write_status") == "err",
                 errors,
                 guards: self.guards(),
+                bus_refusals: self.bus_refusals(),
             },
             bus: self.bus_authentication(),
         }
@@ -228,12 +231,37 @@ impl Info {
         guards
     }
 
+    fn bus_refusals(&self) -> Vec<BusRefusal> {
+        let refusal = |(_, line): (u64, &str)| BusRefusal {
+            ip: printable(item(line, "ip").as_bytes()),
+            bus_port: count(line, "bus_port"),
+            is_by_peer: item(line, "refused_by") == "peer",
+            cause: printable(item(line, "cause").as_bytes()),
+        };
+        self.numbered("refused").into_iter().take(BUS_REFUSALS_MAX).map(refusal).collect()
+    }
+
     /// Reads the fields of a group's member in INFO, or those of a cluster node in CLUSTER INFO.
     pub fn bus_authentication(&self) -> BusAuthentication {
         let either = |of_group, of_cluster| self.number(of_group).or(self.number(of_cluster)).unwrap_or(0);
         BusAuthentication {
             refused_count: either("group_refused_nodes", "cluster_refused_nodes"),
             unproven_count: either("group_unproven_members", "cluster_unproven_nodes"),
+        }
+    }
+
+    /// Returns the progress of a replica's full synchronisation.
+    pub fn full_sync(&self) -> FullSync {
+        let number = |name| self.number(name).unwrap_or(0);
+        // Redis knows no size if it loads straight from the link.
+        let is_loading = self.is_set("master_sync_in_progress") && number("loading_total_bytes") > 0;
+        FullSync {
+            received_bytes: number("master_sync_read_bytes"),
+            total_bytes: number("master_sync_total_bytes"),
+            loaded_percent: is_loading.then(|| real(self.text("loading_loaded_perc")).clamp(0.0, 100.0) as u64),
+            // The second name is Valkey's.
+            buffered_bytes: number("replica_full_sync_buffer_size").max(number("replicas_repl_buffer_size")),
+            spilled_bytes: number("replica_full_sync_spill_size"),
         }
     }
 

@@ -392,6 +392,85 @@ fn in_a_group_a_refused_node_is_a_warning_and_an_unproven_member_a_note() {
 }
 
 #[test]
+fn a_guard_is_one_finding_while_it_acts_and_a_warning_if_no_load_calls_for_it() {
+    let mut tracker = six_nodes();
+    let fields = |active: u8| {
+        ["merge", "tls_handshake", "unknown"]
+            .map(|name| format!("guard_{name}:count=3,usec=0,active={active}"))
+            .join(" ")
+    };
+    tell(&mut tracker, 2, 1, &fields(1), &SIX);
+    tell(&mut tracker, 3, 1, "guard_merge:count=1,usec=9,active=1", &SIX);
+    let findings = &tracker.snapshot().findings;
+    let expected = [
+        (Severity::Warning, "The guard tls_handshake acts on 10.0.0.2:6379"),
+        (Severity::Note, "The guard merge acts on 10.0.0.2:6379 and 1 other node"),
+        (Severity::Note, "The guard unknown acts on 10.0.0.2:6379"),
+    ];
+    assert_eq!(findings.iter().map(|finding| (finding.severity, finding.title.as_str())).collect::<Vec<_>>(), expected);
+    assert!(findings[0].advice.ends_with("Check that the client uses TLS."), "{findings:?}");
+    assert_eq!(findings[0].command, "redis-cli -h 10.0.0.2 -p 6379 info guards");
+
+    (2..=3).for_each(|node| tell(&mut tracker, node, 2, &fields(0), &SIX));
+    assert_eq!(tracker.snapshot().findings, []);
+}
+
+#[test]
+fn a_guard_that_the_verdict_names_is_no_second_finding() {
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 2, 1, "paused_actions:write guard_client_pause:count=1,usec=9,active=1", &SIX);
+    assert_eq!(titles(&tracker), ["10.0.0.2:6379 takes no writes: CLIENT PAUSE is in force"]);
+}
+
+#[test]
+fn a_refusal_on_the_bus_says_who_refuses_whom_and_why() {
+    let mut tracker = six_nodes();
+    let line = |number: u8, by: &str| {
+        format!("refused{number}:ip=10.0.1.{number},bus_port=16379,refused_by={by},cause=no-secret")
+    };
+    for (by, verb) in [("myself", "refuses"), ("peer", "is refused by")] {
+        tell(&mut tracker, 2, 1, &format!("cluster_refused_nodes:1 {}", line(0, by)), &SIX);
+        assert_eq!(titles(&tracker), [format!("10.0.0.2:6379 {verb} 10.0.1.0, bus port 16379: no-secret")]);
+        assert_eq!(tracker.snapshot().findings[0].advice, "Give all nodes the same cluster-secret.");
+    }
+    let lines = [0, 1, 2, 3].map(|number| line(number, "peer")).join(" ");
+    tell(&mut tracker, 2, 2, &format!("cluster_refused_nodes:4 {lines}"), &SIX);
+    assert_eq!(titles(&tracker), ["Authentication on the bus fails between 10.0.0.2:6379 and 4 addresses"]);
+    let advice = &tracker.snapshot().findings[0].advice;
+    assert!(advice.contains("It is refused by 10.0.1.2, bus port 16379: no-secret. The lines that"), "{advice}");
+}
+
+#[test]
+fn a_full_synchronisation_shows_its_progress_and_its_buffer_until_that_is_applied() {
+    let syncing = "master_link_status:down master_sync_in_progress:1 master_sync_read_bytes:1048576";
+    let spilled = "replica_full_sync_buffer_size:12582912 replica_full_sync_spill_size:10485760";
+    let loading = "async_loading:1 loading_total_bytes:1048576 loading_loaded_perc:32.50";
+    for (fields, expected) in [
+        (format!("{syncing} master_sync_total_bytes:-1"), "is in a full synchronisation: 1.00 MiB received"),
+        (
+            format!("{syncing} master_sync_total_bytes:4194304 replicas_repl_buffer_size:512"),
+            "is in a full synchronisation: 1.00 MiB of 4.00 MiB received, 512 B buffered",
+        ),
+        (
+            format!("{syncing} {loading} {spilled}"),
+            "is in a full synchronisation: 32 % loaded, 12.0 MiB buffered, 10.0 MiB of it on disk",
+        ),
+        (
+            format!("master_link_status:up replica_condition:loading {spilled}"),
+            "catches up after a full synchronisation: 12.0 MiB buffered, 10.0 MiB of it on disk",
+        ),
+    ] {
+        let mut tracker = six_nodes();
+        tell(&mut tracker, 4, 1, &format!("role:slave {fields}"), &SIX);
+        let expected = format!("10.0.0.4:6379 {expected}");
+        assert!(titles(&tracker).contains(&expected.as_str()), "{expected}: {:?}", titles(&tracker));
+        assert!(!titles(&tracker).contains(&"10.0.0.1:6379 has no working replica"), "{fields}");
+        tell(&mut tracker, 4, 2, "role:slave master_link_status:up slave_repl_offset:5 db0:keys=1", &SIX);
+        assert_eq!(tracker.snapshot().findings, []);
+    }
+}
+
+#[test]
 fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
     let mut snapshot = six_nodes().snapshot().clone();
     // The user knows it by a name.

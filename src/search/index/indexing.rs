@@ -108,7 +108,7 @@ impl Indexes {
     }
 
     /// The tasks that must go to their cores. Each must come back to [`Indexes::end_task`].
-    pub fn take_tasks(&mut self) -> Vec<Box<IndexTask>> {
+    pub fn take_tasks(&mut self) -> Vec<IndexTask> {
         std::mem::take(&mut self.workers.unsent)
     }
 

@@ -44,7 +44,7 @@ pub struct Workers {
     last_chosen: usize,
     last_ticket: Ticket,
     /// The tasks that must go to their cores.
-    pub unsent: Vec<Box<IndexTask>>,
+    pub unsent: Vec<IndexTask>,
 }
 
 impl Default for Workers {
@@ -141,7 +141,7 @@ impl Workers {
         self.last_chosen = self.available().min_by_key(rank).expect("a worker is available");
         let (core, load) = (CoreId::new(self.last_chosen), &mut self.loads[self.last_chosen]);
         load.tasks_count += 1;
-        self.unsent.push(Box::new(IndexTask { index, ticket, core, steps_count: load.steps_count.clone(), work }));
+        self.unsent.push(IndexTask { index, ticket, core, steps_count: load.steps_count.clone(), work });
         core
     }
 

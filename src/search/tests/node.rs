@@ -20,7 +20,7 @@ pub struct Core {
     /// It is the only core of its node.
     has_all: bool,
     /// The first core of a node has those of all workers.
-    tasks: VecDeque<Box<IndexTask>>,
+    tasks: VecDeque<IndexTask>,
 }
 
 /// The indexes of a node, and its cores.
@@ -108,7 +108,7 @@ impl Node<'_> {
             return self.indexes.is_lingering().then(|| self.indexes.end_lingering()).is_some();
         };
         if task.step() {
-            self.indexes.end_task(*task)
+            self.indexes.end_task(task)
         } else {
             tasks.push_back(task)
         }

@@ -162,7 +162,7 @@ fn send_news(host: &mut impl FirstHost) {
         SearchDriver::send(host, to, SearchMessage::Receipt(Box::new(receipt)));
     }
     for task in host.node_mut().search.indexes.take_tasks() {
-        SearchDriver::send(host, task.core, SearchMessage::IndexTask(task));
+        SearchDriver::send(host, task.core, SearchMessage::IndexTask(Box::new(task)));
     }
     for (to, offer) in std::mem::take(&mut host.node_mut().search.offers) {
         SearchDriver::send(host, to, SearchMessage::Offer(Box::new(offer)));

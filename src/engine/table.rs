@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use super::spec::{CommandSpec, Flags, Trait, categories};
+use super::spec::{CommandSpec, Group, Trait, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::{Args, Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog;
@@ -368,13 +368,13 @@ pub fn table() -> &'static CommandTable {
 /// Whether a `rename-command` may take the name of this command, because it may be older than the command. Renaming anything to
 /// `GET` is a mistake, which Redis refuses too.
 fn may_be_hidden(spec: &CommandSpec) -> bool {
-    const FIRST_NEW_VERSION: u32 = 7;
-    /// The node records other commands under these names, and under those of the modules' writes. A replay would run the renamed one.
-    const RECORDED: [&str; 6] = ["function", "hpersist", "hpexpireat", "hsetex", "xcfgset", "xidmprecord"];
-    let major = spec.since.split('.').next().and_then(|major| major.parse().ok());
-    let is_of_module = spec.name.contains('.');
-    (major >= Some(FIRST_NEW_VERSION) || spec.flags.has(Flags::MODULE))
-        && !(RECORDED.contains(&spec.name) || is_of_module && spec.may_write())
+    const LAST_OLD_VERSION: [u32; 2] = [7, 0];
+    let version: Vec<u32> = spec.since.split('.').take(2).filter_map(|number| number.parse().ok()).collect();
+    // If the node records other commands under a name, a replay would run the renamed one. Many writes of modules are such.
+    match spec.group {
+        Group::Module | Group::Search => !spec.may_write(),
+        _ => version[..] > LAST_OLD_VERSION[..] && !spec.has(Trait::RecordsOthers),
+    }
 }
 
 /// Builds the table, with the names that `rename-command` gives. Returns a warning for each command that such a name hides.

@@ -41,7 +41,6 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("engine/primary_stream.rs", "MULTI EXEC REPLCONF SELECT", "the framing of records"),
     ("engine/pubsub.rs", "sunsubscribe", "a push that it writes"),
     ("engine/redact.rs", "auth keys", "options"),
-    ("engine/table.rs", "function hpersist hpexpireat hsetex xcfgset xidmprecord", "names that records have"),
     ("engine/scripting/call.rs", "CLUSTER", "a section of INFO"),
     ("engine/scripts/reach/flow.rs", "type KEYS", "names in Lua"),
     ("engine/scripts/reach/parser.rs", "function", "a word of Lua"),

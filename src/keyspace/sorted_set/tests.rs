@@ -81,6 +81,17 @@ fn large_sets_give_ranges_of_equal_scores_by_member() {
 }
 
 #[test]
+fn large_sets_give_ranges_by_member_also_if_the_scores_grow_with_the_members() {
+    for members_per_score in [1, 7, 300] {
+        let entries = (0..1000).map(|number| (f64::from(number / members_per_score), format!("m{number:04}")));
+        let set = SortedSet::from_entries(entries.collect(), SMALL);
+        let ranks = |min, max| set.ranks_by_member(&LexRange { min, max }, 0, false);
+        assert_eq!(ranks(LexBound::Inclusive(b"m0100"), LexBound::Exclusive(b"m0700")), 100..700);
+        assert_eq!(ranks(LexBound::Lowest, LexBound::Inclusive(b"m0009")), 0..10);
+    }
+}
+
+#[test]
 fn a_scan_visits_every_member() {
     for limits in [ALWAYS, NEVER] {
         let set = SortedSet::from_entries((0..500).map(|n| (f64::from(n), n.to_string())).collect(), limits);

@@ -457,18 +457,34 @@ impl OrderTree {
         Some((self.descend(&|s, m| order((s, m), (score, member)).is_le()).0 + at, score))
     }
 
-    /// The ranks of a range by members, when the scores are all the same; some ranks when they are not, but none, as in Redis, when
+    /// The ranks of a range by members, when the members are in order; some ranks when they are not, but none, as in Redis, when
     /// the last member is below the range or the first above it.
     pub fn lex_range(&self, range: &LexRange<'_>, offset: usize, reverse: bool) -> Range<usize> {
         let (first, last) = (self.walk(0, 1, false).next(), self.walk(self.len().saturating_sub(1), 1, true).next());
-        let (Some((_, first)), Some((_, last))) = (first, last) else { return 0..0 };
+        let (Some((lowest, first)), Some((highest, last))) = (first, last) else { return 0..0 };
         if range.is_empty() || !range.is_above_min(last) || !range.is_below_max(first) {
             return 0..0;
         }
-        let start = self.count_while(|_, member| !range.is_above_min(member));
-        let end = self.count_while(|_, member| range.is_below_max(member)).max(start);
+        // The bound between two scores has no member to compare.
+        let count_while = |before: &dyn Fn(&[u8]) -> bool| match lowest == highest {
+            true => self.count_while(|_, member| before(member)),
+            false => self.bisect_members(before),
+        };
+        let start = count_while(&|member| !range.is_above_min(member));
+        let end = count_while(&|member| range.is_below_max(member)).max(start);
         let offset = offset.min(end - start);
         if reverse { start..end - offset } else { start + offset..end }
+    }
+
+    /// How many members from the first on satisfy `before`. It reads no bound, and descends the tree for each step.
+    fn bisect_members(&self, before: &dyn Fn(&[u8]) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len);
+        while low < high {
+            let middle = low.midpoint(high);
+            let (leaf, at) = self.locate(middle);
+            if before(leaf.member(at)) { low = middle + 1 } else { high = middle }
+        }
+        low
     }
 
     /// See [`Leaves::scan`].

@@ -44,6 +44,9 @@ const END: u8 = 0xff;
 /// The first byte of a string with 6 bits of length: so long, its backward length takes one byte.
 const SHORT_STRING: u8 = 0b1000_0000;
 const SHORT_STRING_MASK: u8 = 0b1100_0000;
+/// The same for a string of up to 4,095 bytes, whose length goes on in the second byte.
+const MEDIUM_STRING: u8 = 0b1110_0000;
+const MEDIUM_STRING_MASK: u8 = 0b1111_0000;
 /// Element counts from here on are not kept in the header.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 /// Longest integer as text, with its sign.
@@ -401,6 +404,12 @@ impl Listpack {
                     return Some(At(at));
                 }
                 at += length + 2;
+            } else if first & MEDIUM_STRING_MASK == MEDIUM_STRING {
+                let size = 2 + usize::from(u16::from_be_bytes([first & !MEDIUM_STRING_MASK, bytes[at + 1]]));
+                if needle.is(Element::Bytes(&bytes[at + 2..at + size])) {
+                    return Some(At(at));
+                }
+                at += size + backlen_size(size);
             } else if needle.is(decode(&bytes[at..])) {
                 return Some(At(at));
             } else {

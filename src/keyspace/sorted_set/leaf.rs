@@ -93,6 +93,12 @@ impl Leaf {
         self.scores[index]
     }
 
+    /// A hint that this score is read soon. Its cache miss then overlaps with that of the member.
+    #[inline]
+    pub fn prefetch_score(&self, index: usize) {
+        prefetch_beginning(&self.scores[index..=index]);
+    }
+
     /// The indexes of the entries whose members may have this hash.
     #[inline]
     pub fn candidates(&self, hash: u32) -> impl Iterator<Item = usize> + use<> {

@@ -78,7 +78,8 @@ impl Leaves {
     pub fn find(&self, member: Hashed<'_>) -> Option<Found> {
         self.index.leaves_of(member.hash).find_map(|id| {
             let leaf = &self[id];
-            let at = leaf.candidates(member.hash).find(|at| leaf.member(*at) == member.bytes)?;
+            let mut candidates = leaf.candidates(member.hash).inspect(|at| leaf.prefetch_score(*at));
+            let at = candidates.find(|at| leaf.member(*at) == member.bytes)?;
             Some(Found { leaf: id, at, score: leaf.score(at) })
         })
     }

@@ -98,10 +98,16 @@ pub fn deliver(core: &mut Core, owner: CoreId) -> Option<Immutable<Delivery>> {
 /// Takes a step of indexing. At the end of a cut and at a stop, it serves the waiting jobs. Returns false if nothing is due.
 pub fn index_some(core: &mut FirstCore<'_>) -> bool {
     let has_cut = core.node_mut().search.indexes.inbox.end_cut();
+    has_cut.then(|| grant(core));
+    // A claim that ends an expiry brings the index to its stop too.
+    let serve_stops = |core: &mut FirstCore<'_>| {
+        while core.node_mut().search.indexes.take_has_stopped() {
+            grant(core);
+        }
+    };
+    serve_stops(core);
     let has_worked = has_cut || apply_some(core);
-    if has_cut || core.node_mut().search.indexes.take_has_stopped() {
-        grant(core);
-    }
+    serve_stops(core);
     has_worked
 }
 

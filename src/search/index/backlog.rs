@@ -246,12 +246,17 @@ impl Backlog {
         let is_awaited = self.has_stop_behind(self.assigned);
         let is_due = self.is_due || is_awaited || self.open.total >= workers.batch_cost_max();
         let direct_text = self.open.text + if is_due { 0 } else { self.direct_text };
-        if self.open.text == 0 || direct_text < BATCH_TEXT_MIN || workers.available_count() == 0 {
+        if self.open.text == 0 || direct_text < BATCH_TEXT_MIN || workers.count() == 0 {
             self.direct_text = if is_due { 0 } else { direct_text.min(BATCH_TEXT_MIN) };
             self.assigned = self.end();
             self.open = Cost::default();
             self.is_due = false;
             return Ok(());
+        }
+        if workers.available_count() == 0 {
+            // The other items stay open for the workers to come back.
+            self.assign_few();
+            return Err(Delay::WorkersAreBusy);
         }
         if !is_due {
             return Err(Delay::Lingering);
@@ -291,9 +296,7 @@ impl Backlog {
     /// Leaves the next items to core 0, although they wait for a worker.
     pub fn recall(&mut self) {
         self.batches.pop_front_if(|batch| batch.start == self.applied && batch.segment.is_none());
-        while self.assigned < self.end().min(self.applied + RECALLED_ITEMS) {
-            self.assign_run(0);
-        }
+        self.assign_few();
     }
 
     /// Leaves the batches to core 0 that these workers have.
@@ -353,6 +356,12 @@ impl Backlog {
         if position >= self.assigned {
             self.open.add(Item::Superseded.cost());
             self.open.subtract(old.cost());
+        }
+    }
+
+    fn assign_few(&mut self) {
+        while self.assigned < self.end().min(self.applied + RECALLED_ITEMS) {
+            self.assign_run(0);
         }
     }
 

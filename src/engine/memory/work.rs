@@ -182,7 +182,7 @@ impl WorkBudget {
 
     /// Whether the limit has no room for a large request on each of so many cores.
     #[inline]
-    fn is_tight(&self, cores_count: usize) -> bool {
+    pub fn is_tight(&self, cores_count: usize) -> bool {
         self.pressure.screens_requests || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 

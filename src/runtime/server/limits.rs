@@ -168,6 +168,16 @@ impl Limits {
 }
 
 impl CoreServer {
+    /// Measures the work before a turn, if the budget has no room for a large request on each core. Other cores may have used it up
+    /// while this one slept.
+    #[inline]
+    pub fn refresh_tight_budget(&mut self) {
+        let active_cores = self.core.view.active_cores;
+        if self.limits.has_budget && active_cores > 1 && self.core.memory.work.is_tight(active_cores) {
+            memory_limit::update_budget(&mut self.core);
+        }
+    }
+
     /// Frees memory while the node has more than it may, for as long as the settings allow at a time. Clients go before keys.
     pub fn keep_limits(&mut self) {
         self.limits.follow_settings(&mut self.core, &self.connections);

@@ -1,4 +1,4 @@
-"""Imports of articles and of vectors by one client, by the number of active cores, and queries of another index beside them.
+"""Imports of articles and of vectors by the number of active cores, and queries of another index beside them.
 
 An import lasts until the index has no work left. These are times on the clock, so they need an idle machine. With fewer
 CPUs than cores, only the share of the busiest thread says what more CPUs would gain. Each import is made twice: alone
@@ -47,7 +47,7 @@ class Import(NamedTuple):
     name: str
     create: list[str]
     batches: list[bytes]
-    count: int
+    documents_count: int
     # The share of the true neighbors that a server finds afterwards.
     recall: Callable[[Server], float] | None = None
 
@@ -88,7 +88,7 @@ def of_vectors(run: Run) -> Import:
 def carry_out(server: Server, load: Import) -> None:
     server.call(*load.create)
     servers.write(server, load.batches)
-    servers.wait_for_index(server, load.count)
+    servers.wait_for_index(server, load.documents_count)
 
 
 def other_p99_ms(server: Server, is_over: Callable[[], bool]) -> float:
@@ -120,13 +120,15 @@ def measure(run: Run, name: str, template: str, load: Import) -> Figures:
         before_ns = dict(server.threads_cpu_ns())
         begun = time.monotonic()
         carry_out(server, load)
-        rate = load.count / (time.monotonic() - begun)
+        rate = load.documents_count / (time.monotonic() - begun)
         spent_ns = [used_ns - before_ns.get(thread, 0) for thread, used_ns in server.threads_cpu_ns()]
         recall = load.recall(server) if load.recall else 1.0
         index_mib = int(server.info_section("search")["search_used_memory_indexes"]) / (1 << 20)
     with run.start(name, template) as server:
         waits = waits_ms(server, load)
-    return Figures(rate, sum(spent_ns) / load.count / 1000, max(spent_ns) / sum(spent_ns), index_mib, recall, *waits)
+    return Figures(
+        rate, sum(spent_ns) / load.documents_count / 1000, max(spent_ns) / sum(spent_ns), index_mib, recall, *waits
+    )
 
 
 def line_of(load: Import, name: str, rounds: Sequence[dict[str, list[Figures]]]) -> tuple[str, ...]:

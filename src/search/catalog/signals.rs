@@ -1,4 +1,5 @@
-//! What the cores tell each other about one index without a message: whether a key has changed, and how far indexing is behind.
+//! What the cores tell each other about one index without a message: whether a key has changed, how far indexing is behind, and how large
+//! a document is.
 
 use crate::base::immutable;
 use crate::base::shared_number::SharedNumber;
@@ -27,9 +28,12 @@ pub enum Pressure {
     FarBehind,
 }
 
-/// The [`Pressure`] of an index. Core 0 sets it, and all cores read it.
+/// The [`Pressure`] of an index, and its bytes for each document. Core 0 sets them, and all cores read them.
 #[derive(Clone, Debug, Default)]
-pub struct Gauge(SharedNumber);
+pub struct Gauge {
+    pressure: SharedNumber,
+    doc_bytes: SharedNumber,
+}
 
 impl Seal {
     /// Mends the seal if it is broken. Only core 0 may call this. A change that has begun earlier may leave the seal intact.
@@ -67,11 +71,22 @@ impl Sealed {
 impl Gauge {
     #[inline]
     pub fn get(&self) -> Pressure {
-        [Pressure::None, Pressure::Busy, Pressure::Behind, Pressure::FarBehind][self.0.get() as usize]
+        [Pressure::None, Pressure::Busy, Pressure::Behind, Pressure::FarBehind][self.pressure.get() as usize]
     }
 
     pub fn set(&self, pressure: Pressure) {
-        self.0.set(pressure as u64);
+        self.pressure.set(pressure as u64);
+    }
+
+    /// About what the index frees when a document goes.
+    pub fn doc_bytes(&self) -> usize {
+        self.doc_bytes.get() as usize
+    }
+
+    pub fn set_doc_bytes(&self, bytes: usize) {
+        if bytes != self.doc_bytes() {
+            self.doc_bytes.set(bytes as u64);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ mod queue;
 mod versions;
 mod walk;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use backpressure::Backpressure;
 pub use backpressure::IndexTag;
@@ -19,7 +19,7 @@ use queue::{Change, Queue};
 use versions::{Earlier, Versions};
 use walk::Walk;
 
-use super::catalog::{Definitions, Pressure, Version};
+use super::catalog::{Definitions, Pressure};
 use super::document::{Document, Documents, KeyType, SavedValue};
 use super::index::{Cause, Cut, Delivery, Extract, Moment, News, Passed, Receipt, Record, Rejection};
 use crate::base::account::Account;
@@ -81,8 +81,6 @@ pub struct Delta {
     /// A cut that waits for the end of a script or of other work, and whether it can still be exact.
     deferred: Option<(Box<Cut>, bool)>,
     versions: Versions,
-    /// As in the last receipts.
-    doc_bytes: BTreeMap<Version, usize>,
     /// The place in the order of the request that runs. It orders the documents of different cores.
     pub place: Timestamp,
     /// How many cores can have slots.
@@ -110,7 +108,6 @@ impl Delta {
             _ => self.walk = Walk::default(),
         }
         self.has_head_start = self.walk.is_active();
-        self.doc_bytes.retain(|index, _| definitions.get(*index).is_some());
         self.definitions = Some(definitions.clone());
     }
 
@@ -168,8 +165,8 @@ impl Delta {
 
     /// Notes that the last change was an eviction. What the indexes have of the key counts as freed from now on.
     pub fn note_eviction(&mut self, key: &[u8]) {
-        let indexes = self.definitions.iter().flat_map(|all| all.indexes_of(key));
-        self.queue.mark_evicted(key, indexes.filter_map(|index| self.doc_bytes.get(&index)).sum());
+        let indexes = self.definitions.iter().flat_map(|all| all.indexes_of(key).filter_map(|id| all.get(id)));
+        self.queue.mark_evicted(key, indexes.map(|defined| defined.gauge.doc_bytes()).sum());
     }
 
     /// Notes that the keys of these slots have gone without a write to each.
@@ -309,7 +306,6 @@ impl Delta {
         while let Some((_, weight)) = self.outbox.sent.pop_front_if(|(delivery, _)| delivery.number <= receipt.number) {
             self.outbox.sum = self.outbox.sum.combined(weight, usize::saturating_sub);
         }
-        self.doc_bytes.extend(receipt.doc_bytes);
         self.backpressure.review();
     }
 

@@ -1,14 +1,11 @@
 //! Slots that move to another core of the node take their part of the delta along. The indexes are not touched.
 
-use std::collections::BTreeMap;
-
 use super::Delta;
 use super::queue::Change;
 use super::versions::Versions;
 use super::walk::Walk;
 use crate::base::slot::SlotSet;
 use crate::base::timestamp::Timestamp;
-use crate::search::catalog::Version;
 
 /// What the delta of one core has of some slots.
 #[derive(Debug)]
@@ -20,7 +17,6 @@ pub struct MovedDelta {
     /// No later news of these slots may overtake what the core has delivered up to this place.
     last_place: Timestamp,
     versions: Versions,
-    doc_bytes: BTreeMap<Version, usize>,
 }
 
 impl Delta {
@@ -33,7 +29,6 @@ impl Delta {
             changes: self.queue.take_slots(slots),
             last_place: self.outbox.last_place,
             versions: self.versions.take_slots(slots),
-            doc_bytes: self.doc_bytes.clone(),
         })
     }
 
@@ -47,7 +42,6 @@ impl Delta {
         let Some(moved) = moved.map(|moved| *moved) else { return self.add_slots(slots) };
         self.outbox.last_place = self.outbox.last_place.max(moved.last_place);
         self.versions.put_slots(slots, moved.versions);
-        self.doc_bytes.extend(moved.doc_bytes);
         moved.changes.into_iter().for_each(|change| self.queue.push(change));
         match moved.unwalked {
             _ if moved.revision != self.revision() => self.add_slots(slots),

@@ -95,8 +95,6 @@ impl Delivery {
 #[derive(Debug)]
 pub struct Receipt {
     pub number: u64,
-    /// For the indexes of that delivery: the bytes that each has for a document, about.
-    pub doc_bytes: Vec<(Version, usize)>,
 }
 
 /// The numbers of earlier cuts in ascending order, each with what tells whether a view still reads its keys.

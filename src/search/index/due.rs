@@ -4,7 +4,7 @@
 //! arrive core by core, so a few small deliveries wait for each other: until more come, the writes pause, or all cores
 //! have answered the cut of a query.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::delivery::Delivery;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -29,8 +29,6 @@ pub struct Progress {
     pub news_count: usize,
     /// Within the news of dropped slots: the last index that has been told.
     pub told: Option<Version>,
-    /// For the receipt.
-    pub doc_bytes: BTreeMap<Version, usize>,
 }
 
 /// Deliveries in the order of their arrival.

@@ -80,7 +80,7 @@ impl Inbox {
 
     /// Repeats the last receipt for a core, which may be on its way.
     pub fn last_receipt(&self, core: CoreId) -> Receipt {
-        Receipt { number: self.sources.get(&core).map_or(0, |source| source.routed_number), doc_bytes: Vec::new() }
+        Receipt { number: self.sources.get(&core).map_or(0, |source| source.routed_number) }
     }
 
     /// Whether a cut is under way.
@@ -144,7 +144,7 @@ impl Inbox {
         let due = self.due.remove(index);
         let number = due.delivery.number;
         self.sources.entry(due.from).or_default().routed_number = number;
-        (due.from, Receipt { number, doc_bytes: due.progress.doc_bytes.into_iter().collect() })
+        (due.from, Receipt { number })
     }
 
     pub(super) fn last_cut(&self) -> u64 {

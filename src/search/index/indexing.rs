@@ -188,7 +188,7 @@ impl Indexes {
         let mut progress = std::mem::take(&mut due.progress);
         let mut is_routed = true;
         match delivery.news.get(progress.news_count) {
-            Some((_, News::Document(extract))) => self.route_document(extract, &mut progress),
+            Some((_, News::Document(extract))) => self.route_document(extract),
             Some((_, News::Dropped(slots))) => is_routed = !self.route_dropped(slots, &mut progress),
             Some((_, News::Built(below))) if self.revision.is_some() => {
                 self.inbox.note_built(from, *below);
@@ -203,7 +203,7 @@ impl Indexes {
         true
     }
 
-    fn route_document(&mut self, extract: &Immutable<Extract>, progress: &mut Progress) {
+    fn route_document(&mut self, extract: &Immutable<Extract>) {
         let id = extract.index;
         let Some(index) = self.all.get_mut(&id) else { return };
         self.current.remove(&id);
@@ -211,7 +211,6 @@ impl Indexes {
         let is_indexed = || part.as_ref().is_some_and(|part| part.has(extract));
         backlog.push_document(extract.clone(), self.workers.is_long(backlog.cost()), is_indexed);
         self.full = self.workers.is_full(backlog.cost()).then_some(id);
-        progress.doc_bytes.extend(part.as_ref().map(|part| (id, part.doc_bytes())));
         if extract.cause == Cause::Eviction {
             self.upkeep.review(id, index);
         }

@@ -145,6 +145,7 @@ impl Index {
         }
         if let Some(part) = &mut self.part {
             part.update(definition, extract, sequence, may_be_built);
+            self.defined.gauge.set_doc_bytes(part.doc_bytes());
             // Each write pays for the merging that it causes, so that no load outgrows it.
             let effort = if cfg!(test) { 24 } else { PAID_EFFORT_MAX.min(32 + part.doc_bytes() / 2) };
             part.merge_some(definition, effort, means);

@@ -152,7 +152,10 @@ impl Part {
             (Err(_), None) => return,
         }
         self.doc_bytes = match self.doc_bytes {
-            (_, 0) => (self.sizes().memory_bytes() / self.docs_count().max(1), self.docs_count() / 16),
+            (_, 0) => {
+                let count = self.docs_count() + self.arriving.as_ref().map_or(0, |(_, docs)| docs.len());
+                (self.sizes().memory_bytes() / count.max(1), self.docs_count() / 16)
+            }
             (bytes, changes_count) => (bytes, changes_count - 1),
         };
     }

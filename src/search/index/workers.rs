@@ -11,6 +11,8 @@ use crate::search::catalog::{Pressure, Version};
 pub const BATCH_TEXT_MIN: usize = if cfg!(test) { 64 } else { 64 << 10 };
 /// A larger batch would need less merging, but queries of its index would wait longer.
 const BATCH_COST_MAX: usize = 4 << 20;
+/// Pipelines can add so much before their writers learn of the pressure. That alone must not stop them.
+const BURST_COST: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
 /// A backlog has room for a batch of each worker, up to so many.
 const COUNTED_WORKERS_MAX: usize = 15;
 /// From so many cores on, core 0 is no worker. It has enough to do with the results.
@@ -63,8 +65,8 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// Lets the first `cores_count` cores work. With one, there is no worker. The backlog of an index takes at most about a
-    /// quarter of `work_limit_bytes`, and a tenth unless its writers cannot wait.
+    /// Lets the first `cores_count` cores work. With one, there is no worker. Beside a few megabytes for bursts, the backlog of an
+    /// index takes at most about a quarter of `work_limit_bytes`, and a tenth unless its writers cannot wait.
     pub fn configure(&mut self, cores_count: usize, work_limit_bytes: usize) {
         self.cores = match cores_count {
             ..2 => 0..0,
@@ -107,14 +109,13 @@ impl Workers {
 
     /// The pressure of a backlog with this cost. It falls below the `last` one only with some distance, because that wakes all cores.
     pub fn pressure_at(&self, cost: usize, last: Pressure) -> Pressure {
-        let eighth = self.busy_cost() / 8;
-        let pressure_at = |cost: usize| match cost / eighth {
-            ..8 => Pressure::None,
-            8..10 => Pressure::Busy,
-            10..12 => Pressure::Behind,
-            _ => Pressure::FarBehind,
+        let pressure_at = |cost: usize| match () {
+            () if cost < self.busy_cost() => Pressure::None,
+            () if cost < self.behind_cost() => Pressure::Busy,
+            () if cost < self.far_behind_cost() => Pressure::Behind,
+            () => Pressure::FarBehind,
         };
-        last.clamp(pressure_at(cost), pressure_at(cost + eighth))
+        last.clamp(pressure_at(cost), pressure_at(cost + self.busy_cost() / 8))
     }
 
     /// Whether a backlog with this cost is so long that only the last change of a key should stay in it.
@@ -124,7 +125,7 @@ impl Workers {
 
     /// Whether a backlog with this cost takes no more items.
     pub fn is_full(&self, cost: usize) -> bool {
-        cost >= 4 * self.busy_cost()
+        cost >= 4 * self.busy_cost() && cost >= self.far_behind_cost() + BURST_COST
     }
 
     pub fn new_ticket(&mut self) -> Ticket {
@@ -163,6 +164,14 @@ impl Workers {
         } else {
             self.batches_count() * self.batch_cost_max
         }
+    }
+
+    fn behind_cost(&self) -> usize {
+        self.busy_cost() + self.busy_cost() / 4
+    }
+
+    fn far_behind_cost(&self) -> usize {
+        self.behind_cost() + BURST_COST.max(self.busy_cost() / 4)
     }
 
     fn batches_count(&self) -> usize {

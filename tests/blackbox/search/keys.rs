@@ -183,14 +183,14 @@ fn a_writer_that_outruns_the_index_is_slowed_down() {
     let server = Server::slotcore(&["--cores", "1"]);
     let client = &mut server.connect();
     client.must(CREATE);
-    // Short words take long to index for their bytes.
-    let text = String::from_iter((0..100).map(|word| format!(" {word}")));
-    let writes = (0..10_000).map(|number| format!("HSET app:{{a}}{number} t '{text}'"));
+    // Short words take long to index for their bytes. A backlog is measured by its cost, so it holds few of these long texts.
+    let text = String::from_iter((0..1000).map(|word| format!(" {word}")));
+    let writes = (0..4000).map(|number| format!("HSET app:{{a}}{number} t '{text}'"));
     let replies = client.pipeline(&Vec::from_iter(writes.chain(["INFO search".to_owned()])));
     let info = replies.last().expect("INFO has a reply").text();
     let queued = info.lines().find_map(|line| line.strip_prefix("search_queued_writes:")).expect("the field");
-    assert!(queued.trim().parse::<usize>().expect("a number") <= 4200, "{info}");
-    check(client, &[("FT.SEARCH i 99 LIMIT 0 0", "[:10000]")]);
+    assert!(queued.trim().parse::<usize>().expect("a number") <= 1500, "{info}");
+    check(client, &[("FT.SEARCH i 99 LIMIT 0 0", "[:4000]")]);
 }
 
 #[test]

@@ -44,8 +44,6 @@ pub struct LinkHistory {
     pub up_since: Option<MonotonicMillis>,
     /// The sum of the outages that are over.
     pub down_ms: i64,
-    /// When the primary has last asked for an acknowledgement, as it does for `WAIT`.
-    pub last_asked: Option<MonotonicMillis>,
 }
 
 /// A command of the primary that this node could not apply. Both texts are one line of printable ASCII.

@@ -3,8 +3,7 @@
 //! During a *pause*, the core sleeps without a receive on the link to its primary, and the bytes gather in the socket. Any event
 //! ends the pause, and is handled only after two receives of these bytes. So requests and promotions do not overtake small writes.
 //!
-//! A core pauses only while nobody seems to wait for the stream: it has sent nothing lately, is in no in-sync set, and its primary has
-//! not asked for an acknowledgement for some seconds.
+//! A core pauses only while nobody seems to wait for the stream: it has sent nothing lately, and is in no in-sync set.
 
 use std::io;
 use std::time::Duration;
@@ -21,10 +20,8 @@ const LARGE_BYTES: usize = 32 << 10;
 /// Pauses need so many frequent pieces. Each long wait halves their count, which has a maximum.
 const FREQUENT_COUNT_MIN: u32 = 16;
 const FREQUENT_COUNT_MAX: u32 = 64;
-/// There is no pause for so long after a send. It may have been a reply to a reader, or a message for a subscriber.
+/// There is no pause for so long after a send. It may have been an acknowledgement for WAIT, or a message for a subscriber.
 const AWAITED_US: u64 = 20_000;
-/// There is no pause for so long after the primary has asked for an acknowledgement, because its clients use `WAIT`.
-const ASKED_MS: i64 = 10_000;
 
 /// What core 0 has seen of its primary's stream. Times are monotonic microseconds.
 #[derive(Default)]
@@ -68,10 +65,8 @@ impl<B: Backend> Worker<B> {
     /// Receives from the primary again, now or after a pause. The last receive has brought `bytes` into a room of `room_bytes`.
     pub(super) fn resume_stream(&mut self, index: u32, bytes: usize, room_bytes: usize) {
         let core = &self.server.core;
-        let last_asked = core.node.as_ref().and_then(|node| node.replication.upstream.as_ref()?.history.last_asked);
-        let is_asked = last_asked.is_some_and(|asked| core.time.clock.monotonic().since(asked) < ASKED_MS);
         // The clients of other cores would not end the pause.
-        let may_pause = core.view.active_cores == 1 && core.view.cluster.sync == SyncRole::Off && !is_asked;
+        let may_pause = core.view.active_cores == 1 && core.view.cluster.sync == SyncRole::Off;
         let pays = self.idle.pacing.note_piece(core.time.clock.monotonic_us(), core.stats.writes_processed);
         match self.idle.pacing.is_catching_up || may_pause && pays && bytes < LARGE_BYTES.min(room_bytes) {
             true => self.idle.pacing.paused = Some(index),

@@ -267,12 +267,6 @@ fn run_item(
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => {
             state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);
-            let now = host.core().time.clock.monotonic();
-            host.node_mut()
-                .replication
-                .upstream
-                .iter_mut()
-                .for_each(|upstream| upstream.history.last_asked = Some(now));
             offset_marks::hurry(host);
         }
         Action::TakeOver(id) => {

@@ -398,12 +398,14 @@ impl Listpack {
         let last = wanted.last().copied().unwrap_or(head);
         let mut at = from.0;
         while let Some(&first) = bytes.get(at) {
-            if first & SHORT_STRING_MASK == SHORT_STRING {
-                let length = usize::from(first & !SHORT_STRING_MASK);
-                if first == head && bytes[at + length] == last && bytes[at + 1..][..length] == *wanted {
+            if first == head {
+                if bytes[at + wanted.len()] == last && bytes[at + 1..][..wanted.len()] == *wanted {
                     return Some(At(at));
                 }
-                at += length + 2;
+                // With the needle's length, the CPU can read the next element before `first` has arrived.
+                at += wanted.len() + 2;
+            } else if first & SHORT_STRING_MASK == SHORT_STRING {
+                at = self.end_of(first, at);
             } else if first & MEDIUM_STRING_MASK == MEDIUM_STRING {
                 let size = 2 + usize::from(u16::from_be_bytes([first & !MEDIUM_STRING_MASK, bytes[at + 1]]));
                 if needle.is(Element::Bytes(&bytes[at + 2..at + size])) {
@@ -413,10 +415,10 @@ impl Listpack {
             } else if needle.is(decode(&bytes[at..])) {
                 return Some(At(at));
             } else {
-                at += self.bytes_by_first(first, At(at));
+                at = self.end_of(first, at);
             }
             for _ in 0..skip {
-                at += self.bytes_by_first(*bytes.get(at)?, At(at));
+                at = self.end_of(*bytes.get(at)?, at);
             }
         }
         None
@@ -468,7 +470,7 @@ impl Listpack {
         while removed < count
             && let Some(&first) = bytes.get(end)
         {
-            end += self.bytes_by_first(first, At(end));
+            end = self.end_of(first, end);
             removed += 1;
         }
         let left = self.len() - removed;
@@ -549,18 +551,19 @@ impl Listpack {
     /// Bytes of the element at `at` with its backward length.
     #[inline(always)]
     fn entry_bytes(&self, at: At) -> usize {
-        self.bytes_by_first(self.bytes[at.0], at)
+        self.end_of(self.bytes[at.0], at.0) - at.0
     }
 
-    /// The same for a caller that has read the element's first byte.
+    /// The offset behind the element at `offset`, whose first byte the caller has read.
     #[inline(always)]
-    fn bytes_by_first(&self, first: u8, at: At) -> usize {
-        match first {
-            first if first & SHORT_STRING_MASK == SHORT_STRING => usize::from(first & !SHORT_STRING_MASK) + 2,
-            first => match ENTRY_BYTES[usize::from(first)] {
-                0 => self.other_entry_bytes(at),
-                bytes => bytes.into(),
-            },
+    fn end_of(&self, first: u8, offset: usize) -> usize {
+        if first & SHORT_STRING_MASK == SHORT_STRING {
+            // A search waits for `first` at each element. In this order, only one addition follows that wait.
+            return offset.wrapping_sub(usize::from(SHORT_STRING) - 2).wrapping_add(first.into());
+        }
+        match ENTRY_BYTES[usize::from(first)] {
+            0 => offset + self.other_entry_bytes(At(offset)),
+            bytes => offset + usize::from(bytes),
         }
     }
 

@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 # A round leaves out this part of its highest ratios, and of its lowest. In such pairs, one turn was disturbed.
 TRIMMED_SHARE = 0.2
+# Up to this multiple of its estimate, the upper bound of an interval is about as far away as the lower one.
+SHORT_BOUND_MAX = 1.25
 # The 97.5th percentile of Student's t, by degrees of freedom. Those in between take the next larger percentile.
 STUDENT_T = {1: 12.706, 2: 4.303, 3: 3.182, 4: 2.776, 5: 2.571, 6: 2.447, 7: 2.365, 8: 2.306, 9: 2.262, 10: 2.228}
 STUDENT_T |= {11: 2.201, 12: 2.179, 14: 2.145, 16: 2.120, 19: 2.093, 24: 2.064, 29: 2.045, 39: 2.023, 59: 2.001}
@@ -32,8 +34,10 @@ class Interval(NamedTuple):
         return f"{self.value:.{digits}f} ({self.bounds[0]:.{digits}f} to {self.bounds[1]:.{digits}f})"
 
     def short_text(self) -> str:
-        """With the distance to the upper bound, which is the farther one."""
-        return self.text() if self.bounds is None else f"{self.value:.2f} ±{self.bounds[1] - self.value:.2f}"
+        """With the distance to the upper bound, which is the farther one. A wide interval is too lopsided for that."""
+        if self.bounds is None or self.bounds[1] > self.value * SHORT_BOUND_MAX:
+            return self.text()
+        return f"{self.value:.2f} ±{self.bounds[1] - self.value:.2f}"
 
     def mark(self, is_higher_better: bool) -> str:
         """The word "better" or "worse" if 1 is outside of the bounds, or else nothing."""

@@ -32,6 +32,7 @@ class Table(unittest.TestCase):
 
     def test_a_short_interval_encloses_both_bounds(self) -> None:
         self.assertEqual(Interval(2, (1.6, 2.5)).short_text(), "2.00 ±0.50")
+        self.assertEqual(Interval(0.28, (0.11, 0.73)).short_text(), "0.28 (0.11 to 0.73)")
 
     def test_each_load_fits_a_line_of_the_readme(self) -> None:
         cpu_ns = {load.name: 600.0 for group in overview.GROUPS for load in group.workloads}

@@ -7,7 +7,7 @@ use super::error::CommandError;
 use super::keys;
 use super::span::{self, Span};
 use super::spec::{CommandSpec, Flags, Keys, RunKind, Trait};
-use super::table::{CommandId, table};
+use super::table::{CommandId, may_be_hidden, table};
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, key_slot};
@@ -163,6 +163,10 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
         None => format!("Unknown command '{}'", shown()),
     };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;
+    // No server records a read. This is a write, under the name that a `rename-command` has given it.
+    if command.spec().flags.has(Flags::READONLY) && may_be_hidden(command.spec()) {
+        return Err(format!("Unknown command '{}'", shown()));
+    }
     if !command.spec().arity.accepts(args.len()) {
         return Err(format!("wrong number of arguments for '{}'", shown()));
     }
@@ -184,6 +188,11 @@ mod tests {
         let destination = routes.destination(&args.as_args());
         assert!(routes.destination_of_write(&args.as_args()).is_none_or(|fast| Ok(fast) == destination), "{line}");
         destination
+    }
+
+    #[test]
+    fn a_renamed_write_is_not_replayed_as_the_new_read_of_that_name() {
+        assert_eq!(destination(&routes(false), "DIGEST k"), Err("Unknown command 'DIGEST'".to_owned()));
     }
 
     #[test]

@@ -366,15 +366,12 @@ pub fn table() -> &'static CommandTable {
 }
 
 /// Whether a `rename-command` may take the name of this command, because it may be older than the command. Renaming anything to
-/// `GET` is a mistake, which Redis refuses too.
-fn may_be_hidden(spec: &CommandSpec) -> bool {
+/// `GET` is a mistake, which Redis refuses too. No write is hidden: its records in a file or from a primary would run the
+/// renamed command.
+pub fn may_be_hidden(spec: &CommandSpec) -> bool {
     const LAST_OLD_VERSION: [u32; 2] = [7, 0];
-    let version: Vec<u32> = spec.since.split('.').take(2).filter_map(|number| number.parse().ok()).collect();
-    // If the node records other commands under a name, a replay would run the renamed one. Many writes of modules are such.
-    match spec.group {
-        Group::Module | Group::Search => !spec.may_write(),
-        _ => version[..] > LAST_OLD_VERSION[..] && !spec.has(Trait::RecordsOthers),
-    }
+    let version = || spec.since.split('.').take(2).filter_map(|number| number.parse::<u32>().ok());
+    !spec.may_write() && (matches!(spec.group, Group::Module | Group::Search) || version().gt(LAST_OLD_VERSION))
 }
 
 /// Builds the table, with the names that `rename-command` gives. Returns a warning for each command that such a name hides.
@@ -396,7 +393,7 @@ pub(super) fn build(entries: &'static [Entry], config: &Config) -> Result<Vec<St
     let warning = |command: &CommandId| {
         let name = command.spec().name.to_ascii_uppercase();
         format!(
-            "rename-command has given the name {name} to another command, so the new command {name} is not available. Choose another name to use both."
+            "rename-command has given the name {name} to another command, so the new command {name} is not available. To use both, choose another name on all nodes. First rewrite the append-only files while no client writes."
         )
     };
     Ok(hidden.iter().map(warning).collect())
@@ -465,8 +462,9 @@ mod tests {
         assert_eq!(rename(b"ping", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"config|get", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"get", b"Pong"), Err((1, "Target command name already exists")));
-        for old_or_recorded in [&b"get"[..], b"hpexpireat", b"json.set"] {
-            assert_eq!(rename(b"flushall", old_or_recorded), Err((1, "Target command name already exists")));
+        let writes = table().top_level().map(CommandId::spec).filter(|spec| spec.may_write()).map(|spec| spec.name);
+        for old_or_write in writes.chain(["get", "sintercard"]) {
+            assert_eq!(rename(b"keys", old_or_write.as_bytes()), Err((1, "Target command name already exists")));
         }
     }
 

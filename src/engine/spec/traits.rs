@@ -78,8 +78,6 @@ pub enum Trait {
     ChangesDefinitions,
     /// It queries the search index that its first argument names. The core of its client may have a view of that.
     QueriesIndex,
-    /// It is newer than Redis 7.0, and the node records other commands under its name. So no `rename-command` may take that.
-    RecordsOthers,
     /// It gives its client a fieldset (`fieldsets`).
     PreparesFieldset,
     /// It removes one fieldset of its client.

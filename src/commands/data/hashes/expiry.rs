@@ -12,7 +12,7 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::hash::{FieldEdit, Hash, LiveHash};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::{Edit, ValueKind};
@@ -288,7 +288,6 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "hpexpireat",
-        traits: &[Trait::RecordsOthers],
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::BUNDLED),
         summary: "Sets the Unix time in milliseconds at which fields of a hash expire.",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
@@ -316,7 +315,6 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "hpersist",
-        traits: &[Trait::RecordsOthers],
         arity: Arity::AtLeast(5),
         summary: "Removes the expiry of fields of a hash.",
         syntax: FIELDS,
@@ -336,7 +334,6 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "hsetex",
-        traits: &[Trait::RecordsOthers],
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
         since: "8.0.0",
         summary: "Sets fields of a hash and their expiry.",

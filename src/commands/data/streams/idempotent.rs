@@ -7,7 +7,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::stream::{Retention, Stream};
 use crate::resp::Args;
 
@@ -109,7 +109,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "xcfgset",
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
-        traits: &[Trait::RecordsOthers],
+        traits: &[],
         keys: Keys::At(1, Access::CHANGE),
         group: Group::Stream,
         since: "8.6.0",
@@ -122,7 +122,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "xidmprecord",
         arity: Arity::Exactly(5),
         flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST),
-        traits: &[Trait::RecordsOthers],
+        traits: &[],
         keys: Keys::At(1, Access::CHANGE),
         group: Group::Stream,
         since: "8.6.2",

@@ -35,7 +35,7 @@ fn each_guard_has_a_test_in_which_it_acts_and_one_in_which_it_is_silent() {
 fn each_guard_is_used_and_names_a_directive_that_exists() {
     let code = text_of(&["src"]);
     let is_used =
-        |guard: &Guard| code.contains(&format!("Guard::{guard:?}")) || ERRORS.iter().any(|(_, it)| it == guard);
+        |guard: &Guard| code.contains(&format!("Guard::{guard:?}")) || ERRORS.iter().any(|(.., it)| it == guard);
     let has_directive = |guard: &Guard| {
         let name = guard.row().directive;
         name.is_empty() || DIRECTIVES.iter().any(|directive| directive.name == name)
@@ -52,6 +52,6 @@ fn the_errors_of_guards_are_those_that_the_node_sends() {
         code.contains(start)
             || start.strip_prefix("ERR too many ").is_some_and(|name| code.contains(&format!("(\"{name}\",")))
     };
-    let wrong = ERRORS.iter().filter(|(start, _)| !is_sent(start)).map(|(start, _)| (*start).to_owned());
+    let wrong = ERRORS.iter().filter(|(start, ..)| !is_sent(start)).map(|(start, ..)| (*start).to_owned());
     assert_none("no code has these errors", &wrong.collect::<Vec<_>>());
 }

@@ -1,5 +1,7 @@
 //! How often and how long the guards have acted.
 
+use memchr::memmem;
+
 use super::{ERRORS, Guard, GuardSet};
 
 /// A guard is shown as active for so long after it has acted.
@@ -54,7 +56,10 @@ impl GuardCounts {
 
     /// Counts an error reply if it is that of a guard.
     pub fn note_error(&mut self, line: &[u8], now_us: u64) {
-        if let Some((_, guard)) = ERRORS.iter().find(|(start, _)| line.starts_with(start.as_bytes())) {
+        let fits = |start: &str, later: &str| {
+            line.strip_prefix(start.as_bytes()).is_some_and(|rest| memmem::find(rest, later.as_bytes()).is_some())
+        };
+        if let Some((.., guard)) = ERRORS.iter().find(|(start, later, _)| fits(start, later)) {
             self.note(*guard, 1, now_us);
         }
     }
@@ -172,6 +177,15 @@ mod tests {
         counts.follow(&mut delays, 900);
         assert_eq!([Guard::Disk, Guard::Merge].map(|guard| figures(&counts, guard)), [(2, 25), (1, 0)]);
         assert!(counts.of(Guard::Disk).is_active(ACTIVE_US) && !counts.of(Guard::Disk).is_active(2 * ACTIVE_US));
+    }
+
+    #[test]
+    fn the_error_of_a_rate_limiter_is_not_that_of_a_guard() {
+        let mut counts = GuardCounts::default();
+        counts.note_error(b"ERR too many requests", 1);
+        assert_eq!(figures(&counts, Guard::SizeLimit), (0, 0));
+        counts.note_error(b"ERR too many fields: the limit is 1024", 2);
+        assert_eq!(figures(&counts, Guard::SizeLimit), (1, 0));
     }
 
     #[test]

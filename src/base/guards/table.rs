@@ -155,20 +155,21 @@ guards! {
         "Add memory, raise a `maxmemory-work` that you have set, or read cursors sooner.";
 }
 
-/// How the error replies begin by which guards refuse. They are counted where all errors are, because most come from code
-/// that sees no core. The first row that fits counts.
-pub const ERRORS: &[(&str, Guard)] = &[
-    ("OOM command needs more memory than", Guard::WorkRefusal),
-    ("ERR too many cursors", Guard::CursorLimit),
-    ("ERR too many bytes in cursors", Guard::CursorLimit),
-    ("ERR too many ", Guard::SizeLimit),
-    ("ERR TSDB: too many ", Guard::SizeLimit),
-    ("ERR TSDB: the result is too large", Guard::SizeLimit),
-    ("ERR the path takes too much work", Guard::SizeLimit),
-    ("ERR the reply would exceed proto-max-bulk-len", Guard::SizeLimit),
-    ("ERR the document would exceed proto-max-bulk-len", Guard::SizeLimit),
-    ("ERR the reply of the script is too long", Guard::SizeLimit),
-    ("ERR the reply exceeds the output limit", Guard::SizeLimit),
-    ("ERR the fieldsets of a connection must not exceed", Guard::SizeLimit),
-    ("TRYAGAIN the script ", Guard::MovingKey),
+/// How the error replies begin by which guards refuse, and a later part that tells them from the errors of a user's script.
+/// They are counted where all errors are, because most come from code that sees no core. The first row that fits counts.
+pub const ERRORS: &[(&str, &str, Guard)] = &[
+    ("OOM command needs more memory than", "", Guard::WorkRefusal),
+    ("ERR too many cursors", "", Guard::CursorLimit),
+    ("ERR too many bytes in cursors", "", Guard::CursorLimit),
+    ("ERR too many ", ": the limit is ", Guard::SizeLimit),
+    ("ERR too many predicates", "", Guard::SizeLimit),
+    ("ERR TSDB: too many ", "", Guard::SizeLimit),
+    ("ERR TSDB: the result is too large", "", Guard::SizeLimit),
+    ("ERR the path takes too much work", "", Guard::SizeLimit),
+    ("ERR the reply would exceed proto-max-bulk-len", "", Guard::SizeLimit),
+    ("ERR the document would exceed proto-max-bulk-len", "", Guard::SizeLimit),
+    ("ERR the reply of the script is too long", "", Guard::SizeLimit),
+    ("ERR the reply exceeds the output limit", "", Guard::SizeLimit),
+    ("ERR the fieldsets of a connection must not exceed", "", Guard::SizeLimit),
+    ("TRYAGAIN the script ", "", Guard::MovingKey),
 ];

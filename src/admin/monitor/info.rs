@@ -253,10 +253,12 @@ impl Info {
     /// Returns the progress of a replica's full synchronisation.
     pub fn full_sync(&self) -> FullSync {
         let number = |name| self.number(name).unwrap_or(0);
-        // Redis knows no size if it loads straight from the link.
-        let is_loading = self.is_set("master_sync_in_progress") && number("loading_total_bytes") > 0;
+        let is_syncing = self.is_set("master_sync_in_progress");
+        // If Redis loads straight from the link, it knows no size, and counts the bytes only as loaded.
+        let is_loading = is_syncing && number("loading_total_bytes") > 0;
+        let loaded_bytes = if is_syncing && !is_loading { number("loading_loaded_bytes") } else { 0 };
         FullSync {
-            received_bytes: number("master_sync_read_bytes"),
+            received_bytes: number("master_sync_read_bytes").max(loaded_bytes),
             total_bytes: number("master_sync_total_bytes"),
             loaded_percent: is_loading.then(|| real(self.text("loading_loaded_perc")).clamp(0.0, 100.0) as u64),
             // The second name is Valkey's.

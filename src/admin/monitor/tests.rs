@@ -438,6 +438,12 @@ fn a_refusal_on_the_bus_says_who_refuses_whom_and_why() {
     assert_eq!(titles(&tracker), ["Authentication on the bus fails between 10.0.0.2:6379 and 4 addresses"]);
     let advice = &tracker.snapshot().findings[0].advice;
     assert!(advice.contains("It is refused by 10.0.1.2, bus port 16379: no-secret. The lines that"), "{advice}");
+    assert_eq!(advice.matches("Give all nodes the same cluster-secret.").count(), 1, "{advice}");
+
+    let mixed = format!("{} {}", line(0, "peer"), line(1, "myself").replace("no-secret", "bad-handshake"));
+    tell(&mut tracker, 2, 3, &format!("cluster_refused_nodes:2 {mixed}"), &SIX);
+    let advice = &tracker.snapshot().findings[0].advice;
+    assert!(advice.contains("the same cluster-secret.") && advice.contains("what else uses the bus port."), "{advice}");
 }
 
 #[test]
@@ -450,6 +456,10 @@ fn a_full_synchronisation_shows_its_progress_and_its_buffer_until_that_is_applie
         (
             format!("{syncing} master_sync_total_bytes:4194304 replicas_repl_buffer_size:512"),
             "is in a full synchronisation: 1.00 MiB of 4.00 MiB received, 512 B buffered",
+        ),
+        (
+            format!("{syncing} async_loading:1 loading_total_bytes:0 loading_loaded_bytes:6291456"),
+            "is in a full synchronisation: 6.00 MiB received",
         ),
         (
             format!("{syncing} {loading} {spilled}"),

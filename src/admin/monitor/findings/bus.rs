@@ -1,5 +1,7 @@
 //! The findings about authentication on the bus. One wrong node shows on all others, so each kind is one finding.
 
+use std::collections::BTreeSet;
+
 use super::Findings;
 use crate::admin::monitor::model::{BusAuthentication, BusRefusal, Node, Severity};
 use crate::admin::output::count;
@@ -46,7 +48,8 @@ fn describe_refusals(node: &Node, refused_count: usize) -> (String, String) {
     if refusals.len() < refused_count {
         advice.push("The lines that begin with 'refused' give all addresses.".to_owned());
     }
-    advice.extend(refusals.first().map(|first| remedy(&first.cause).to_owned()));
+    let remedies: BTreeSet<&str> = refusals.iter().map(|refusal| remedy(&refusal.cause)).collect();
+    advice.extend(remedies.into_iter().map(str::to_owned));
     (format!("Authentication on the bus fails between {address} and {addresses}"), advice.join(" "))
 }
 
@@ -58,7 +61,7 @@ fn describe(BusRefusal { ip, bus_port, is_by_peer, cause }: &BusRefusal) -> Stri
 fn remedy(cause: &str) -> &'static str {
     match cause {
         "no-secret" | "other-secret" => "Give all nodes the same cluster-secret.",
-        "no-password" => "Give the new member a masterauth with which it may replicate.",
+        "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
         "other-group" => "Correct group-name or group-members.",
         "earlier-release" => "Upgrade the node that runs a release before 0.11.",

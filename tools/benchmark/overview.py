@@ -105,8 +105,8 @@ def failover_rounds(options: argparse.Namespace, sides: Sides) -> Rounds:
             yield failover.Cluster(Server, name, template, NODE_TIMEOUT_MS, stack)
 
     rounds = []
-    with schedule.started(sides.templates(), start) as clusters:
-        for _ in schedule.rounds():
+    for _ in schedule.rounds():
+        with schedule.started(sides.templates(), start) as clusters:
             # After a signal, a thread would start its killed node again behind the cleanup.
             with signals_held(), concurrent.futures.ThreadPoolExecutor(len(clusters)) as pool:
                 times_ms = dict(zip(clusters, pool.map(failover.killed, clusters.values()), strict=True))

@@ -163,8 +163,8 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
         None => format!("Unknown command '{}'", shown()),
     };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;
-    // No server records a read. This is a write, under the name that a `rename-command` has given it.
-    if command.spec().flags.has(Flags::READONLY) && may_be_hidden(command.spec()) {
+    // No server records a read or a wait. This is a write, under the name that a `rename-command` has given it.
+    if command.spec().flags.has_any(Flags::READONLY.and(Flags::BLOCKING)) && may_be_hidden(command.spec()) {
         return Err(format!("Unknown command '{}'", shown()));
     }
     if !command.spec().arity.accepts(args.len()) {
@@ -193,6 +193,7 @@ mod tests {
     #[test]
     fn a_renamed_write_is_not_replayed_as_the_new_read_of_that_name() {
         assert_eq!(destination(&routes(false), "DIGEST k"), Err("Unknown command 'DIGEST'".to_owned()));
+        assert_eq!(destination(&routes(false), "WAITAOF a b c"), Err("Unknown command 'WAITAOF'".to_owned()));
     }
 
     #[test]

@@ -228,7 +228,8 @@ impl CommandTable {
             let (_, id) = names.swap_remove(place);
             if let Some(place) = place_of(&names, new) {
                 let (name, other) = names.swap_remove(place);
-                if name != other.spec().name.as_bytes() || !may_be_hidden(other.spec()) {
+                let has_write = self.subcommands(other).any(|(_, sub)| sub.may_write());
+                if name != other.spec().name.as_bytes() || has_write || !may_be_hidden(other.spec()) {
                     return Err((index, "Target command name already exists"));
                 }
                 self.renamed.retain(|(renamed, _)| *renamed != other);
@@ -463,7 +464,7 @@ mod tests {
         assert_eq!(rename(b"config|get", b"x"), Err((1, "No such command in rename-command")));
         assert_eq!(rename(b"get", b"Pong"), Err((1, "Target command name already exists")));
         let writes = table().top_level().map(CommandId::spec).filter(|spec| spec.may_write()).map(|spec| spec.name);
-        for old_or_write in writes.chain(["get", "sintercard"]) {
+        for old_or_write in writes.chain(["get", "sintercard", "himport"]) {
             assert_eq!(rename(b"keys", old_or_write.as_bytes()), Err((1, "Target command name already exists")));
         }
     }

@@ -568,7 +568,8 @@ pub struct Walk<'a> {
 impl<'a> Iterator for Walk<'a> {
     type Item = (f64, &'a [u8]);
 
-    #[inline]
+    // A call for each entry would return the member and the score through memory.
+    #[inline(always)]
     fn next(&mut self) -> Option<(f64, &'a [u8])> {
         if self.left == 0 {
             return None;

@@ -265,9 +265,10 @@ impl Backlog {
         if idle_count == 0 && !is_awaited {
             return Err(Delay::WorkersAreBusy);
         }
-        // A query waits least if all idle workers share its items.
-        let shares_count = if is_awaited { idle_count.max(1) } else { 1 };
-        let share = self.open.total.div_ceil(shares_count).max(2 * BATCH_TEXT_MIN);
+        // The items are done soonest if all idle workers share them. Small shares need more merging, which only a query is worth.
+        let share_min = (if is_awaited { 0 } else { workers.batch_cost_max() / 4 }).max(2 * BATCH_TEXT_MIN);
+        let shares_count = (self.open.total / share_min).min(idle_count).max(1);
+        let share = self.open.total.div_ceil(shares_count);
         let start = self.assigned;
         if self.assign_run(share.min(workers.batch_cost_max())).text >= BATCH_TEXT_MIN {
             let items = self.items.range((start - self.applied) as usize..(self.assigned - self.applied) as usize);
@@ -276,7 +277,7 @@ impl Backlog {
             self.closed = self.closed.max(self.assigned);
             self.direct_text = BATCH_TEXT_MIN;
         }
-        self.is_due = false;
+        self.is_due = shares_count > 1 && self.has_open();
         Ok(())
     }
 
@@ -376,5 +377,62 @@ impl Backlog {
         }
         self.open.subtract(run);
         run
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::slot::Slot;
+    use crate::search::catalog::Version;
+    use crate::search::index::record::Record;
+
+    const DOCUMENT_COST: usize = 64 << 10;
+
+    fn backlog_of(documents_count: usize) -> Backlog {
+        let mut backlog = Backlog::default();
+        for number in 0..documents_count {
+            let extract = Extract {
+                index: Version::default(),
+                key: number.to_string().into_bytes().into(),
+                slot: Slot::new(0),
+                cause: Cause::Change,
+                outcome: Ok(Record::default()),
+                fingerprint: 0,
+                cost: DOCUMENT_COST,
+                text_cost: DOCUMENT_COST,
+            };
+            backlog.push_document(Immutable::new(extract), false, || false);
+        }
+        backlog
+    }
+
+    /// How many documents each batch has, with three idle workers and 64 documents in a full batch.
+    fn batch_sizes(mut backlog: Backlog) -> Vec<usize> {
+        let (mut workers, mut sizes) = (Workers::default(), Vec::new());
+        workers.configure(4, usize::MAX);
+        assert_eq!(workers.batch_cost_max(), 64 * DOCUMENT_COST);
+        let mut begin = |workers: &mut Workers, extracts: VecDeque<Immutable<Extract>>| {
+            sizes.push(extracts.len());
+            (workers.new_ticket(), workers.occupy())
+        };
+        while backlog.has_open() && backlog.assign(&mut workers, &mut begin).is_ok() {}
+        sizes
+    }
+
+    #[test]
+    fn idle_workers_share_a_burst() {
+        assert_eq!(batch_sizes(backlog_of(66)), [22, 22, 22]);
+        assert_eq!(batch_sizes(backlog_of(300)), [64, 64, 64]);
+    }
+
+    #[test]
+    fn a_few_documents_are_split_only_for_a_query() {
+        assert!(batch_sizes(backlog_of(30)).is_empty());
+        let (mut lingered, mut awaited) = (backlog_of(30), backlog_of(30));
+        lingered.make_due();
+        assert_eq!(batch_sizes(lingered), [30]);
+        awaited.add_stop();
+        assert_eq!(batch_sizes(awaited), [10, 10, 10]);
     }
 }

@@ -133,17 +133,26 @@ impl Workers {
         self.last_ticket
     }
 
-    /// Gives work to the worker that has least, and returns that. Equal ones take turns, and core 0 comes last.
+    /// Gives work to a worker, and returns that.
     ///
     /// # Panics
     /// No worker is available.
     pub fn begin(&mut self, index: Version, ticket: Ticket, work: Work) -> CoreId {
+        let core = self.occupy();
+        let steps_count = self.loads[core.index()].steps_count.clone();
+        self.unsent.push(IndexTask { index, ticket, core, steps_count, work });
+        core
+    }
+
+    /// Counts a task for the worker that has fewest, and returns that. Equal ones take turns, and core 0 comes last.
+    ///
+    /// # Panics
+    /// No worker is available.
+    pub(super) fn occupy(&mut self) -> CoreId {
         let rank = |core: &usize| (self.loads[*core].tasks_count, *core == 0, *core <= self.last_chosen);
         self.last_chosen = self.available().min_by_key(rank).expect("a worker is available");
-        let (core, load) = (CoreId::new(self.last_chosen), &mut self.loads[self.last_chosen]);
-        load.tasks_count += 1;
-        self.unsent.push(IndexTask { index, ticket, core, steps_count: load.steps_count.clone(), work });
-        core
+        self.loads[self.last_chosen].tasks_count += 1;
+        CoreId::new(self.last_chosen)
     }
 
     /// Notes that a task of this core has come back.

@@ -261,13 +261,15 @@ impl Backlog {
         if !is_due {
             return Err(Delay::Lingering);
         }
-        let idle_count = workers.idle_count();
-        if idle_count == 0 && !is_awaited {
+        if workers.idle_count() == 0 && !is_awaited {
             return Err(Delay::WorkersAreBusy);
         }
-        // The items are done soonest if all idle workers share them. Small shares need more merging, which only a query is worth.
-        let share_min = (if is_awaited { 0 } else { workers.batch_cost_max() / 4 }).max(2 * BATCH_TEXT_MIN);
-        let shares_count = (self.open.total / share_min).min(idle_count).max(1);
+        // The items are done soonest if the least busy workers share them, but each share needs the text for a batch.
+        let mut shares_count = workers.least_busy_count().min(self.open.text / (2 * BATCH_TEXT_MIN)).max(1);
+        if !is_awaited {
+            // Small shares need more merging.
+            shares_count = shares_count.min(4 * self.open.total / workers.batch_cost_max()).max(1);
+        }
         let share = self.open.total.div_ceil(shares_count);
         let start = self.assigned;
         if self.assign_run(share.min(workers.batch_cost_max())).text >= BATCH_TEXT_MIN {
@@ -390,6 +392,10 @@ mod tests {
     const DOCUMENT_COST: usize = 64 << 10;
 
     fn backlog_of(documents_count: usize) -> Backlog {
+        backlog_with_text(documents_count, DOCUMENT_COST)
+    }
+
+    fn backlog_with_text(documents_count: usize, text_cost: usize) -> Backlog {
         let mut backlog = Backlog::default();
         for number in 0..documents_count {
             let extract = Extract {
@@ -400,7 +406,7 @@ mod tests {
                 outcome: Ok(Record::default()),
                 fingerprint: 0,
                 cost: DOCUMENT_COST,
-                text_cost: DOCUMENT_COST,
+                text_cost,
             };
             backlog.push_document(Immutable::new(extract), false, || false);
         }
@@ -424,6 +430,18 @@ mod tests {
     fn idle_workers_share_a_burst() {
         assert_eq!(batch_sizes(backlog_of(66)), [22, 22, 22]);
         assert_eq!(batch_sizes(backlog_of(300)), [64, 64, 64]);
+    }
+
+    #[test]
+    fn busy_workers_share_the_rest_for_a_query() {
+        let mut backlog = backlog_of(3 * 64 + 30);
+        backlog.add_stop();
+        assert_eq!(batch_sizes(backlog), [64, 64, 64, 10, 10, 10]);
+    }
+
+    #[test]
+    fn no_share_has_too_little_text_for_a_worker() {
+        assert_eq!(batch_sizes(backlog_with_text(64, BATCH_TEXT_MIN / 64)), [64]);
     }
 
     #[test]

@@ -90,6 +90,13 @@ impl Workers {
         self.available().filter(|core| self.loads[*core].tasks_count == 0).count()
     }
 
+    /// How many of the available ones have the fewest tasks.
+    pub fn least_busy_count(&self) -> usize {
+        let counts = || self.available().map(|core| self.loads[core].tasks_count);
+        let fewest = counts().min();
+        counts().filter(|count| Some(*count) == fewest).count()
+    }
+
     /// Returns the workers that have had tasks since the last call and taken no step, unless that was known.
     pub fn find_stuck(&mut self) -> CoreSet {
         let mut stuck = CoreSet::default();

@@ -177,11 +177,15 @@ fn redis_8_and_slotcore_replicate_each_other_and_load_each_others_files() {
             }
             if round == 0 {
                 follow(&replica, primary.port);
+                settle(&primary, &replica);
+                // A replica that comes before the cores have reported their first array needs a second attempt.
+                assert!(client.info_number("sync_full") <= 2);
+                client.must("CONFIG RESETSTAT");
             }
             settle(&primary, &replica);
             assert_eq!(contents(&replica), contents(&primary), "{kinds:?}");
         }
-        assert_eq!(client.info_number("sync_full"), 1);
+        assert_eq!(client.info_number("sync_full"), 0);
         client.must("SAVE");
         let reader = node(kinds[1], &[]);
         fs::copy(primary.dir.join("dump.rdb"), reader.dir.join("dump.rdb")).unwrap();

@@ -238,6 +238,8 @@ impl Folder {
             Some(entries) => self.go_on_in(&entries),
             None => self.begin_anew(writers),
         };
+        // New files replace the empty ones of the last time.
+        remove(self.take_remains());
         let mut files =
             files.map_err(|error| format!("Can't open the append-only file in {}: {error}", self.path.display()))?;
         let others = self.manifest.increments.len() - writers;

@@ -62,6 +62,17 @@ fn every_file_that_a_core_writes_to_may_be_cut() {
 }
 
 #[test]
+fn a_start_leaves_nothing_of_the_empty_files_that_it_replaces() {
+    let path = folder("restart", 2).path.clone();
+    let config = Config { appenddirname: path.display().to_string(), ..Config::default() };
+    let mut folder = Folder::open(&config).unwrap();
+    folder.begin(1, &Contents::default()).unwrap();
+    assert!(folder.take_remains().is_empty());
+    assert_eq!(state(&folder), (1, vec![3], Some(1)));
+    fs::remove_dir_all(&path).unwrap();
+}
+
+#[test]
 fn what_remains_of_old_files_is_freed_by_whoever_has_time() {
     let mut folder = folder("remains", 2);
     let old = [folder.manifest.base.clone().into_iter().collect(), folder.manifest.increments.clone()].concat();

@@ -4,18 +4,20 @@
 //! the wrong account is an error only while it lives, and errors do not add up. Outside of any scope, blocks are work.
 //!
 //! Only large buffers change their account. Requests, replies and the journal share them with keys, and they are data
-//! exactly while a key has them ([`DataBuffer`]).
+//! exactly while a key has them ([`DataBuffer`]). A copy of data counts as work until it is complete ([`PendingData`]).
 //!
 //! The allocator (`runtime::process::allocator`) reports each block here. `engine::memory_limit` applies the limits.
 
 mod blocks;
 mod buffer;
+mod pending;
 
 use std::cell::Cell;
 use std::marker::PhantomData;
 
 pub use blocks::{account_of, note_allocated, note_freed};
 pub use buffer::DataBuffer;
+pub use pending::PendingData;
 
 // These are used through `try_with`, which is inlined in every profile. It cannot fail, because they need no drop.
 thread_local! {

@@ -10,6 +10,7 @@ use super::doc_set::Doc;
 use super::live::Live;
 use super::segment::{DOCS_MAX, Fill, Segment};
 use super::view::Member;
+use crate::base::account::PendingData;
 use crate::search::schema::Definition;
 
 /// The effort of one step of merging.
@@ -32,6 +33,8 @@ pub struct Merge {
     /// The field of the last of these sources whose terms are being copied.
     field: usize,
     terms: TermCopy,
+    /// What the merge has allocated. Its vectors grow by doubling, so no estimate from the sources would do.
+    allocated: PendingData,
 }
 
 /// Whether a segment has so many removed documents that it should be merged. Eviction asks for that sooner, because each
@@ -78,11 +81,19 @@ impl Merge {
             live: Live::default(),
             field: 0,
             terms: TermCopy::default(),
+            allocated: PendingData::default(),
         }
     }
 
     /// Goes on, and takes 1 off `effort` for about each value or term. Returns true when the target is complete.
     pub fn advance(&mut self, effort: &mut usize) -> bool {
+        let mut allocated = std::mem::take(&mut self.allocated);
+        let is_complete = allocated.build(|| self.copy_some(effort));
+        self.allocated = allocated;
+        is_complete
+    }
+
+    fn copy_some(&mut self, effort: &mut usize) -> bool {
         while let Some(Member { segment, live, .. }) = self.sources.get(self.numbers.len() - 1) {
             let numbers = self.numbers.last_mut().expect("a source has been begun");
             let mut spent = 1;

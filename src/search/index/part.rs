@@ -50,8 +50,6 @@ struct AwayMerge {
     ticket: Ticket,
     /// Those of its members.
     numbers: Vec<usize>,
-    /// What it copies, about.
-    bytes: usize,
 }
 
 /// Documents, and the work that is due on them.
@@ -254,10 +252,7 @@ impl Part {
         let pinned_bytes = Some(self.snapshots.pinned_bytes())
             .filter(|bytes| *bytes > 0)
             .map_or(0, |bytes| bytes.min(self.vectors_bytes()));
-        let copied_bytes = self.merge.as_ref().map_or(0, |merge| merge.target.sizes().memory_bytes());
         self.sparse_bytes
-            + copied_bytes
-            + self.away_merges.iter().map(|away| away.bytes).sum::<usize>()
             + pinned_bytes
             + self.graphs().map(|(_, vectors, _)| vectors.index.waste_bytes()).sum::<usize>()
     }
@@ -401,12 +396,12 @@ impl Part {
         let sources = &members[range];
         let merge = Box::new(Merge::new(sources, definition));
         let live_bytes = |it: &Member| it.segment.sizes().memory_bytes() / it.segment.len() * it.live.count();
-        let bytes = sources.iter().map(live_bytes).sum();
+        let bytes: usize = sources.iter().map(live_bytes).sum();
         if bytes < WORKER_MERGE_BYTES_MIN || means.workers.available_count() == 0 {
             return self.merge = Some(merge);
         }
         let ticket = means.workers.new_ticket();
-        self.away_merges.push(AwayMerge { ticket, numbers: sources.iter().map(|it| it.number).collect(), bytes });
+        self.away_merges.push(AwayMerge { ticket, numbers: sources.iter().map(|it| it.number).collect() });
         means.workers.begin(means.index, ticket, Work::Merge(merge));
     }
 

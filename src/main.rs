@@ -14,6 +14,7 @@ use slotcore::config::{Arguments, Environment, Loaded, Sources, check_ignored_pa
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::spec::Trait;
 use slotcore::runtime;
+use slotcore::runtime::check_aof::WithoutCopy;
 use slotcore::runtime::process::restart::Invocation;
 use slotcore::tls::{self, Credentials};
 
@@ -200,15 +201,16 @@ fn meant(words: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
 /// Checks whether append-only files are complete. With `--fix`, cuts off an incomplete end. With
 /// `--truncate-to-timestamp`, cuts off what was written later.
 fn check_aof(arguments: &[Vec<u8>]) -> ExitCode {
-    let admin::CheckAof { path, fix, truncate_to_s } = match admin::check_aof(arguments) {
+    let admin::CheckAof { path, fix, force, truncate_to_s } = match admin::check_aof(arguments) {
         Ok(Some(asked)) => asked,
         Ok(None) => return ExitCode::SUCCESS,
         Err(line) => return fail(&line),
     };
     let print = &mut |line| println!("{line}");
+    let without_copy = if force { WithoutCopy::GoOn } else { WithoutCopy::Stop };
     let outcome = match truncate_to_s {
-        Some(time_s) => runtime::check_aof::truncate_to_timestamp(&path, time_s, print),
-        None => runtime::check_aof::check(&path, fix, print),
+        Some(time_s) => runtime::check_aof::truncate_to_timestamp(&path, time_s, without_copy, print),
+        None => runtime::check_aof::check(&path, fix.then_some(without_copy), print),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

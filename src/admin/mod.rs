@@ -223,6 +223,8 @@ pub struct CheckAof {
     /// A manifest, or a single file.
     pub path: PathBuf,
     pub fix: bool,
+    /// Cut the files even if no copy of the rest can be kept.
+    pub force: bool,
     /// `--truncate-to-timestamp`, in Unix seconds.
     pub truncate_to_s: Option<i64>,
 }
@@ -235,7 +237,8 @@ pub fn check_aof(words: &[Vec<u8>]) -> Result<Option<CheckAof>, String> {
     let given = given_or_helped(grammar::check_aof(), words)?;
     Ok(given.and_then(|given| {
         let truncate_to_s = given.get_one("truncate-to-timestamp").copied();
-        Some(CheckAof { path: path_in(&given)?, fix: given.get_flag("fix"), truncate_to_s })
+        let [fix, force] = ["fix", "force"].map(|flag| given.get_flag(flag));
+        Some(CheckAof { path: path_in(&given)?, fix, force, truncate_to_s })
     }))
 }
 

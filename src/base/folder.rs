@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Syncs the folder of this path.
 ///
@@ -32,6 +32,19 @@ pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     // SAFETY: both names end with a zero byte. musl has no function for this call before 1.2.6.
     let result = unsafe { libc::syscall(libc::SYS_renameat2, here, one.as_ptr(), here, other.as_ptr(), flags) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Returns `path` with the first of the endings for 1, 2, 3... that no file has.
+pub fn unused_path(path: &Path, ending: impl Fn(u64) -> String) -> PathBuf {
+    let mut number = 1;
+    loop {
+        let mut numbered = path.as_os_str().to_owned();
+        numbered.push(ending(number));
+        if Path::new(&numbered).symlink_metadata().is_err() {
+            return numbered.into();
+        }
+        number += 1;
+    }
 }
 
 /// Some file systems sync files and no folders, such as the shares of virtual machines. Nothing more can be done there.

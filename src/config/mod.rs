@@ -379,6 +379,19 @@ impl Config {
         if self.port != 0 { self.port } else { self.tls_port }
     }
 
+    /// Makes `name` the `dbfilename` of this process, because the configured one is another node's.
+    pub fn use_port_snapshot(&mut self, name: String) {
+        self.replaced_dbfilename = Some((std::mem::replace(&mut self.dbfilename, name.clone()), name));
+    }
+
+    /// The configured `dbfilename`, while this node uses the name with its port instead.
+    pub fn shared_snapshot(&self) -> Option<&str> {
+        self.replaced_dbfilename
+            .as_ref()
+            .filter(|(_, name)| *name == self.dbfilename)
+            .map(|(shared, _)| shared.as_str())
+    }
+
     /// Logs one line for each of the chosen directives that is set, but does nothing.
     pub fn log_settings_without_effect(&self, is_chosen: impl Fn(&str) -> bool) {
         for (name, applies) in self.not_in_effect(is_chosen) {

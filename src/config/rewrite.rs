@@ -30,9 +30,13 @@ impl Config {
         let default = Config::default();
         let mut text = Text::read(&decode(old)?);
         let arguments = self.arguments_of_modules();
+        // The file may be the other node's too, and the next start finds the name with the port by itself.
+        let dbfilename = self.shared_snapshot().unwrap_or(&self.dbfilename).to_owned();
+        let stored = Config { dbfilename, ..self.clone() };
         for directive in DIRECTIVES {
             let is_elected = directive.name == "replicaof" && self.cluster_enabled;
-            let mut lines = if is_elected { Vec::new() } else { (directive.rewrite)(self, directive.name, &default) };
+            let mut lines =
+                if is_elected { Vec::new() } else { (directive.rewrite)(&stored, directive.name, &default) };
             // Without a line, the module's argument would count, also in place of the default.
             if arguments.iter().any(|(name, _)| *name == directive.name) {
                 lines.iter_mut().for_each(|line| line.forced = true);

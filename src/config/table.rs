@@ -76,6 +76,8 @@ macro_rules! directives {
             pub are_data_compressed: bool,
             /// The primary of this node compresses its values.
             pub is_primary_compressed: bool,
+            /// `dbfilename` as it was configured, and the name with the port that the start has put in its place.
+            pub replaced_dbfilename: Option<(String, String)>,
         }
 
         impl Default for Config {
@@ -92,6 +94,7 @@ macro_rules! directives {
                     own_secret: Vec::new(),
                     are_data_compressed: false,
                     is_primary_compressed: false,
+                    replaced_dbfilename: None,
                 }
             }
         }

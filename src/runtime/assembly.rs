@@ -16,6 +16,7 @@ use super::features::group::GroupPorts;
 use super::features::host::Host;
 use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::metrics::Snapshots;
+use super::features::snapshots::{self, place::OwnSnapshot};
 use super::features::{bus, group, loading, metrics};
 use super::io::backend::Backend;
 use super::io::socket::{KERNEL_SOCKETS, SocketCalls};
@@ -151,12 +152,21 @@ pub struct FirstCoreSetup<A> {
     pub append_only: Option<(Folder, Vec<AppendFile>)>,
     /// The progress of loading, if there is something to load.
     pub reading: Option<Reading>,
+    pub own_snapshot: OwnSnapshot,
 }
 
 impl<A> FirstCoreSetup<A> {
     /// Core 0 of a standalone node without files.
     pub fn new(acceptor: A) -> FirstCoreSetup<A> {
-        FirstCoreSetup { acceptor, membership: None, bus: None, group_ports: None, append_only: None, reading: None }
+        FirstCoreSetup {
+            acceptor,
+            membership: None,
+            bus: None,
+            group_ports: None,
+            append_only: None,
+            reading: None,
+            own_snapshot: OwnSnapshot::default(),
+        }
     }
 }
 
@@ -172,6 +182,7 @@ pub fn assemble_core<B: Backend>(
     mut random: Random,
 ) -> Worker<B> {
     let group_ports = first.as_mut().and_then(|first| first.group_ports.take());
+    let own_snapshot = first.as_mut().map(|first| std::mem::take(&mut first.own_snapshot));
     let (acceptor, membership, bus, append_only, reading) = first.map_or((None, None, None, None, None), |first| {
         let acceptor: Rc<RefCell<dyn Acceptor>> = Rc::new(RefCell::new(first.acceptor));
         (Some(acceptor), first.membership, first.bus, first.append_only, first.reading)
@@ -180,6 +191,7 @@ pub fn assemble_core<B: Backend>(
     let core = new_core(id, setup, node, random);
     let mut server = CoreServer::new(core, mesh, setup.census.clone());
     if let Some(host) = &mut server.first() {
+        snapshots::start(host, own_snapshot.unwrap_or_default());
         if let Some((folder, files)) = append_only {
             manager::start(host, folder, files);
         }

@@ -2,7 +2,8 @@
 //! clients in `admin` use sockets.
 //!
 //! `start` returns when the node has stopped. `core_threads` creates the cores' threads and chooses their backend.
-//! `net::listen` opens the listening sockets, and `assembly` builds the cores. Each core runs one `server::worker`, and
+//! `net::listen` opens the listening sockets, `stored_data` finds what to load, and `assembly` builds the cores.
+//! Each core runs one `server::worker`, and
 //! the mesh connects them. A worker sleeps only in its backend, so all that a core waits for must come through `io`.
 //!
 //! # Why there is no async executor
@@ -25,6 +26,7 @@ mod net;
 pub mod process;
 mod server;
 pub mod simulation;
+mod stored_data;
 
 #[cfg(test)]
 pub(crate) use cores::ledger::{CoreLedger, NodeLedger};
@@ -39,10 +41,11 @@ use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
 use features::aof::Folder;
 use features::aof::contents::{Contents, LastRun};
-use features::aof::marker::{Gap, Marker};
 use features::bus::links::Bus;
 use features::group::{GroupListeners, GroupPorts};
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
+use features::snapshots::name_lock;
+use features::snapshots::place::OwnSnapshot;
 use io::backend::Backend;
 use io::preflight;
 use io::socket::KERNEL_SOCKETS;
@@ -52,6 +55,7 @@ use net::listen;
 use process::{open_files, placement, priority, supervisor, threads};
 use server::message::Message;
 use server::worker::Worker;
+use stored_data::StoredData;
 
 use crate::acl::Users;
 use crate::base::clock::Clock;
@@ -104,6 +108,8 @@ pub fn start(
         }
     };
     preflight::set_huge_pages(config.disable_thp);
+    // This may wait for a predecessor, which still has the ports and the files. A signal ends the process meanwhile.
+    let name_lock = name_lock::choose(&mut config);
     let signals = take_signals()?;
     config.maxclients = open_files::fit(&config, cores_count)?;
     let wakers = Wakers::new(cores_count).map_err(|error| format!("Can't connect the cores: {error}"))?;
@@ -147,7 +153,8 @@ pub fn start(
     }
     let acceptor = KernelAcceptor::new(listeners, signals).map_err(cannot_watch)?;
     let group_ports = group_listeners.map(|ports| GroupPorts::start(ports, wakers.waker(CoreId::FIRST))).transpose()?;
-    let first = FirstCoreSetup { membership, bus, group_ports, ..FirstCoreSetup::new(acceptor) };
+    let own_snapshot = OwnSnapshot::at_start(&setup.config, name_lock);
+    let first = FirstCoreSetup { membership, bus, group_ports, own_snapshot, ..FirstCoreSetup::new(acceptor) };
     let result = run(setup, first, wakers, core_threads, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
@@ -164,17 +171,7 @@ fn run(
     prepared: impl FnOnce(),
 ) -> Result<(), String> {
     let (config, cores_count) = (&setup.config, setup.facts.cores_count);
-    let folder = if config.appendonly { Some(Folder::open(config)?) } else { None };
-    features::snapshots::leftovers::remove(config);
-    let plan = folder.as_ref().map_or_else(|| Plan::snapshot(config), Plan::append_only)?;
-    if config.appendonly {
-        Plan::report_ignored_snapshot(config, plan.as_ref());
-    }
-    match Marker::of(config) {
-        Some(mut marker) if !config.appendonly => marker.set(Gap::LastWrites),
-        Some(mut marker) if plan.is_none() => marker.set(Gap::Everything),
-        _ => {}
-    }
+    let StoredData { folder, plan } = stored_data::find(config, &first.own_snapshot)?;
     let (folder, append_only) = match folder {
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),

@@ -428,7 +428,7 @@ fn info_tells_of_the_files() {
     let files = fs::read_dir(server.dir.join("appendonlydir")).expect("the folder");
     let bytes: u64 = files
         .map(|file| file.expect("a file"))
-        .filter(|file| !file.file_name().to_string_lossy().ends_with("manifest"))
+        .filter(|file| file.path().extension().is_some_and(|end| end == "rdb" || end == "aof"))
         .map(|file| file.metadata().expect("a file").len())
         .sum();
     assert_eq!(client.info_number("aof_current_size"), i64::try_from(bytes).expect("a size"));

@@ -45,6 +45,7 @@ mod history;
 mod hyperloglog;
 mod instructions;
 mod journal;
+mod kept_data;
 mod keys;
 mod large_arguments;
 mod large_values;

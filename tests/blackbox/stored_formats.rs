@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use slotcore::runtime::check_aof::{self, WithoutCopy};
+
 use crate::admin::cluster;
 use crate::cluster::nodes::{node, wait_until_loaded};
 use crate::modules;
@@ -315,7 +317,7 @@ fn the_append_only_files_of_format_13_open_with_whole_units() {
         let text = fs::read_to_string(&second).unwrap();
         fs::write(&second, &text[..cut_at.map_or(text.len(), |command| text.rfind(command).unwrap())]).unwrap();
         let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
-        let verdict = slotcore::runtime::check_aof::check(&manifest, is_fixed, &mut drop);
+        let verdict = check_aof::check(&manifest, is_fixed.then_some(WithoutCopy::Stop), &mut drop);
         assert_eq!(verdict.is_ok(), is_fixed || cut_at.is_none(), "{verdict:?}");
         // The second start reads what the first one has left.
         for _ in 0..2 {
@@ -358,7 +360,7 @@ fn the_append_only_files_of_format_12_open_whole_or_as_a_prefix() {
         let first = File::options().write(true).open(dir.join("appendonlydir/appendonly.aof.1.incr.aof")).unwrap();
         first.set_len(first.metadata().unwrap().len() - lost_bytes).unwrap();
         let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
-        let verdict = slotcore::runtime::check_aof::check(&manifest, is_fixed, &mut drop);
+        let verdict = check_aof::check(&manifest, is_fixed.then_some(WithoutCopy::Stop), &mut drop);
         assert_eq!(verdict.is_ok(), is_fixed || lost_bytes == 0, "{verdict:?}");
         // The second start reads what the first one has left.
         for _ in 0..2 {
@@ -483,6 +485,19 @@ fn the_files_of_format_19_open_whole() {
     assert!(holds_within(Duration::from_secs(20), || server.connect().line("GET a").to_string() == "'1'"));
     assert_eq!(variables(), stored);
     assert_eq!(fs::metadata(&path).expect("nodes.conf").mode() & 0o007, 0, "other users can read the key");
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
+/// Format 20 names the node that has last used the append-only files in their lock file. Here it had `first.rdb`.
+#[test]
+fn the_files_of_format_20_open_whole_and_stay_their_nodes() {
+    let dir = dir_with("format-20");
+    let path = dir.to_str().expect("a path of text");
+    check(&mut Server::slotcore(&["--dir", path, "--dbfilename", "second.rdb"]).connect(), &[("SAVE", "+OK")]);
+    let server = Server::slotcore(&["--dir", path, "--dbfilename", "first.rdb", "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    check(&mut server.connect(), &[("MGET a b", "['1', '2']")]);
     drop(server);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }

@@ -44,6 +44,7 @@ mod routing;
 mod run;
 mod search;
 mod seeds;
+mod shared_folder;
 mod slow_disks;
 mod slow_failovers;
 mod slow_replicas;

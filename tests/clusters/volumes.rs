@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use slotcore::base::random::Random;
+use slotcore::runtime::check_aof::{WithoutCopy, truncate_to_timestamp};
 
 use crate::cluster::script::{DURABLE, PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, eventually, wait_until};
@@ -354,10 +355,7 @@ fn an_operator_goes_back_on_purpose() {
         replicas.iter().chain([&primary]).for_each(Node::shut_down);
         if rewinds {
             let manifest = Path::new("/data/appendonlydir/appendonly.aof.manifest");
-            primary
-                .host
-                .run(move || slotcore::runtime::check_aof::truncate_to_timestamp(manifest, good_s, &mut drop))
-                .unwrap();
+            primary.host.run(move || truncate_to_timestamp(manifest, good_s, WithoutCopy::Stop, &mut drop)).unwrap();
             primary.restart();
         } else {
             volume.restore(&primary);

@@ -217,7 +217,8 @@ pub fn announce() -> Command {
 /// `slotcore check-aof`.
 pub fn check_aof() -> Command {
     program("check-aof", "Are append-only files whole, and to where? Exit code 1 if not")
-        .arg(plain_flag("fix", "Cut off what is not whole at their end"))
+        .arg(plain_flag("fix", "Cut off what is not whole at their end, and keep it in a .dropped file"))
+        .arg(plain_flag("force", "Cut even if there is no room for the .dropped file"))
         .arg(
             value(
                 "truncate-to-timestamp",

@@ -1,5 +1,7 @@
 //! What core 0 knows about the append-only files: their sizes, their failures, and when a rewrite is due.
 
+use std::path::{Path, PathBuf};
+
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::config::{AppendFsync, Config};
@@ -98,6 +100,8 @@ pub struct AppendOnly {
     has_base: bool,
     /// This node has the folder open, and locked.
     pub has_folder: bool,
+    /// The folder that it has had open last.
+    last_folder: Option<PathBuf>,
     /// A rewrite is to begin as soon as it can.
     scheduled: bool,
     last_duration_s: Option<i64>,
@@ -162,6 +166,16 @@ impl Default for RewriteFigures {
 }
 
 impl AppendOnly {
+    /// The node has opened this folder, whose path is absolute.
+    pub fn note_use(&mut self, folder: &Path) {
+        self.last_folder = Some(folder.to_owned());
+    }
+
+    /// Whether the files that these settings name are those that the node has opened last.
+    pub fn has_used(&self, config: &Config) -> bool {
+        self.last_folder == Some(Path::new(&config.dir).join(&config.appenddirname))
+    }
+
     /// What INFO tells of rewriting.
     pub fn figures(&self, clock: &Clock) -> RewriteFigures {
         RewriteFigures {

@@ -108,14 +108,13 @@ fn a_node_turns_on_append_only_files_and_its_own_files_are_restored() {
         site.node(second).restart();
         (site.connect(second, "application"), site.node(second).log())
     };
-    // The mistake that the procedure warns of.
     let (mut client, log) =
         restore(&mut site, &|site| _ = fs::copy(site.path("dump.rdb"), folder.join("dump.rdb")).expect("a copy"));
-    check(&mut client, &[("EXISTS app:string", ":0")]);
-    assert!(log.contains("dump.rdb is ignored because of 'appendonly yes'"), "{log}");
+    assert_filled(&mut client);
+    assert!(!log.contains("aside"), "{log}");
 
     let (mut client, log) =
         restore(&mut site, &|site| copy_folder(&site.path("appendonlydir"), &folder.join("appendonlydir")));
     assert_filled(&mut client);
-    assert!(!log.contains("is ignored"), "{log}");
+    assert!(!log.contains("aside"), "{log}");
 }

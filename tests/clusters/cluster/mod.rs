@@ -43,7 +43,7 @@ const OPTIONS: &str = "--cluster-enabled yes --dir /data --bind 0.0.0.0 --protec
     --cores 1 --cluster-node-timeout 1000 --repl-diskless-sync-delay 0 --save \"\"";
 
 /// How long a scripted test waits for an event.
-const WAIT_LIMIT: Duration = Duration::from_secs(30);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Cluster {

@@ -63,7 +63,11 @@ impl Kernel {
         };
         match self.descriptions[id].take_if(is_last).map(|description| description.object) {
             Some(Object::Socket(socket)) => self.close_socket(socket),
-            Some(Object::File(_)) => self.hosts[self.processes[process].host].files.unlock(id),
+            Some(Object::File(_)) => {
+                let files = &mut self.hosts[self.processes[process].host].files;
+                files.unlock(id);
+                files.byte_locks.retain(|(holder, ..)| *holder != id);
+            }
             _ => {}
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! Changes of one file reach the disk in order, and so do the changes of all names, as with a journal. Nothing orders a
 //! file's content and its name: each needs its own fsync.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -121,6 +121,8 @@ pub struct FileSystem {
     journal: VecDeque<(u64, Vec<Naming>)>,
     /// By the description that holds them.
     locks: BTreeMap<usize, Lock>,
+    /// The bytes with a shared lock: the description that holds it, the inode, and the offset.
+    pub byte_locks: BTreeSet<(usize, usize, i64)>,
 }
 
 impl FileSystem {
@@ -132,6 +134,7 @@ impl FileSystem {
             serial: 0,
             journal: VecDeque::new(),
             locks: BTreeMap::new(),
+            byte_locks: BTreeSet::new(),
         };
         files.inodes.push(empty_folder(ROOT));
         files.create_folder(ROOT, name).expect("a new name");

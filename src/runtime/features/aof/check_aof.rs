@@ -4,6 +4,8 @@
 //! was whole last, each core's last file like the only one of a stock server: a truncated file that is not the last one keeps a
 //! stock server from starting. The RDB part of a base is never trimmed. A manifest that was edited by hand gets a checksum that matches.
 //! Before all that, `--fix` completes the files from their tails. `rewind` has `--truncate-to-timestamp`.
+//!
+//! What the tool cuts off stays in a file beside it, unless it is one torn record.
 
 mod rewind;
 mod summary;
@@ -14,6 +16,7 @@ use std::path::Path;
 
 use self::summary::{FileSummary, cannot_open, check_snapshot, summarize};
 use super::contents::{DataFile, End, Flaw, ScanWindow, inspect};
+use super::dropped;
 use super::file_set::FileSet;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
@@ -25,26 +28,34 @@ use crate::persistence::aof::format::{Manifest, begins_with_snapshot, manifest_n
 
 pub use rewind::truncate_to_timestamp;
 
-/// Checks the files that `path` is or names. `said` gets the lines for the operator.
+/// What the tool does if it cannot keep a copy of what it cuts off.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WithoutCopy {
+    Stop,
+    /// `--force`.
+    GoOn,
+}
+
+/// Checks the files that `path` is or names, and with `fix` repairs them. `said` gets the lines for the operator.
 ///
 /// # Errors
 /// The last line: something is not valid and was not mended.
-pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+pub fn check(path: &Path, fix: Option<WithoutCopy>, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let (folder, found) = locate(path)?;
-    let _lock = fix.then(|| lock(path, folder, &found, said)).transpose()?;
+    let _lock = fix.map(|_| lock(path, folder, &found, said)).transpose()?;
     let file_name = &appendfilename_of(path);
     if !is_manifest(path) {
         said("Start checking Old-Style AOF".to_owned());
         if let Ok((manifest, _)) = &read_manifest(&folder.join(manifest_name(file_name)), false) {
-            check_tails(FileSet { folder, file_name, manifest }, fix, said)?;
+            check_tails(FileSet { folder, file_name, manifest }, fix.is_some(), said)?;
         }
         return check_file(&DataFile::single(path.to_owned()), "AOF", fix, said);
     }
     said("Start checking Multi Part AOF".to_owned());
-    let (manifest, is_sealed) = read_manifest(path, fix)?;
+    let (manifest, is_sealed) = read_manifest(path, fix.is_some())?;
     let set = FileSet { folder, file_name, manifest: &manifest };
     // Each repair changes what the next step finds, so each step inspects the folder again.
-    check_tails(set, fix, said)?;
+    check_tails(set, fix.is_some(), said)?;
     check_files(set, fix, said)?;
     check_orphans(set, fix, said)?;
     check_spanning_records(set, fix, said)?;
@@ -74,7 +85,7 @@ fn check_tails(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Res
 }
 
 /// Checks each file by itself.
-fn check_files(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+fn check_files(set: FileSet<'_>, fix: Option<WithoutCopy>, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let files = inspect(set).files;
     let (base, increments) = files.split_at(usize::from(set.manifest.base.is_some()));
     if let [base] = base {
@@ -90,7 +101,12 @@ fn check_files(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Res
 }
 
 /// Looks for a torn end or damage. With `fix`, the file ends before it. `title` is what the output calls the file.
-fn check_file(file: &DataFile, title: &str, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+fn check_file(
+    file: &DataFile,
+    title: &str,
+    fix: Option<WithoutCopy>,
+    said: &mut dyn FnMut(String),
+) -> Result<(), String> {
     let name = file.path.display();
     let FileSummary { size_bytes: size, usable_bytes, lines_count, flaw, .. } =
         summarize(&file.path, i64::MAX, |_| {
@@ -111,15 +127,19 @@ fn check_file(file: &DataFile, title: &str, fix: bool, said: &mut dyn FnMut(Stri
         _ => {}
     }
     if !file.may_be_torn {
-        let outcome = if fix {
+        let outcome = if fix.is_some() {
             format!("Failed to truncate AOF {name}")
         } else {
             format!("AOF {name} is not valid, and cannot be fixed")
         };
         return Err(format!("{outcome} because it is not the last file: what was written after it counts on it"));
     }
-    if !fix {
+    let Some(without_copy) = fix else {
         return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
+    };
+    let is_torn = flaw.is_some_and(|flaw| dropped::is_torn_record(&file.path, End { usable_bytes, flaw }));
+    if !is_torn {
+        keep_copies([(file.path.as_path(), usable_bytes)], without_copy, said)?;
     }
     // The unfinished command that a crash leaves was never acknowledged. The next start judges what a crash may have lost.
     if flaw.is_some_and(|flaw| file.seems_tampered_with(flaw)) {
@@ -131,16 +151,17 @@ fn check_file(file: &DataFile, title: &str, fix: bool, said: &mut dyn FnMut(Stri
 }
 
 /// Looks for files that build on lost writes. With `fix`, they are emptied.
-fn check_orphans(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+fn check_orphans(set: FileSet<'_>, fix: Option<WithoutCopy>, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let contents = inspect(set);
     contents.unreadable.map_or(Ok(()), Err)?;
     for orphan in contents.files.iter().filter(|file| file.is_orphaned) {
         let name = orphan.path.display();
-        if !fix {
+        let Some(without_copy) = fix else {
             return Err(format!(
                 "AOF {name} builds on writes that an earlier file has lost. Use the --fix option to empty it."
             ));
-        }
+        };
+        keep_copies([(orphan.path.as_path(), 0)], without_copy, said)?;
         truncate(&orphan.path, 0)?;
         said(format!("Successfully emptied AOF {name}, which built on writes that an earlier file has lost"));
     }
@@ -148,10 +169,19 @@ fn check_orphans(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> R
 }
 
 /// Looks for a transaction that only some of its files have. With `fix`, the files end before it.
-fn check_spanning_records(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    for (file, End { usable_bytes: bytes, .. }) in inspect(set).spanning_records(|_| true).find_ends()? {
+fn check_spanning_records(
+    set: FileSet<'_>,
+    fix: Option<WithoutCopy>,
+    said: &mut dyn FnMut(String),
+) -> Result<(), String> {
+    let records = inspect(set).spanning_records(|_| true);
+    let ends = records.find_ends()?;
+    if let Some(without_copy) = fix {
+        keep_copies(ends.iter().map(|(file, end)| (file.path.as_path(), end.usable_bytes)), without_copy, said)?;
+    }
+    for (file, End { usable_bytes: bytes, .. }) in ends {
         let name = file.path.display();
-        if !fix {
+        if fix.is_none() {
             return Err(format!(
                 "AOF {name} has a part of a transaction at offset {bytes}, of which another file lacks its part. Use the \
                  --fix option to truncate it there."
@@ -211,6 +241,27 @@ fn read_manifest(path: &Path, mends_seal: bool) -> Result<(Manifest, bool), Stri
 fn mark_as_incomplete(path: &Path) -> Result<(), String> {
     let (folder, _) = locate(path)?;
     Marker::read(folder.to_owned(), &appendfilename_of(path)).set(Gap::Damage);
+    Ok(())
+}
+
+/// Keeps a copy of what follows these offsets in these files. If the tool must stop, it leaves none of the copies.
+fn keep_copies<'a>(
+    cuts: impl IntoIterator<Item = (&'a Path, u64)>,
+    without_copy: WithoutCopy,
+    said: &mut dyn FnMut(String),
+) -> Result<(), String> {
+    let mut copies = Vec::new();
+    for (path, kept_bytes) in cuts {
+        match dropped::keep_copy(path, kept_bytes) {
+            Ok(copy) => copies.push(copy),
+            Err(line) if without_copy == WithoutCopy::GoOn => said(format!("{line}. They are lost, as --force allows")),
+            Err(line) => {
+                copies.iter().for_each(|(copy, _)| _ = fs::remove_file(copy));
+                return Err(format!("{line}. Make room, or add --force to cut them off without a copy."));
+            }
+        }
+    }
+    copies.into_iter().for_each(|(_, line)| said(line));
     Ok(())
 }
 

@@ -16,7 +16,8 @@ use super::file_set::{FileSet, create_synced};
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
 
-const EXTENSION: &str = "synced";
+/// The name of the note is `appendfilename` with this extension.
+pub const EXTENSION: &str = "synced";
 const REWOUND: &str = "rewound\n";
 
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void. Returns the note.

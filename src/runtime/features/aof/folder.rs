@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 use self::spares::SpareFiles;
 use super::contents::Contents;
 use super::file_set::{FileSet, create_synced};
-use super::lock::FilesLock;
+use super::lock::{FilesLock, LastUser};
 use super::marker::{Gap, Marker};
 use super::owner;
 use super::repair::repair;
+use super::set_aside::OutdatedFiles;
 use super::tail::recovery::{IfFull, Tails};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
@@ -69,16 +70,47 @@ impl Folder {
     /// # Errors
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
+        Folder::lock(Path::new(""), config)?.recover(config)
+    }
+
+    /// Opens the folder for new files that get the node's present data. Sets the files aside that it has, unless they are the
+    /// node's own: `was_user` is true if this process has had the folder open.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn open_to_replace(config: &Config, was_user: bool) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        Tails::read(folder.files())?.complete_files(
+        OutdatedFiles::of(config, was_user).set_aside_unless_own()?;
+        folder.manifest = folder.read_manifest()?.unwrap_or_default();
+        folder.note_user(config);
+        folder.recover(config)
+    }
+
+    /// Whether there is a manifest, even one that names only empty files.
+    pub fn has_manifest(&self) -> bool {
+        self.manifest_path().exists()
+    }
+
+    /// Whether the files were last used together with another snapshot than `dbfilename`. They may lack all that this one has.
+    pub fn belongs_to_other_snapshot(&self, config: &Config) -> bool {
+        LastUser::read(&self.path, &self.file_name).is_some_and(|last| last.snapshot_name != config.dbfilename)
+    }
+
+    /// Notes that the files are this node's from now on.
+    pub fn note_user(&self, config: &Config) {
+        LastUser::of(config).write(&self.path, &self.file_name);
+    }
+
+    fn recover(mut self, config: &Config) -> Result<Folder, String> {
+        Tails::read(self.files())?.complete_files(
             IfFull::MakeRoom,
             &mut |line| tracing::warn!("{line}"),
             &mut || Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites)),
         )?;
-        folder.adopt_single_file()?;
-        (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
-        folder.delete_unfinished_files();
-        Ok(folder)
+        self.adopt_single_file()?;
+        (self.last_base, self.last_increment) = self.manifest.last_numbers();
+        self.delete_unfinished_files();
+        Ok(self)
     }
 
     /// Checks that the folder can be opened once `dir` is the working directory. Makes it if there is none.
@@ -107,6 +139,7 @@ impl Folder {
         if let Some(warning) = lock.warning() {
             tracing::warn!("{warning}");
         }
+        OutdatedFiles::of(config, false).finish_interrupted()?;
         let mut folder = Folder {
             path,
             file_name: config.appendfilename.clone(),
@@ -251,8 +284,8 @@ impl Folder {
         Ok(files)
     }
 
-    /// Makes a snapshot that a primary has sent the base, in place of all files. Returns new files for `writers` cores,
-    /// in their order. The snapshot stays where it is: at `path`, or in memory. `open` gives its bytes.
+    /// Makes a snapshot the base, in place of all files. Returns new files for `writers` cores, in their order. The snapshot
+    /// stays where it is. The base is a second name of `path`, or else a copy of the bytes that `open` gives.
     ///
     /// # Errors
     /// A line for the log. The manifest is as it was, or names the new base.

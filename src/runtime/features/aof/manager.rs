@@ -309,8 +309,9 @@ fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
         return step(host, |files, cx| files.folder_opened(cx, Ok(opened)));
     }
     let config = host.core().view.config.clone();
+    let was_user = host.node().persistence.append_only.has_used(&config);
     let open = move || {
-        let folder = Folder::open(&config);
+        let folder = Folder::open_to_replace(&config, was_user);
         // The folder may be new, and nothing is appended to its files yet.
         Marker::of(&config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
         Done::Opened(number, folder)
@@ -324,7 +325,8 @@ fn place_of_rewrite(folder: &Folder, number: u64) -> RewritePlace {
 }
 
 /// Keeps a folder that has just been opened.
-fn adopt(host: &mut impl Host, folder: Folder) -> FolderFacts {
+fn adopt(host: &mut impl FirstHost, folder: Folder) -> FolderFacts {
+    host.node_mut().persistence.append_only.note_use(folder.files().folder);
     let (core, own) = host.split::<ManagerDriver>();
     own.path = folder.files().folder.to_owned();
     own.may_be_marked = core.view.config.has_bus();

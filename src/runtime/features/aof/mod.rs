@@ -5,10 +5,11 @@
 //! file, and the others `relay`.
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
-//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`.
+//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `set_aside` moves outdated
+//! files out of the way.
 //!
-//! `contents` decides what a folder holds, and `repair` cuts off what is not usable. `start` says what a node accepts,
-//! and `check_aof` is the tool for the rest. Beside the data, a node leaves evidence for its next start: `clean_stop` and
+//! `contents` decides what a folder holds, and `repair` cuts off what is not usable, of which `dropped` keeps a copy. `start`
+//! says what a node accepts, and `check_aof` is the tool for the rest. Beside the data, a node leaves evidence for its next start: `clean_stop` and
 //! `marker` say whether the files may lack writes. `offset_file` keeps the replication offset over a normal restart, and
 //! `offset_marks` a lower bound of it over a crash.
 
@@ -16,6 +17,7 @@ pub mod check_aof;
 mod clean_stop;
 pub mod contents;
 pub mod digest;
+mod dropped;
 mod file_set;
 pub mod folder;
 pub mod lock;
@@ -26,6 +28,7 @@ pub mod offset_marks;
 mod owner;
 pub mod relay;
 mod repair;
+pub mod set_aside;
 pub mod start;
 mod tail;
 pub mod writer;

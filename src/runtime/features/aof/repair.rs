@@ -1,12 +1,13 @@
 //! Changes the files so that they have only the usable data that `contents` has found. A stock server can then read them
 //! too. The caller must hold the lock.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Seek, SeekFrom, Write};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::contents::{Contents, DataFile, End, Flaw};
+use super::dropped;
 use super::file_set::FileSet;
 use crate::base::folder::reason;
 
@@ -23,12 +24,7 @@ pub enum TruncateError {
 pub fn repair(set: FileSet<'_>, contents: &Contents) -> Result<(), String> {
     let ends = contents.ends.iter().filter(|(file, _)| file.is_incremental());
     let (missing_parts, others): (Vec<_>, Vec<_>) = ends.partition(|(_, end)| end.flaw == Flaw::MissingPart);
-    if !missing_parts.is_empty() {
-        let path = set.path_with("dropped");
-        if let Err(error) = keep_copy(&path, &missing_parts) {
-            tracing::warn!("Can't write {}: {}", path.display(), reason(&error));
-        }
-    }
+    missing_parts.iter().chain(&others).try_for_each(|(file, end)| keep_rest(file, *end))?;
     // If this is interrupted, a later file must not outlast the part of an atomic record that it builds on.
     for (DataFile { path, .. }, end) in missing_parts.iter().rev().chain(&others).map(|(file, end)| (&**file, end)) {
         let failed = |error| format!("Error truncating the AOF file {}: {}", path.display(), reason(&error));
@@ -51,16 +47,20 @@ pub fn truncate(path: &Path, kept_bytes: u64) -> Result<(), TruncateError> {
     file.set_len(kept_bytes).and_then(|()| file.sync_all()).map_err(TruncateError::Write)
 }
 
-/// Copies the bytes behind these ends to `path`, in place of those of an earlier start. Another server may have appended
-/// to the files without leaving a sign of that.
-fn keep_copy(path: &Path, ends: &[&(Arc<DataFile>, End)]) -> io::Result<()> {
-    let mut copy = File::create(path)?;
-    for (file, end) in ends {
-        let mut file = File::open(&file.path)?;
-        file.seek(SeekFrom::Start(end.usable_bytes))?;
-        io::copy(&mut file, &mut copy)?;
+/// Keeps a copy of what a start is about to cut off a file, unless that is only a torn record.
+///
+/// # Errors
+/// One line for the operator: there is no copy of what follows damage. After a mere crash, a node starts even with a full disk.
+pub fn keep_rest(file: &DataFile, end: End) -> Result<(), String> {
+    if file.bytes <= end.usable_bytes || dropped::is_torn_record(&file.path, end) {
+        return Ok(());
     }
-    copy.sync_all()
+    match dropped::keep_copy(&file.path, end.usable_bytes) {
+        Ok((_, line)) => tracing::warn!("{line}"),
+        Err(line) if matches!(end.flaw, Flaw::MissingPart | Flaw::Orphaned) => tracing::warn!("{line}"),
+        Err(line) => return Err(format!("{line}. Make room, or use slotcore check-aof --fix --force to drop them")),
+    }
+    Ok(())
 }
 
 /// Appends the marks that let atomic records stay without a part, to the last file that has any commands.

@@ -7,8 +7,10 @@
 //! |---|---|---|
 //! | The file ends within a command or a transaction | `aof-load-truncated` is on, and the file may have been in use at the crash | is cut off |
 //! | The file builds on writes that an earlier file has lost | `aof-load-truncated` is on | is cut off, which empties the file |
-//! | Another file lacks its part of a transaction | `aof-load-truncated` is on | moves to `<appendfilename>.dropped` |
+//! | Another file lacks its part of a transaction | `aof-load-truncated` is on | is cut off |
 //! | Damage | the rest is within `aof-load-corrupt-tail-max-size`, and the file may have been in use at the crash | is cut off |
+//!
+//! What is cut off stays in a file beside it (`dropped`), unless it is one torn record.
 //!
 //! The node does not start if a later file builds on a torn or damaged end. A transaction with a missing part stays if
 //! another program has gone on with the files since the crash.
@@ -167,7 +169,7 @@ impl Start {
                         "Fatal error: the truncated file is not the last file: {name} has whole commands up to offset {usable_bytes}"
                     ));
                 }
-                self.give_up_rest(file, usable_bytes)?;
+                self.give_up_rest(file, end)?;
                 tracing::warn!("AOF {name} loaded anyway because aof-load-truncated is enabled");
             }
             Flaw::MissingPart if !self.may_repair => {
@@ -176,15 +178,14 @@ impl Start {
                 ));
             }
             Flaw::MissingPart => tracing::warn!(
-                "AOF {name} loaded without its last {lost_bytes} bytes: another file lacks its part of a transaction. \
-                 They are kept in the file whose name ends with .dropped"
+                "AOF {name} loaded without its last {lost_bytes} bytes: another file lacks its part of a transaction"
             ),
             Flaw::Damaged { .. } if !self.may_repair => {
                 return Err(format!("Bad file format reading the append only file {name}, offset {usable_bytes}"));
             }
             // `ScanRules::check_damage` has refused any other damage.
             Flaw::Damaged { .. } => {
-                self.give_up_rest(file, usable_bytes)?;
+                self.give_up_rest(file, end)?;
                 tracing::warn!(
                     "AOF {name} loaded without its last {lost_bytes} bytes, as aof-load-corrupt-tail-max-size allows"
                 );
@@ -196,8 +197,9 @@ impl Start {
 
     /// Announces that a file is truncated, unless another one needs its rest. A base is truncated at once, because only a
     /// base without incremental files may be torn.
-    fn give_up_rest(&self, file: &DataFile, usable_bytes: u64) -> Result<(), String> {
+    fn give_up_rest(&self, file: &DataFile, end: End) -> Result<(), String> {
         let name = &file.name;
+        let usable_bytes = end.usable_bytes;
         if self.contents.builds_on_more(file, usable_bytes) {
             return Err(format!(
                 "The append only file {name} is damaged at offset {usable_bytes}, and a later file builds on it: make a backup of \
@@ -206,6 +208,7 @@ impl Start {
         }
         tracing::warn!("!!! Truncating the AOF {name} at offset {usable_bytes} !!!");
         if !file.is_incremental() {
+            repair::keep_rest(file, end)?;
             repair::truncate(&file.path, usable_bytes)
                 .map_err(|error| format!("Error truncating the AOF file {name}: {}", io::Error::from(error)))?;
         }

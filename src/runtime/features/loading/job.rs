@@ -55,8 +55,9 @@ impl Prepared {
             defers_libraries: false,
         };
         let start = plan.contents.take().map(|contents| Start::new(contents, config, last_run, folder.is_some()));
-        // A replica leaves it to its primary to say what has expired.
-        let drops_expired = plan.source == Source::Snapshot && config.replicaof.is_none();
+        // A replica leaves it to its primary to say what has expired. A snapshot that becomes the base keeps its expired
+        // keys, so the files must get their deletion.
+        let drops_expired = plan.source == Source::Snapshot && config.replicaof.is_none() && folder.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
         let reader = FileReader {
             plan,

@@ -60,6 +60,7 @@ use job::{LoadOrder, OldData};
 use parcel::Notes;
 use part::{Part, Slice};
 use plan::Source;
+use reader::BaseFor;
 
 pub use job::{Prepared, Reading};
 pub use parcel::Inbox;
@@ -434,10 +435,13 @@ fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
     begin(host, prepared, LoadFor::Command(client), old_data);
 }
 
-fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
+fn plan_of(host: &mut impl FirstHost, order: Reload) -> Result<Plan, String> {
+    if !order.append_only {
+        snapshots::place(host).adopt();
+    }
     let config = &host.core().view.config;
     let plan = match (order.append_only, manager::open_folder(host)) {
-        (false, _) => Plan::snapshot(config)?,
+        (false, _) => Plan::snapshot(&config.dbfilename)?,
         (true, Some(folder)) => Plan::append_only(folder)?,
         (true, None) if !Path::new(&config.appenddirname).is_dir() => None,
         (true, None) => Plan::append_only(&Folder::open(config)?)?,
@@ -448,7 +452,7 @@ fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
 /// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
 /// replaced. The error is a line for the log.
 fn prepare(
-    host: &impl Host,
+    host: &impl FirstHost,
     plan: Plan,
     becomes_base: bool,
     replaces: bool,
@@ -465,7 +469,11 @@ fn prepare(
         LastRun::default(),
     );
     prepared.rules.replaces = replaces;
-    prepared.reader.base_for = becomes_base.then(|| (core.view.config.clone(), core.view.writers_count()));
+    prepared.reader.base_for = becomes_base.then(|| BaseFor {
+        config: core.view.config.clone(),
+        writers_count: core.view.writers_count(),
+        was_user: host.node().persistence.append_only.has_used(&core.view.config),
+    });
     prepared.reader.settings.defers_libraries = old_data == OldData::Swapped;
     let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::config::Config;
 use crate::runtime::features::aof::contents::{Contents, DataFile};
 use crate::runtime::features::aof::{Folder, start};
+use crate::runtime::features::snapshots::place::SnapshotPlace;
 
 /// Which files hold the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +78,8 @@ pub struct Plan {
 #[derive(Clone, Debug)]
 pub struct Afterwards {
     pub path: PathBuf,
-    /// Its new name; without one it is removed.
-    pub becomes: Option<PathBuf>,
+    /// Without this it is removed.
+    pub becomes: Option<SnapshotPlace>,
 }
 
 impl Plan {
@@ -89,20 +90,20 @@ impl Plan {
 
     /// A snapshot that was received from a primary. A file takes the place of `dbfilename`, unless nothing is kept on disk here and
     /// `rdb-del-sync-files` says so.
-    pub fn received(location: Location, bytes: u64, config: &Config) -> Plan {
+    pub fn received(location: Location, bytes: u64, config: &Config, place: SnapshotPlace) -> Plan {
         let name = location.path().map_or_else(|| "in memory".to_owned(), |path| path.display().to_string());
         let keeps_nothing = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
-        let becomes = (!keeps_nothing).then(|| PathBuf::from(&config.dir).join(&config.dbfilename));
+        let becomes = (!keeps_nothing).then_some(place);
         let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
         Plan::of_snapshot(location, name, bytes, afterwards)
     }
 
-    /// The snapshot in `dbfilename`.
+    /// The snapshot of this name in `dir`.
     ///
     /// # Errors
     /// When it is there and cannot be looked at.
-    pub fn snapshot(config: &Config) -> Result<Option<Plan>, String> {
-        let name = config.dbfilename.clone();
+    pub fn snapshot(name: &str) -> Result<Option<Plan>, String> {
+        let name = name.to_owned();
         let bytes = match fs::metadata(&name) {
             Ok(found) if found.is_file() => found.len(),
             Ok(_) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: it is no file")),
@@ -110,23 +111,6 @@ impl Plan {
             Err(error) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: {error}")),
         };
         Ok(Some(Plan::of_snapshot(Location::Path(PathBuf::from(&name)), name, bytes, None)))
-    }
-
-    /// Logs that a start with `appendonly yes` does not read `dbfilename`, if that file exists. `append_only` is what it
-    /// reads instead. Without that, the snapshot may be the only copy of the data.
-    pub fn report_ignored_snapshot(config: &Config, append_only: Option<&Plan>) {
-        let name = &config.dbfilename;
-        match (Path::new(name).is_file(), append_only) {
-            (false, _) => {}
-            (true, Some(_)) => {
-                tracing::info!("{name} is not loaded: with 'appendonly yes' the append-only files count")
-            }
-            (true, None) => tracing::warn!(
-                "{name} is ignored because of 'appendonly yes', and there are no append-only files: the node starts \
-                 empty. To keep its data, copy {name} away now, since the next snapshot replaces it. Then start from it \
-                 with 'appendonly no', and run CONFIG SET appendonly yes"
-            ),
-        }
     }
 
     /// The append-only files that may have usable data. `None` if the manifest names no files, or all are empty.

@@ -5,6 +5,7 @@
 //! a file says.
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -52,15 +53,24 @@ impl From<String> for Failure {
 /// The threads that sort sections.
 type Sorters = Pool<Result<Sorted, String>>;
 
+/// What the reader needs to open the folder of append-only files. It does that itself, so that no core waits for the disk.
+pub struct BaseFor {
+    pub config: Box<Config>,
+    pub writers_count: usize,
+    /// This process has had the folder open before.
+    pub was_user: bool,
+}
+
 pub struct FileReader {
     pub plan: Plan,
     pub routes: Arc<Routes>,
     pub settings: ReaderSettings,
     pub dealer: Dealer,
-    /// The folder of append-only files, and how many cores write to it: it is taken up when all is loaded.
+    /// The folder of append-only files, and how many cores write to it: it is taken up when all is loaded. A snapshot
+    /// becomes its base.
     pub folder: Option<(Folder, usize)>,
-    /// The same for a snapshot that becomes the base. This thread opens the folder, so that no core waits for the disk.
-    pub base_for: Option<(Box<Config>, usize)>,
+    /// Set for a primary's snapshot that becomes the base.
+    pub base_for: Option<BaseFor>,
     /// Decides on append-only files. `None` for a snapshot.
     pub start: Option<Start>,
     /// Keys and commands so far: every so many of them are delayed.
@@ -76,8 +86,10 @@ impl FileReader {
     /// What is wrong with them.
     pub fn load(&mut self) -> Result<(), Failure> {
         self.dealer.begin();
-        if let Some((config, writers)) = self.base_for.take() {
-            self.folder = Folder::open(&config).inspect_err(|line| tracing::warn!("{line}")).ok().zip(Some(writers));
+        let begins_files = self.folder.is_some();
+        if let Some(BaseFor { config, writers_count, was_user }) = self.base_for.take() {
+            let folder = Folder::open_to_replace(&config, was_user).inspect_err(|line| tracing::warn!("{line}"));
+            self.folder = folder.ok().zip(Some(writers_count));
         }
         let begun = Instant::now();
         let files: Vec<_> = std::mem::take(&mut self.plan.files).into_iter().map(Arc::new).collect();
@@ -92,7 +104,14 @@ impl FileReader {
                 let snapshot = &files[0];
                 self.records(&mut self.pool("sorting"), &mut Window::open(snapshot, "RDB")?)?;
                 tracing::info!("DB loaded from disk: {:.3} seconds", begun.elapsed().as_secs_f64());
-                self.make_base(snapshot);
+                if begins_files {
+                    // A copy, because an operator may write to `dbfilename` in place, and no rewrite follows.
+                    let name = &snapshot.name;
+                    self.make_base(snapshot, None).map_err(|line| format!("Can't make {name} the AOF base: {line}"))?;
+                    tracing::warn!("There were no append-only files, so {name} is their base now");
+                } else if let Err(line) = self.make_base(snapshot, snapshot.location.path()) {
+                    tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
+                }
                 self.put_in_place();
             }
         }
@@ -103,7 +122,7 @@ impl FileReader {
     /// that fails.
     fn put_in_place(&mut self) {
         let Some(Afterwards { path, becomes }) = self.plan.afterwards.take() else { return };
-        if let Some(Err(error)) = becomes.map(|name| fs::rename(&path, name)) {
+        if let Some(Err(error)) = becomes.map(|place| place.replace_with(&path)) {
             let path = path.display();
             tracing::warn!("Failed trying to rename the temp DB {path} in MASTER <-> REPLICA synchronization: {error}");
         }
@@ -127,13 +146,13 @@ impl FileReader {
         Ok(())
     }
 
-    /// Makes the snapshot the base of the append-only files, if the node has a folder for them.
-    fn make_base(&mut self, snapshot: &PlannedFile) {
-        let Some((mut folder, writers)) = self.folder.take() else { return };
-        match folder.begin_with_snapshot(snapshot.location.path(), || snapshot.location.open(), writers) {
-            Ok(files) => self.dealer.shared.notes().folder = Some((folder, files)),
-            Err(line) => tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}"),
-        }
+    /// Makes the snapshot the base of the append-only files, if the node has a folder for them. The base is a second name of
+    /// `shared`, or else a copy. The error is a line for the log.
+    fn make_base(&mut self, snapshot: &PlannedFile, shared: Option<&Path>) -> Result<(), String> {
+        let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
+        let files = folder.begin_with_snapshot(shared, || snapshot.location.open(), writers)?;
+        self.dealer.shared.notes().folder = Some((folder, files));
+        Ok(())
     }
 }
 

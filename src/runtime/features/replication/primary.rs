@@ -435,7 +435,9 @@ fn load_received(host: &mut impl FirstHost) {
     let is_storing = host.node().cluster.as_deref().is_some_and(|cluster| cluster.is_storing_pledge());
     let is_ready = !is_storing && !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
-    let plan = Plan::received(received.location.clone(), received.bytes, &host.core().view.config);
+    let (location, bytes) = (received.location.clone(), received.bytes);
+    let place = snapshots::place(host);
+    let plan = Plan::received(location, bytes, &host.core().view.config, place);
     let keeps_old_data = loading::keeps_old_data(&host.core().view.config);
     step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));
     match loading::load_primarys(host, plan) {

@@ -311,8 +311,9 @@ pub fn cancel(host: &mut impl Host) {
     }
 }
 
-/// Tells the cluster whether this node is shutting down.
+/// Tells the cluster, and a successor in the same folder, whether this node is shutting down.
 fn set_leaving(host: &mut impl Host, is_leaving: bool) {
+    snapshots::set_stopping(host, is_leaving);
     if !host.core().view.disk.loading || !is_leaving {
         bus::step(host, ClusterEvent::Leaving(is_leaving));
     }

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
+use super::place::SnapshotPlace;
 use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::base::folder;
 use crate::persistence::rdb::{Checksum, file};
@@ -38,6 +39,8 @@ pub struct FileSettings {
     pub incremental_fsync: bool,
     /// The writer begins only when this is set: an earlier file of that name is in its place then.
     pub after: Option<Arc<OnceLock<()>>>,
+    /// Set for `dbfilename`. The name of a base is always new.
+    pub place: Option<SnapshotPlace>,
 }
 
 /// Files begun by this process.
@@ -96,12 +99,12 @@ pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<File>,
     Ok(old)
 }
 
-/// Removes the old file, if there is one, and waits for the disk.
+/// Removes the old `dbfilename`, if there is one, and waits for the disk.
 ///
 /// # Errors
 /// A line for the log.
 pub fn remove_now(settings: &FileSettings) -> Result<(), String> {
-    let removed = match fs::remove_file(settings.folder.join(&settings.name)) {
+    let removed = match settings.place.as_ref().map_or(Ok(()), SnapshotPlace::remove) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| folder::sync(&settings.folder)),
     };
@@ -179,8 +182,11 @@ impl Writer {
         if *self.fate.get_or_init(|| Fate::Kept) == Fate::GivenUp {
             return Err("A snapshot was given up".to_owned());
         }
-        let target = self.settings.folder.join(&self.settings.name);
-        fs::rename(&self.path, &target).map_err(|error| {
+        let renamed = match &self.settings.place {
+            Some(place) => place.replace_with(&self.path),
+            None => fs::rename(&self.path, self.settings.folder.join(&self.settings.name)),
+        };
+        renamed.map_err(|error| {
             format!(
                 "Error moving temp DB file {} on the final destination {} (in server root dir {}): {}",
                 file_name(&self.path),
@@ -220,6 +226,7 @@ mod tests {
             checksum: true,
             incremental_fsync: true,
             after: None,
+            place: None,
         }
     }
 

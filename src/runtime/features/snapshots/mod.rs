@@ -7,14 +7,17 @@
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
 //! slices, as a background job. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
 //! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas, with its `queue`.
-//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`.
+//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`. `name_lock` and `place` keep
+//! a new file from destroying other data.
 
 mod file;
 pub mod file_stream;
 pub mod flush;
 pub mod header;
 pub mod leftovers;
+pub mod name_lock;
 mod output;
+pub mod place;
 pub mod queue;
 pub mod sink;
 pub mod stream;
@@ -24,6 +27,7 @@ mod walk;
 use std::fs::File;
 use std::path::PathBuf;
 
+use super::aof::set_aside::OutdatedFiles;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Clients, Cores, Pending};
 use super::replies::error_reply;
@@ -45,6 +49,7 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
 use file::FileSettings;
 use header::Front;
+use place::{OwnSnapshot, SnapshotPlace};
 use target::{SnapshotTarget, Written};
 use walk::{CoreWalk, WINDOW_BYTES};
 
@@ -83,6 +88,7 @@ pub struct SnapshotsDriver {
     /// Replies to BGSAVE, until its cut has begun.
     starting: Vec<Waiting>,
     flushes: flush::Flushes,
+    own: OwnSnapshot,
     /// The replication offset of the latest snapshot, if that is for a shutdown.
     last_offset: Option<u64>,
 }
@@ -120,10 +126,16 @@ impl Feature for SnapshotsDriver {
         send_chunks(host, chunks);
     }
 
+    /// Keeps the lock on the name until the process has ended, because a successor needs the ports and the other locks too.
+    fn after_stop(host: &mut impl Host) {
+        std::mem::forget(std::mem::take(&mut state_mut(host).own));
+    }
+
     /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first().filter(|host| !host.core().view.disk.loading) else { return };
-        let core = host.core();
+        let (core, driver) = host.split::<Self>();
+        driver.own.follow(&core.view.config);
         let (now_s, changes, is_whole) =
             (core.time.clock.unix().seconds(), core.memory.ledger().changes(), core.has_whole_data());
         let node = host.node_mut();
@@ -555,7 +567,28 @@ fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> Cut
     }
 }
 
-fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
+/// Keeps the node's hold on `dbfilename`, which the start has taken.
+pub fn start(host: &mut impl FirstHost, own: OwnSnapshot) {
+    state_mut(host).own = own;
+}
+
+/// Tells a successor whether it must wait for this node's last snapshot.
+pub fn set_stopping(host: &impl Host, is_stopping: bool) {
+    state(host).own.set_stopping(is_stopping);
+}
+
+/// Where a snapshot of the present data goes that becomes `dbfilename`.
+pub fn place(host: &mut impl FirstHost) -> SnapshotPlace {
+    let config = &host.core().view.config;
+    let was_user = host.node().persistence.append_only.has_used(config);
+    let outdated = (!config.appendonly).then(|| OutdatedFiles::of(config, was_user));
+    let (core, driver) = host.split::<SnapshotsDriver>();
+    driver.own.follow(&core.view.config);
+    driver.own.place(&core.view.config, outdated)
+}
+
+fn file_settings(host: &mut impl FirstHost, base: Option<Base>) -> FileSettings {
+    let place = base.is_none().then(|| place(host));
     let config = &host.core().view.config;
     match base {
         Some(base) => FileSettings {
@@ -565,6 +598,7 @@ fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
             checksum: config.rdbchecksum,
             incremental_fsync: config.aof_rewrite_incremental_fsync,
             after: None,
+            place,
         },
         None => FileSettings {
             folder: config.dir.clone().into(),
@@ -573,6 +607,7 @@ fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
             checksum: config.rdbchecksum,
             incremental_fsync: config.rdb_save_incremental_fsync,
             after: state(host).flushes.end(),
+            place,
         },
     }
 }

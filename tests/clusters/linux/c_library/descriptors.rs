@@ -41,6 +41,9 @@ replace! {
                 libc::F_DUPFD_CLOEXEC => return kernel.duplicate(descriptor),
                 libc::F_GETFL => return Ok(libc::O_RDWR | if *is_nonblocking { libc::O_NONBLOCK } else { 0 }),
                 libc::F_SETFL => *is_nonblocking = argument as c_int & libc::O_NONBLOCK != 0,
+                libc::F_OFD_SETLK | libc::F_OFD_GETLK => {
+                    lock_bytes(kernel, descriptor, command, unsafe { &mut *(argument as *mut libc::flock) })?
+                }
                 _ => panic!("fcntl {command} is not simulated"),
             }
             Ok(0)
@@ -118,4 +121,25 @@ fn wait_for_events(
             count => return Ok(count as c_int),
         }
     }
+}
+
+/// Sets, removes or looks for the locks of open file descriptions. Only shared locks of one byte are simulated.
+fn lock_bytes(
+    kernel: &mut kernel::Kernel,
+    descriptor: c_int,
+    command: c_int,
+    range: &mut libc::flock,
+) -> kernel::Result<()> {
+    let (id, inode) = (kernel.description_id(descriptor)?, kernel.open_file(descriptor)?.inode);
+    let (locks, bytes) = (&mut kernel.files().byte_locks, range.l_start..range.l_start + range.l_len);
+    match (command, c_int::from(range.l_type), range.l_len) {
+        (libc::F_OFD_SETLK, libc::F_RDLCK, 1) => _ = locks.insert((id, inode, bytes.start)),
+        (libc::F_OFD_SETLK, libc::F_UNLCK, 1) => _ = locks.remove(&(id, inode, bytes.start)),
+        (libc::F_OFD_GETLK, libc::F_WRLCK, _) => {
+            let is_locked = locks.iter().any(|lock| lock.0 != id && lock.1 == inode && bytes.contains(&lock.2));
+            range.l_type = if is_locked { libc::F_RDLCK } else { libc::F_UNLCK } as libc::c_short;
+        }
+        _ => panic!("this lock is not simulated"),
+    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! `slotcore check-aof --truncate-to-timestamp`: takes a node's append-only files back to the end of a given second.
 //!
-//! Each core has stamped its own file, so every file is cut at its first later timestamp. All files are read before the
-//! first one is changed. They are cut from the last to the first, and an interrupted run can be repeated.
+//! Each core has stamped its own file, so every file is cut at its first later timestamp. All files are read, and
+//! what they lose is copied, before the first one is changed. They are cut from the last to the first, and an interrupted run can be repeated.
 
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use super::summary::{FileSummary, summarize};
 use super::{
-    appendfilename_of, check_spanning_records, check_tails, is_manifest, locate, lock, read_manifest, truncate,
+    WithoutCopy, appendfilename_of, check_spanning_records, check_tails, is_manifest, keep_copies, locate, lock,
+    read_manifest, truncate,
 };
 use crate::base::folder::{self, reason};
 use crate::runtime::features::aof::contents::Flaw;
@@ -20,9 +21,14 @@ use crate::runtime::features::aof::{clean_stop, marker, offset_file, owner};
 /// for the operator.
 ///
 /// # Errors
-/// The last line: a node uses the files, they are damaged, or their timestamps do not cover that time. Nothing has
-/// changed then, unless the disk has failed.
-pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(String)) -> Result<(), String> {
+/// The last line: a node uses the files, they are damaged, their timestamps do not cover that time, or there is no room for
+/// the copies. Nothing has changed then, unless the disk has failed.
+pub fn truncate_to_timestamp(
+    path: &Path,
+    time_s: i64,
+    without_copy: WithoutCopy,
+    said: &mut dyn FnMut(String),
+) -> Result<(), String> {
     let (folder, found) = locate(path)?;
     let _lock = lock(path, folder, &found, said)?;
     let file_name = &appendfilename_of(path);
@@ -39,7 +45,9 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
     let own_set = set.filter(|set| set.manifest.writers.is_some());
     check_reach(&files, time_s, own_set.is_none())?;
     check_coverage(&files, time_s, own_set.is_none())?;
-    for (path, file) in files.iter().rev().filter(|(_, file)| file.usable_bytes < file.size_bytes) {
+    let longer = files.iter().filter(|(_, file)| file.usable_bytes < file.size_bytes);
+    keep_copies(longer.clone().map(|(path, file)| (path.as_path(), file.usable_bytes)), without_copy, said)?;
+    for (path, file) in longer.rev() {
         let (name, size_bytes, kept_bytes) = (path.display(), file.size_bytes, file.usable_bytes);
         truncate(path, kept_bytes)?;
         said(format!(
@@ -51,7 +59,7 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
     }
     if let Some(set) = own_set {
         // The parts of a transaction can have different timestamps.
-        check_spanning_records(set, true, said)?;
+        check_spanning_records(set, Some(without_copy), said)?;
         declare_complete(set, &found).map_err(|error| {
             format!("Failed to mark the files in {} as complete: {}", folder.display(), reason(&error))
         })?;

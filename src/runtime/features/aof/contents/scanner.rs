@@ -2,7 +2,7 @@
 //! commands through a [`Scanner`], so they agree on that.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use super::{End, Flaw, SpanningRecords};
@@ -121,9 +121,20 @@ impl ScanWindow {
     /// # Errors
     /// Those of the system.
     pub fn open(path: &Path) -> io::Result<(ScanWindow, u64)> {
-        let file = File::open(path)?;
+        ScanWindow::open_at(path, 0)
+    }
+
+    /// Like [`ScanWindow::open`], from this offset on.
+    ///
+    /// # Errors
+    /// Those of the system.
+    pub fn open_at(path: &Path, offset: u64) -> io::Result<(ScanWindow, u64)> {
+        let mut file = File::open(path)?;
         let size_bytes = file.metadata()?.len();
-        let mut window = ScanWindow { file, bytes: Vec::new(), offset: 0, is_at_end: false };
+        if offset > 0 {
+            file.seek(SeekFrom::Start(offset))?;
+        }
+        let mut window = ScanWindow { file, bytes: Vec::new(), offset, is_at_end: false };
         window.fill()?;
         Ok((window, size_bytes))
     }

@@ -1,0 +1,325 @@
+//! What a folder keeps while `appendonly` changes, and while two nodes use it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
+
+use slotcore::base::random::Random;
+
+use crate::cluster::{Client, Cluster, Value, WAIT_LIMIT, wait_until, words};
+use crate::linux::{self, Disk, Exit, Host, Process};
+use crate::program;
+use crate::run::simulate;
+
+const OPTIONS: &str =
+    "--dir /data --bind 0.0.0.0 --protected-mode no --cores 2 --appendfsync always --rdbcompression no";
+const SAVE_POINTS: &str = "--save \"3600 1\"";
+const STEPS_COUNT: usize = 60;
+
+type Keys = BTreeSet<String>;
+
+/// A standalone node on a host that others may use too.
+struct Tenant {
+    host: Host,
+    port: u16,
+    process: Option<Process>,
+}
+
+impl Tenant {
+    fn pair() -> [Tenant; 2] {
+        let host = Host::new("shared", Ipv4Addr::new(10, 0, 1, 1));
+        [7000, 7001].map(|port| Tenant { host, port, process: None })
+    }
+
+    fn spawn(&mut self, options: &str) -> Process {
+        linux::note(format_args!("starting {} with {options}", self.port));
+        let arguments = words(&format!("--port {} {OPTIONS} {options}", self.port));
+        *self.process.insert(self.host.spawn("slotcore", move || program::node(&arguments)))
+    }
+
+    fn start(&mut self, options: &str) {
+        let process = self.spawn(options);
+        let ping = || Client::connect(self.address(), WAIT_LIMIT)?.try_ask("PING");
+        wait_until("the node is up", || {
+            assert_eq!(process.exit(), None, "the node does not start");
+            ping().is_ok_and(|reply| reply == "+PONG")
+        });
+    }
+
+    fn address(&self) -> SocketAddr {
+        SocketAddr::from((self.host.ip(), self.port))
+    }
+
+    fn ask(&self, command: &str) -> Value {
+        linux::note(format_args!("{}: {command}", self.port));
+        let reply = Client::connect(self.address(), WAIT_LIMIT).unwrap().ask(command);
+        assert!(!reply.is_error(), "{command}: {reply:?}");
+        reply
+    }
+
+    fn setting(&self, name: &str) -> String {
+        let Value::Array(pair) = self.ask(&format!("CONFIG GET {name}")) else { panic!("no array") };
+        pair[1].text()
+    }
+
+    fn keys(&self) -> Keys {
+        let Value::Array(keys) = self.ask("KEYS *") else { panic!("no array") };
+        keys.iter().map(Value::text).collect()
+    }
+
+    fn wait_for_rewrite(&self) {
+        let lines = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0", "aof_last_bgrewrite_status:ok"];
+        wait_until("the rewrite ends", || {
+            let info = self.ask("INFO persistence").text();
+            lines.iter().all(|line| info.contains(line))
+        });
+    }
+
+    fn stop(&mut self) {
+        linux::note(format_args!("stopping {}", self.port));
+        let process = self.process.take().unwrap();
+        process.terminate();
+        assert_eq!(process.wait(WAIT_LIMIT), Some(Exit::Code(0)));
+    }
+
+    fn kill(&mut self) {
+        linux::note(format_args!("killing {}", self.port));
+        self.process.take().unwrap().kill();
+    }
+
+    fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+}
+
+fn paths_below(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { paths_below(&path) } else { vec![path] }).collect()
+}
+
+/// The names of the files that have been set aside.
+fn set_aside(host: Host) -> Vec<String> {
+    let paths = host.run(|| paths_below(Path::new("/data"))).into_iter().map(|path| path.display().to_string());
+    paths.filter(|path| path.contains("aside") || path.contains("superseded")).collect()
+}
+
+/// Draws starts with either setting, writes, saves, switches and stops for the first `count` nodes.
+fn play(seed: u64, count: u64) {
+    let mut random = Random::new(seed);
+    let mut tenants = Tenant::pair();
+    let host = tenants[0].host;
+    // All keys that were ever saved, and those of the last snapshot.
+    let (mut saved, mut last_saved) = (Keys::new(), Keys::new());
+    for step in 0..STEPS_COUNT {
+        let at = random.below(count) as usize;
+        // The append-only files have a lock, which stops the start of a second user.
+        let may_append = !(tenants[1 - at].is_running() && tenants[1 - at].setting("appendonly") == "yes");
+        let appendonly = if may_append && random.below(2) == 0 { "yes" } else { "no" };
+        let node = &mut tenants[at];
+        match random.below(10) {
+            _ if !node.is_running() => {
+                let save = [SAVE_POINTS, "--save \"\""][usize::from(random.below(4) == 0)];
+                node.start(&format!("--appendonly {appendonly} {save}"));
+                let keys = node.keys();
+                assert!(count > 1 || keys.is_superset(&last_saved), "{keys:?} lacks some of {last_saved:?}");
+            }
+            0..=2 => _ = node.ask(&format!("SET key-{step:03} 1")),
+            3 | 4 => {
+                node.ask("SAVE");
+                last_saved = node.keys();
+            }
+            5 => {
+                node.ask(&format!("CONFIG SET appendonly {appendonly}"));
+                node.wait_for_rewrite();
+                // The other node may take the files only when they are closed.
+                sleep(Duration::from_millis(if count > 1 { 500 } else { 0 }));
+            }
+            6 | 7 => {
+                if !node.setting("save").is_empty() {
+                    last_saved = node.keys();
+                }
+                node.stop();
+            }
+            8 => node.kill(),
+            _ => {
+                host.lose_power();
+                tenants.iter_mut().for_each(|tenant| tenant.process = None);
+            }
+        }
+        saved.extend(last_saved.iter().cloned());
+        let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+        // Files may be renamed or removed while they are read.
+        tenants.iter().filter_map(|tenant| tenant.process).for_each(Process::pause);
+        let stored: String = host.run(move || paths_below(Path::new("/data")).into_iter().map(read).collect());
+        tenants.iter().filter_map(|tenant| tenant.process).for_each(Process::resume);
+        let lost: Vec<_> = saved.iter().filter(|key| !stored.contains(*key)).collect();
+        assert!(lost.is_empty(), "{lost:?} were saved, and are in no file");
+    }
+}
+
+#[test]
+fn one_node_starts_with_all_that_it_has_saved_whatever_appendonly_is() {
+    simulate(40, |seed| play(seed, 1));
+}
+
+#[test]
+fn what_two_nodes_of_one_folder_have_saved_is_always_in_some_file() {
+    simulate(40, |seed| play(seed, 2));
+}
+
+#[test]
+fn a_crash_during_the_first_start_with_append_only_files_loses_no_key() {
+    simulate(10, |seed| {
+        let mut random = Random::new(seed);
+        let [mut node, _] = Tenant::pair();
+        node.start(SAVE_POINTS);
+        (0..100).for_each(|number| _ = node.ask(&format!("SET key-{number} {number}")));
+        let keys = node.keys();
+        node.stop();
+        let step = Duration::from_millis(2);
+        node.host.set_disk(Disk { write_delay_max: step, sync_time: step, ..Disk::default() });
+        let mut outcomes = BTreeSet::new();
+        for round in 0..20 {
+            node.spawn("--appendonly yes");
+            sleep(step * 2 * round + Duration::from_micros(random.below(4000)));
+            if random.below(2) == 0 {
+                node.kill()
+            } else {
+                node.host.lose_power()
+            }
+            outcomes.insert(node.host.run(|| Path::new("/data/appendonlydir/appendonly.aof.manifest").exists()));
+            node.start("--appendonly yes");
+            assert_eq!(node.keys(), keys);
+            node.kill();
+            node.host.run(|| {
+                paths_below(Path::new("/data/appendonlydir")).iter().for_each(|path| fs::remove_file(path).unwrap());
+                fs::File::open("/data/appendonlydir").unwrap().sync_all().unwrap();
+            });
+        }
+        assert_eq!(outcomes.len(), 2, "the crashes must come before and after the manifest");
+    });
+}
+
+#[test]
+fn a_crash_while_files_are_set_aside_leaves_them_whole() {
+    simulate(20, |seed| {
+        let [mut node, _] = Tenant::pair();
+        node.start("--appendonly yes --save \"\"");
+        node.ask("SET old 1");
+        node.stop();
+        node.start("--save \"\"");
+        let step = Duration::from_millis(2);
+        node.host.set_disk(Disk { sync_time: step, sync_delay_max: Duration::ZERO, ..Disk::default() });
+        Client::connect(node.address(), WAIT_LIMIT).unwrap().send(&["BGSAVE"]).unwrap();
+        sleep(step / 2 * seed as u32);
+        node.host.lose_power();
+        node.start("--appendonly yes");
+        let names = set_aside(node.host);
+        let has =
+            |name| names.contains(&format!("/data/appendonlydir/appendonly.aof.set-aside-1/appendonly.aof.{name}"));
+        let is_whole = ["manifest", "1.base.rdb", "1.incr.aof"].into_iter().all(has);
+        assert!(if node.keys().contains("old") { names.is_empty() } else { is_whole }, "{names:?}");
+    });
+}
+
+#[test]
+fn an_expired_key_of_the_snapshot_does_not_take_later_writes_with_it() {
+    simulate(1, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start(SAVE_POINTS);
+        node.ask("RPUSH list old");
+        node.ask("EXPIRE list 5");
+        node.stop();
+        sleep(Duration::from_secs(6));
+        node.start("--appendonly yes");
+        node.ask("RPUSH list new");
+        node.kill();
+        node.start("--appendonly yes");
+        assert_eq!(node.ask("LRANGE list 0 -1"), "['new']");
+    });
+}
+
+#[test]
+fn ordinary_restarts_set_nothing_aside() {
+    simulate(4, |seed| {
+        // The first node has the append-only files. The other one stops and saves while they are not locked.
+        let mut nodes = Tenant::pair();
+        let own_name = ["", "--dbfilename other.rdb"][seed as usize % 2];
+        let options = [format!("--appendonly yes {SAVE_POINTS}"), format!("{SAVE_POINTS} {own_name}")];
+        for round in 0..4 {
+            let mut order = [0, 1];
+            order.rotate_left(if round > 0 { (round + seed as usize / 2) % 2 } else { 0 });
+            order.iter().for_each(|at| nodes[*at].start(&options[*at]));
+            for node in &mut nodes {
+                assert_eq!(node.ask(&format!("INCR rounds-of-{}", node.port)).integer(), round as i64 + 1);
+                assert_eq!(node.keys().len(), 1);
+                node.stop();
+            }
+        }
+        assert_eq!(set_aside(nodes[0].host), [""; 0]);
+    });
+}
+
+#[test]
+fn switching_appendonly_every_night_keeps_one_old_copy() {
+    simulate(2, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start("--appendonly yes");
+        for night in 0..3 {
+            for command in
+                ["CONFIG SET appendonly no", &format!("SET night {night}"), "SAVE", "CONFIG SET appendonly yes"]
+            {
+                node.ask(command);
+            }
+            node.wait_for_rewrite();
+        }
+        let names = set_aside(node.host);
+        assert_eq!(names.iter().filter(|name| name.ends_with("manifest")).count(), 1, "{names:?}");
+    });
+}
+
+#[test]
+fn a_successor_waits_for_the_last_snapshot_and_takes_its_name() {
+    simulate(2, |seed| {
+        let [mut old, mut new] = Tenant::pair();
+        new.port -= seed as u16;
+        old.start(SAVE_POINTS);
+        old.ask("SET last 1");
+        old.host.set_disk(Disk { sync_time: Duration::from_secs(2), ..Disk::default() });
+        old.process.unwrap().terminate();
+        sleep(Duration::from_millis(100));
+        new.start(SAVE_POINTS);
+        assert_eq!((new.setting("dbfilename"), new.ask("EXISTS last").integer()), ("dump.rdb".to_owned(), 1));
+        new.stop();
+        assert_eq!(set_aside(new.host), [""; 0]);
+    });
+}
+
+#[test]
+fn a_primary_that_has_only_an_old_snapshot_gives_way_to_its_replica() {
+    simulate(4, |seed| {
+        let cluster = Cluster::create(3, 1, "--appendonly yes --appendfsync always");
+        let primary = cluster.primary_of(crate::cluster::slot_of("key"));
+        let replica = cluster.replica_of(&primary);
+        let replies = primary.client().ask_all(&["SET key old", "SAVE", "SET key new", "WAIT 1 0"]);
+        assert_eq!(replies[3].integer(), 1);
+        primary.kill();
+        // A replica that has restarted too has the newer data only in its files.
+        if seed % 2 == 1 {
+            replica.process().terminate();
+            replica.wait_until_stopped();
+            replica.start();
+        }
+        primary.host.run(|| {
+            paths_below(Path::new("/data/appendonlydir")).iter().for_each(|path| fs::remove_file(path).unwrap())
+        });
+        primary.start();
+        primary.wait_until_up();
+        wait_until("the replica leads with the new value", || {
+            replica.try_ask("GET key").is_ok_and(|value| value == "'new'")
+        });
+    });
+}

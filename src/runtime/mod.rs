@@ -42,10 +42,10 @@ use cores::mesh::Mesh;
 use features::aof::Folder;
 use features::aof::contents::{Contents, LastRun};
 use features::bus::links::Bus;
+use features::data_dir::name_lock::{self, NameLock};
+use features::data_dir::place::OwnSnapshot;
 use features::group::{GroupListeners, GroupPorts};
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
-use features::snapshots::name_lock;
-use features::snapshots::place::OwnSnapshot;
 use io::backend::Backend;
 use io::preflight;
 use io::socket::KERNEL_SOCKETS;
@@ -153,9 +153,8 @@ pub fn start(
     }
     let acceptor = KernelAcceptor::new(listeners, signals).map_err(cannot_watch)?;
     let group_ports = group_listeners.map(|ports| GroupPorts::start(ports, wakers.waker(CoreId::FIRST))).transpose()?;
-    let own_snapshot = OwnSnapshot::at_start(&setup.config, name_lock);
-    let first = FirstCoreSetup { membership, bus, group_ports, own_snapshot, ..FirstCoreSetup::new(acceptor) };
-    let result = run(setup, first, wakers, core_threads, prepared);
+    let first = FirstCoreSetup { membership, bus, group_ports, ..FirstCoreSetup::new(acceptor) };
+    let result = run(setup, first, name_lock, wakers, core_threads, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
     }
@@ -166,12 +165,14 @@ pub fn start(
 fn run(
     mut setup: NodeSetup,
     mut first: FirstCoreSetup<KernelAcceptor>,
+    name_lock: Option<NameLock>,
     wakers: Wakers,
     core_threads: CoreThreads,
     prepared: impl FnOnce(),
 ) -> Result<(), String> {
     let (config, cores_count) = (&setup.config, setup.facts.cores_count);
-    let StoredData { folder, plan } = stored_data::find(config, &first.own_snapshot)?;
+    let StoredData { folder, plan, covered } = stored_data::find(config)?;
+    first.own_snapshot = OwnSnapshot::at_start(config, name_lock, covered);
     let (folder, append_only) = match folder {
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),

@@ -3,22 +3,21 @@
 //! | `appendonly` | The folder has | The node loads |
 //! |---|---|---|
 //! | `yes` | A manifest | The files that it names, even if they are empty |
-//! | `yes` | No manifest | `dbfilename`, which becomes the base |
-//! | `no` | `dbfilename` | That |
-//! | `no` | Only the snapshot of the node that has come first | That, but it saves under its own name |
+//! | `yes` | No manifest | The snapshot, which becomes the base |
+//! | `no` | | The snapshot |
 //!
-//! The last row is for a primary and a replica that have shared one file so far. Either may start second, and an empty
-//! primary would erase its replica.
+//! A second node in a folder that has no snapshot of its own yet loads that of the first. The two may be a primary and a
+//! replica that have shared the file so far, and an empty primary would erase its replica. A cluster node does not: the
+//! keys would be those of another shard.
 
 use std::path::Path;
 
 use super::features::aof::Folder;
 use super::features::aof::marker::{Gap, Marker};
-use super::features::aof::set_aside::OutdatedFiles;
+use super::features::data_dir::last_user::SnapshotVersion;
+use super::features::data_dir::set_aside::StoredFiles;
 use super::features::loading::Plan;
 use super::features::snapshots::leftovers;
-use super::features::snapshots::place::OwnSnapshot;
-use crate::base::folder::reason;
 use crate::config::Config;
 
 /// What a start has found in `dir`.
@@ -27,52 +26,60 @@ pub struct StoredData {
     pub folder: Option<Folder>,
     /// `None` if there is nothing to load.
     pub plan: Option<Plan>,
+    /// The snapshot whose data the node will have, so that it may overwrite it.
+    pub covered: Option<SnapshotVersion>,
 }
 
 /// Looks for the node's data, and marks the append-only files if they will lack any.
 ///
 /// # Errors
 /// One line for the operator: the node must not start.
-pub fn find(config: &Config, own_snapshot: &OwnSnapshot) -> Result<StoredData, String> {
+pub fn find(config: &Config) -> Result<StoredData, String> {
     let folder = config.appendonly.then(|| Folder::open(config)).transpose()?;
     leftovers::remove(config);
-    let plan = match &folder {
-        Some(folder) => with_append_only(config, folder, own_snapshot)?,
-        None => without_append_only(config)?,
-    };
-    Ok(StoredData { folder, plan })
-}
-
-fn with_append_only(config: &Config, folder: &Folder, own_snapshot: &OwnSnapshot) -> Result<Option<Plan>, String> {
+    let files = StoredFiles::of(config, false);
     let name = &config.dbfilename;
-    let has_manifest = folder.has_manifest();
-    let plan = if has_manifest { Plan::append_only(folder)? } else { Plan::snapshot(name)? };
-    if has_manifest && Path::new(name).is_file() {
-        tracing::info!("{name} is not loaded: with 'appendonly yes' the append-only files count");
-        if folder.belongs_to_other_snapshot(config) {
-            let kept =
-                own_snapshot.place(config, None).keep("the append-only files were last used with another snapshot");
-            kept.map_err(|error| format!("Can't set {name} aside: {}", reason(&error)))?;
+    let found = SnapshotVersion::of(Path::new(name));
+    let mut covered = found;
+    let (plan, gap) = match &folder {
+        Some(folder) if files.exist() => {
+            covered = found.filter(|_| files.cover(found) || files.are_unclaimed_and_newer_than(Path::new(name)));
+            if covered != found {
+                tracing::warn!(
+                    "{name} is not loaded because of 'appendonly yes', although it may have data that the append-only files \
+                     lack. The next snapshot sets it aside. To load it, move the append-only files away and restart"
+                );
+            } else if found.is_some() {
+                tracing::info!("{name} is not loaded: with 'appendonly yes' the append-only files count");
+            }
+            let plan = Plan::append_only(folder)?;
+            let gap = plan.is_none().then_some(Gap::Everything);
+            (plan, gap)
         }
+        // The files may have been lost, and the snapshot may be of any age.
+        Some(_) => (snapshot(config)?.map(Plan::opened).transpose()?, Some(Gap::Everything)),
+        None => {
+            if files.exist() {
+                tracing::warn!(
+                    "The append-only files are not loaded because of 'appendonly no'. Unless they are another node's, the \
+                     first snapshot with new data sets them aside"
+                );
+            }
+            (snapshot(config)?, Some(Gap::LastWrites))
+        }
+    };
+    if folder.is_some() {
+        files.note_use(covered);
     }
-    folder.note_user(config);
-    if !has_manifest || plan.is_none() {
-        // The files may have been lost, and a snapshot may be of any age.
-        Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::Everything));
+    if let Some((mut marker, gap)) = Marker::of(config).zip(gap) {
+        marker.set(gap);
     }
-    Ok(plan)
+    Ok(StoredData { folder, plan, covered })
 }
 
-fn without_append_only(config: &Config) -> Result<Option<Plan>, String> {
-    if OutdatedFiles::of(config, false).exist() {
-        tracing::warn!(
-            "The append-only files are not loaded because of 'appendonly no'. Unless they are another node's, the first \
-             snapshot sets them aside"
-        );
-    }
-    Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+fn snapshot(config: &Config) -> Result<Option<Plan>, String> {
     match (Plan::snapshot(&config.dbfilename)?, config.shared_snapshot()) {
-        (None, Some(shared)) => Plan::snapshot(shared),
+        (None, Some(shared)) if !config.cluster_enabled => Plan::snapshot(shared),
         (own, _) => Ok(own),
     }
 }

@@ -138,6 +138,36 @@ fn the_single_file_of_an_old_server_does_not_beat_a_newer_snapshot() {
 }
 
 #[test]
+fn a_snapshot_of_another_server_that_the_files_do_not_cover_is_not_overwritten() {
+    for writer in [Kind::Slotcore, Kind::Redis] {
+        let dir = fresh_dir();
+        for (kind, appendonly, key) in
+            [(writer, "yes", "early"), (Kind::Redis, "no", "late"), (Kind::Slotcore, "yes", "last")]
+        {
+            let mut server =
+                Server::start(kind, &["--dir", text(&dir), "--appendonly", appendonly, "--save", "3600 1"]);
+            wait_until_loaded(&server);
+            server.connect().must(&format!("SET {key} 1"));
+            server.stop();
+        }
+        assert!(contains(dir.join("dump.rdb.set-aside-1"), "late"), "{writer:?}");
+        fs::remove_dir_all(dir).expect("the folder");
+    }
+}
+
+#[test]
+fn files_that_have_lost_their_manifest_are_not_overwritten() {
+    let mut server = Server::slotcore(&["--appendonly", "yes"]);
+    server.connect().must("SET precious 1");
+    server.stop();
+    fs::remove_file(server.dir.join(MANIFEST)).expect("a manifest");
+    server.restart();
+    wait_until_loaded(&server);
+    let kept = server.dir.join("appendonlydir/appendonly.aof.set-aside-1/appendonly.aof.1.incr.aof");
+    assert!(contains(kept, "precious"), "{}", server.log());
+}
+
+#[test]
 fn a_manifest_counts_even_if_its_files_are_empty() {
     let mut server = Server::slotcore(&[]);
     check(&mut server.connect(), &[("SET key 1", "+OK"), ("SAVE", "+OK")]);
@@ -177,6 +207,7 @@ fn the_tool_and_the_start_keep_what_they_cut_off_unless_it_is_one_torn_record() 
         (format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$9999\r\n1\r\n{SET}{SET}"), true),
         (format!("{MULTI}{SET}*1\r\n$4\r\nPING\r\n{SET}"), true),
         (SET[..20].to_owned(), false),
+        ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$99\r\nlist:\r\n* one\r\n*2 two".to_owned(), false),
         (format!("{MULTI}{SET}{SET}{}", &SET[..20]), false),
     ] {
         for is_tool in [true, false] {

@@ -489,15 +489,17 @@ fn the_files_of_format_19_open_whole() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
-/// Format 20 names the node that has last used the append-only files in their lock file. Here it had `first.rdb`.
+/// Format 20 names the last user of the append-only files, and the snapshot that they cover, in their lock file.
 #[test]
 fn the_files_of_format_20_open_whole_and_stay_their_nodes() {
     let dir = dir_with("format-20");
+    fs::rename(dir.join("appendonlydir/first.rdb"), dir.join("first.rdb")).expect("the fixture has it");
     let path = dir.to_str().expect("a path of text");
     check(&mut Server::slotcore(&["--dir", path, "--dbfilename", "second.rdb"]).connect(), &[("SAVE", "+OK")]);
     let server = Server::slotcore(&["--dir", path, "--dbfilename", "first.rdb", "--appendonly", "yes"]);
     wait_until_loaded(&server);
-    check(&mut server.connect(), &[("MGET a b", "['1', '2']")]);
+    check(&mut server.connect(), &[("MGET a b", "['1', '2']"), ("SAVE", "+OK")]);
+    assert!(!server.log().contains("aside"), "{}", server.log());
     drop(server);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }

@@ -122,7 +122,8 @@ fn play(seed: u64, count: u64) {
         match random.below(10) {
             _ if !node.is_running() => {
                 let save = [SAVE_POINTS, "--save \"\""][usize::from(random.below(4) == 0)];
-                node.start(&format!("--appendonly {appendonly} {save}"));
+                let folder = ["appendonlydir", &format!("of-{at}")][seed as usize % 2].to_owned();
+                node.start(&format!("--appendonly {appendonly} {save} --appenddirname {folder}"));
                 let keys = node.keys();
                 assert!(count > 1 || keys.is_superset(&last_saved), "{keys:?} lacks some of {last_saved:?}");
             }
@@ -192,7 +193,7 @@ fn a_crash_during_the_first_start_with_append_only_files_loses_no_key() {
             }
             outcomes.insert(node.host.run(|| Path::new("/data/appendonlydir/appendonly.aof.manifest").exists()));
             node.start("--appendonly yes");
-            assert_eq!(node.keys(), keys);
+            assert_eq!((node.keys(), set_aside(node.host)), (keys.clone(), Vec::new()));
             node.kill();
             node.host.run(|| {
                 paths_below(Path::new("/data/appendonlydir")).iter().for_each(|path| fs::remove_file(path).unwrap());
@@ -264,6 +265,88 @@ fn ordinary_restarts_set_nothing_aside() {
 }
 
 #[test]
+fn a_start_without_its_configuration_that_gets_no_write_changes_nothing() {
+    simulate(2, |seed| {
+        let [mut node, mut stray] = Tenant::pair();
+        node.start("--appendonly yes");
+        (seed % 2 == 1).then(|| node.ask("SAVE"));
+        node.ask("SET key 1");
+        node.kill();
+        for _ in 0..2 {
+            stray.start(SAVE_POINTS);
+            stray.stop();
+        }
+        node.start(&format!("--appendonly yes {SAVE_POINTS}"));
+        assert_eq!(node.ask("GET key"), "'1'");
+        node.stop();
+        assert_eq!(set_aside(node.host), [""; 0]);
+    });
+}
+
+#[test]
+fn a_second_node_starts_from_the_shared_snapshot_and_keeps_its_name_after_a_crash() {
+    simulate(2, |seed| {
+        let [mut first, mut second] = Tenant::pair();
+        first.start(SAVE_POINTS);
+        first.ask("SET key 1");
+        first.ask("SAVE");
+        let options = format!("{SAVE_POINTS} --appendonly {}", ["no", "yes"][seed as usize % 2]);
+        second.start(&options);
+        assert_eq!(second.ask("GET key"), "'1'");
+        wait_until("it has its file", || first.host.run(|| Path::new("/data/dump.port-7001.rdb").exists()));
+        first.stop();
+        second.kill();
+        second.start(&options);
+        assert_eq!(second.setting("dbfilename"), "dump.port-7001.rdb");
+    });
+}
+
+#[test]
+fn a_cluster_node_does_not_load_the_snapshot_of_its_neighbour() {
+    simulate(1, |_| {
+        let [mut first, mut second] = Tenant::pair();
+        first.start(SAVE_POINTS);
+        first.ask("SET key 1");
+        first.ask("SAVE");
+        second.start("--cluster-enabled yes");
+        assert_eq!(second.ask("DBSIZE").integer(), 0);
+    });
+}
+
+#[test]
+fn the_base_is_the_snapshot_that_was_loaded_although_another_takes_its_name() {
+    simulate(1, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start(SAVE_POINTS);
+        node.ask("SET key 1");
+        node.stop();
+        node.spawn("--appendonly yes --key-load-delay 1000000");
+        sleep(Duration::from_millis(500));
+        node.host.run(|| {
+            fs::write("/data/other", "other").and_then(|()| fs::rename("/data/other", "/data/dump.rdb")).unwrap()
+        });
+        wait_until("it has loaded", || node.ask("INFO persistence").text().contains("\nloading:0"));
+        node.kill();
+        node.start("--appendonly yes");
+        assert_eq!(node.ask("GET key"), "'1'");
+    });
+}
+
+#[test]
+fn a_backup_under_another_name_leaves_the_files_in_force() {
+    simulate(1, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start("--appendonly yes --enable-protected-configs yes");
+        ["SET key 1", "CONFIG SET appendonly no dbfilename backup.rdb", "SAVE"]
+            .iter()
+            .for_each(|line| _ = node.ask(line));
+        node.kill();
+        node.start("--appendonly yes");
+        assert_eq!(node.ask("GET key"), "'1'");
+    });
+}
+
+#[test]
 fn switching_appendonly_every_night_keeps_one_old_copy() {
     simulate(2, |_| {
         let [mut node, _] = Tenant::pair();
@@ -285,7 +368,7 @@ fn switching_appendonly_every_night_keeps_one_old_copy() {
 fn a_successor_waits_for_the_last_snapshot_and_takes_its_name() {
     simulate(2, |seed| {
         let [mut old, mut new] = Tenant::pair();
-        new.port -= seed as u16;
+        new.port -= seed as u16 % 2;
         old.start(SAVE_POINTS);
         old.ask("SET last 1");
         old.host.set_disk(Disk { sync_time: Duration::from_secs(2), ..Disk::default() });
@@ -316,6 +399,14 @@ fn a_primary_that_has_only_an_old_snapshot_gives_way_to_its_replica() {
         primary.host.run(|| {
             paths_below(Path::new("/data/appendonlydir")).iter().for_each(|path| fs::remove_file(path).unwrap())
         });
+        // The second start finds files whose base is that snapshot.
+        if seed >= 2 {
+            replica.process().pause();
+            primary.start();
+            primary.wait_until_up();
+            primary.kill();
+            replica.process().resume();
+        }
         primary.start();
         primary.wait_until_up();
         wait_until("the replica leads with the new value", || {

@@ -18,6 +18,7 @@
 pub mod aof;
 pub mod bus;
 pub mod busy_script;
+pub mod data_dir;
 pub mod defragmentation;
 pub mod disk;
 mod events;

@@ -19,12 +19,12 @@ use super::contents::{DataFile, End, Flaw, ScanWindow, inspect};
 use super::dropped;
 use super::file_set::FileSet;
 use super::folder::replace_manifest;
-use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::repair::{self, TruncateError};
 use super::tail::recovery::{IfFull, Tails};
 use crate::base::folder::reason;
 use crate::persistence::aof::format::{Manifest, begins_with_snapshot, manifest_name};
+use crate::runtime::features::data_dir::lock::FilesLock;
 
 pub use rewind::truncate_to_timestamp;
 

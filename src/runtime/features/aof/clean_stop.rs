@@ -15,9 +15,8 @@ use std::path::PathBuf;
 use super::file_set::{FileSet, create_synced};
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
+use crate::runtime::features::data_dir::names::NOTE_EXTENSION;
 
-/// The name of the note is `appendfilename` with this extension.
-pub const EXTENSION: &str = "synced";
 const REWOUND: &str = "rewound\n";
 
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void. Returns the note.
@@ -29,7 +28,7 @@ pub fn write(set: FileSet<'_>) -> io::Result<File> {
     for entry in &set.manifest.increments {
         File::open(set.path_of(entry))?.sync_all()?;
     }
-    let file = create_synced(&set.path_with(EXTENSION), text.as_bytes())?;
+    let file = create_synced(&set.path_with(NOTE_EXTENSION), text.as_bytes())?;
     folder::sync(set.folder)?;
     Ok(file)
 }
@@ -69,7 +68,7 @@ pub enum Note {
 
 /// Compares the note with the files. The note stays.
 pub fn read(set: FileSet<'_>) -> Note {
-    let Ok(noted) = fs::read_to_string(set.path_with(EXTENSION)) else { return Note::Absent };
+    let Ok(noted) = fs::read_to_string(set.path_with(NOTE_EXTENSION)) else { return Note::Absent };
     match text_of(set) {
         Ok(found) if found == noted => Note::Right,
         Ok(found) if noted.strip_prefix(&found) == Some(REWOUND) => Note::Rewound,
@@ -85,7 +84,7 @@ pub fn remove(set: FileSet<'_>, note: Note) -> Note {
     if note == Note::Absent {
         return if was_written { Note::Missing } else { Note::Absent };
     }
-    let is_removed = fs::remove_file(set.path_with(EXTENSION)).is_ok();
+    let is_removed = fs::remove_file(set.path_with(NOTE_EXTENSION)).is_ok();
     if is_removed || note == Note::Shortened { note } else { Note::Void }
 }
 

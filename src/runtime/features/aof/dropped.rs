@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 
 use super::contents::{End, Flaw, Item, ScanWindow, Scanner};
-use super::owner;
 use crate::base::folder::{self, reason};
+use crate::runtime::features::data_dir::owner;
 
 /// Copies what follows the first `kept_bytes` of a file into a new file beside it, durably. Returns its path, and a
 /// line for the operator.
@@ -54,11 +54,20 @@ fn hides_commands(path: &Path, offset: u64) -> Option<bool> {
             Some(_) => {}
             None => {
                 if !window.feed(&scanner).ok()? {
-                    return Some(memmem::find(&window.bytes, b"\r\n*").is_some());
+                    return Some(has_command_start(&window.bytes));
                 }
             }
         }
     }
+}
+
+/// Whether a line of these bytes is the head of a command, such as `*3`, with the length of an argument in the next.
+fn has_command_start(bytes: &[u8]) -> bool {
+    memmem::find_iter(bytes, b"\r\n*").any(|at| {
+        let rest = &bytes[at + 3..];
+        let digits_count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        digits_count > 0 && rest[digits_count..].starts_with(b"\r\n$")
+    })
 }
 
 fn copy_rest(path: &Path, offset: u64, copy_path: &Path) -> io::Result<u64> {

@@ -16,11 +16,8 @@ use std::path::{Path, PathBuf};
 use self::spares::SpareFiles;
 use super::contents::Contents;
 use super::file_set::{FileSet, create_synced};
-use super::lock::{FilesLock, LastUser};
 use super::marker::{Gap, Marker};
-use super::owner;
 use super::repair::repair;
-use super::set_aside::OutdatedFiles;
 use super::tail::recovery::{IfFull, Tails};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
@@ -28,6 +25,9 @@ use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
+use crate::runtime::features::data_dir::lock::FilesLock;
+use crate::runtime::features::data_dir::owner;
+use crate::runtime::features::data_dir::set_aside::StoredFiles;
 use crate::runtime::process::threads::Pool;
 
 /// Larger than any manifest that is one.
@@ -70,7 +70,9 @@ impl Folder {
     /// # Errors
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
-        Folder::lock(Path::new(""), config)?.recover(config)
+        let folder = Folder::lock(Path::new(""), config)?;
+        StoredFiles::of(config, false).set_strays_aside()?;
+        folder.recover(config)
     }
 
     /// Opens the folder for new files that get the node's present data. Sets the files aside that it has, unless they are the
@@ -80,25 +82,9 @@ impl Folder {
     /// One line for the operator.
     pub fn open_to_replace(config: &Config, was_user: bool) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        OutdatedFiles::of(config, was_user).set_aside_unless_own()?;
+        StoredFiles::of(config, was_user).make_room()?;
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
-        folder.note_user(config);
         folder.recover(config)
-    }
-
-    /// Whether there is a manifest, even one that names only empty files.
-    pub fn has_manifest(&self) -> bool {
-        self.manifest_path().exists()
-    }
-
-    /// Whether the files were last used together with another snapshot than `dbfilename`. They may lack all that this one has.
-    pub fn belongs_to_other_snapshot(&self, config: &Config) -> bool {
-        LastUser::read(&self.path, &self.file_name).is_some_and(|last| last.snapshot_name != config.dbfilename)
-    }
-
-    /// Notes that the files are this node's from now on.
-    pub fn note_user(&self, config: &Config) {
-        LastUser::of(config).write(&self.path, &self.file_name);
     }
 
     fn recover(mut self, config: &Config) -> Result<Folder, String> {
@@ -139,7 +125,7 @@ impl Folder {
         if let Some(warning) = lock.warning() {
             tracing::warn!("{warning}");
         }
-        OutdatedFiles::of(config, false).finish_interrupted()?;
+        StoredFiles::of(config, false).finish_interrupted()?;
         let mut folder = Folder {
             path,
             file_name: config.appendfilename.clone(),

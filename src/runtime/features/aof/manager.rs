@@ -4,7 +4,7 @@
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 
-use super::marker::{self, Gap, Marker};
+use super::marker::{Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
 use crate::base::core_id::{CoreId, CoreSet};
@@ -14,6 +14,7 @@ use crate::persistence::aof::files::{
 use crate::persistence::aof::orders::{AppendFile, FileMessage, FileOrder, FileReport, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
+use crate::runtime::features::data_dir::names::marker_name;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::host::Pending;
@@ -340,7 +341,7 @@ fn mark_incomplete(host: &mut impl FirstHost) {
     // After `CONFIG SET appendonly no`, the next turn answers writes that the files lack. That command has waited for the marker,
     // which is missing only if the files have become complete just then, or `dir` has changed.
     let (config, own) = (&host.core().view.config, state(host));
-    let is_marked = || own.marking.is_none() && own.path.join(marker::name_of(&config.appendfilename)).exists();
+    let is_marked = || own.marking.is_none() && own.path.join(marker_name(&config.appendfilename)).exists();
     let must_wait = !(config.appendonly || is_marked());
     state_mut(host).may_be_marked = true;
     change_marker(host, |marker| marker.set(Gap::LastWrites));

@@ -13,15 +13,11 @@ use std::path::PathBuf;
 use super::file_set::create_synced;
 use crate::base::folder;
 use crate::config::Config;
+use crate::runtime::features::data_dir::names::marker_name;
 
 const BLANK: &str = "blank\n";
 const CUT: &str = "cut\n";
 const STALE: &str = "stale\n";
-
-/// The marker's name for this `appendfilename`.
-pub fn name_of(file_name: &str) -> String {
-    format!("{file_name}.incomplete")
-}
 
 /// What the files may lack, from the least to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +45,7 @@ impl Marker {
 
     /// Reads the marker of the files in `folder` whose names begin with `file_name`.
     pub fn read(folder: PathBuf, file_name: &str) -> Marker {
-        let name = name_of(file_name);
+        let name = marker_name(file_name);
         let gap = match fs::read(folder.join(&name)) {
             Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,

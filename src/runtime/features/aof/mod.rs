@@ -5,8 +5,7 @@
 //! file, and the others `relay`.
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
-//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `set_aside` moves outdated
-//! files out of the way.
+//! runs rewrites. `folder` has the files and the manifest, and holds their lock (`data_dir`).
 //!
 //! `contents` decides what a folder holds, and `repair` cuts off what is not usable, of which `dropped` keeps a copy. `start`
 //! says what a node accepts, and `check_aof` is the tool for the rest. Beside the data, a node leaves evidence for its next start: `clean_stop` and
@@ -20,15 +19,12 @@ pub mod digest;
 mod dropped;
 mod file_set;
 pub mod folder;
-pub mod lock;
 pub mod manager;
 pub mod marker;
 pub mod offset_file;
 pub mod offset_marks;
-mod owner;
 pub mod relay;
 mod repair;
-pub mod set_aside;
 pub mod start;
 mod tail;
 pub mod writer;

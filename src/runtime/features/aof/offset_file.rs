@@ -20,9 +20,8 @@ use super::Folder;
 use crate::base::hex::HexId;
 use crate::persistence::rdb::Checksum;
 use crate::replication::history::HistoryFacts;
+use crate::runtime::features::data_dir::names::OFFSET_EXTENSION;
 
-/// The name of the file is `appendfilename` with this extension.
-pub const EXTENSION: &str = "offset";
 /// No more of the file is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -60,13 +59,13 @@ pub fn write(folder: &Folder, end: FilesEnd) -> io::Result<()> {
     if Checksum::of(text.as_bytes()) != end.checksum {
         return Err(io::Error::other("the files have changed"));
     }
-    File::create(folder.files().path_with(EXTENSION))?.write_all(text.as_bytes())
+    File::create(folder.files().path_with(OFFSET_EXTENSION))?.write_all(text.as_bytes())
 }
 
 /// Returns the offset at which the files end. It has no id and no offset if that is not known.
 pub fn read(folder: &Folder) -> HistoryFacts {
     let mut text = String::new();
-    if File::open(folder.files().path_with(EXTENSION))
+    if File::open(folder.files().path_with(OFFSET_EXTENSION))
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
         .is_err()
     {

@@ -50,7 +50,8 @@ pub fn truncate(path: &Path, kept_bytes: u64) -> Result<(), TruncateError> {
 /// Keeps a copy of what a start is about to cut off a file, unless that is only a torn record.
 ///
 /// # Errors
-/// One line for the operator: there is no copy of what follows damage. After a mere crash, a node starts even with a full disk.
+/// One line for the operator: there is no copy of what follows damage, or of a torn end that may hide commands.
+/// After a mere crash, a node starts even with a full disk.
 pub fn keep_rest(file: &DataFile, end: End) -> Result<(), String> {
     if file.bytes <= end.usable_bytes || dropped::is_torn_record(&file.path, end) {
         return Ok(());

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::config::Config;
 use crate::runtime::features::aof::contents::{Contents, DataFile};
 use crate::runtime::features::aof::{Folder, start};
-use crate::runtime::features::snapshots::place::SnapshotPlace;
+use crate::runtime::features::data_dir::place::SnapshotPlace;
 
 /// Which files hold the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,24 +23,24 @@ pub enum Source {
 #[derive(Clone, Debug)]
 pub enum Location {
     Path(PathBuf),
-    /// An anonymous file in memory (`repl-diskless-load`).
-    Memory(Arc<File>),
+    /// An anonymous file in memory (`repl-diskless-load`), or a file whose name may pass to another one meanwhile.
+    Open(Arc<File>),
 }
 
 impl Location {
-    /// `None` for a file in memory.
+    /// `None` for an open file.
     pub fn path(&self) -> Option<&Path> {
         if let Location::Path(path) = self { Some(path) } else { None }
     }
 
-    /// Opens the file for reading from its first byte. A file in memory can have only one reader at a time.
+    /// Opens the file for reading from its first byte. An open file can have only one reader at a time.
     ///
     /// # Errors
     /// Those of the system.
     pub fn open(&self) -> io::Result<File> {
         match self {
             Location::Path(path) => File::open(path),
-            Location::Memory(file) => file.try_clone().and_then(|mut file| file.rewind().map(|()| file)),
+            Location::Open(file) => file.try_clone().and_then(|mut file| file.rewind().map(|()| file)),
         }
     }
 }
@@ -111,6 +111,20 @@ impl Plan {
             Err(error) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: {error}")),
         };
         Ok(Some(Plan::of_snapshot(Location::Path(PathBuf::from(&name)), name, bytes, None)))
+    }
+
+    /// Opens the snapshot now, so that the base gets the same bytes as the cores.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn opened(mut self) -> Result<Plan, String> {
+        for PlannedFile { location, name, bytes, .. } in &mut self.files {
+            let failed = |error| format!("Fatal error: can't open the RDB file {name} for reading: {error}");
+            let file = location.open().map_err(failed)?;
+            *bytes = file.metadata().map_err(failed)?.len();
+            *location = Location::Open(Arc::new(file));
+        }
+        Ok(self)
     }
 
     /// The append-only files that may have usable data. `None` if the manifest names no files, or all are empty.

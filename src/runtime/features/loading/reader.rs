@@ -5,7 +5,6 @@
 //! a file says.
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,10 +16,10 @@ use super::plan::{Afterwards, Plan, PlannedFile, Source};
 use super::records::RecordCutter;
 use super::section::{Section, Sorted};
 use super::window::{self, CHUNK_BYTES, Window};
+use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::config::{Config, RdbVersionCheck};
 use crate::engine::replay::Routes;
 use crate::persistence::loading::interleaving::interleave;
-use crate::replication::history::HistoryFacts;
 use crate::runtime::features::aof::Folder;
 use crate::runtime::features::aof::start::{Findings, Start};
 use crate::runtime::process::threads::Pool;
@@ -105,11 +104,10 @@ impl FileReader {
                 self.records(&mut self.pool("sorting"), &mut Window::open(snapshot, "RDB")?)?;
                 tracing::info!("DB loaded from disk: {:.3} seconds", begun.elapsed().as_secs_f64());
                 if begins_files {
-                    // A copy, because an operator may write to `dbfilename` in place, and no rewrite follows.
                     let name = &snapshot.name;
-                    self.make_base(snapshot, None).map_err(|line| format!("Can't make {name} the AOF base: {line}"))?;
-                    tracing::warn!("There were no append-only files, so {name} is their base now");
-                } else if let Err(line) = self.make_base(snapshot, snapshot.location.path()) {
+                    self.make_base(snapshot).map_err(|line| format!("Can't make {name} the AOF base: {line}"))?;
+                    tracing::warn!("There was no manifest, so {name} is the base of new append-only files");
+                } else if let Err(line) = self.make_base(snapshot) {
                     tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
                 }
                 self.put_in_place();
@@ -137,20 +135,24 @@ impl FileReader {
     /// The files that the cores go on with are opened here, where waiting for the disk holds nobody up.
     fn take_up_folder(&mut self, start: Start) -> Result<(), Failure> {
         // A base may name an offset, but the incremental files have gone on from there.
-        self.dealer.shared.notes().history = HistoryFacts::default();
+        let of_base = std::mem::take(&mut self.dealer.shared.notes().history);
         let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
-        let (history, files) = start.finish(&mut folder, writers, self.has_foreign_keys)?;
+        let (mut history, files) = start.finish(&mut folder, writers, self.has_foreign_keys)?;
+        // The files were made from a snapshot, and the node has ended before it was compared with the other copies.
+        if let (Some(Files::Absent { .. }), Some(id), Some(offset)) = (history.append_only, of_base.id, of_base.place) {
+            history.append_only = Some(Files::Snapshot(Some(HistoryPlace { history: HistoryMark::of(&id), offset })));
+        }
         let mut notes = self.dealer.shared.notes();
         notes.history = history;
         notes.folder = Some((folder, files));
         Ok(())
     }
 
-    /// Makes the snapshot the base of the append-only files, if the node has a folder for them. The base is a second name of
-    /// `shared`, or else a copy. The error is a line for the log.
-    fn make_base(&mut self, snapshot: &PlannedFile, shared: Option<&Path>) -> Result<(), String> {
+    /// Makes the snapshot the base of the append-only files, if the node has a folder for them. The base is a copy of an open
+    /// file, and a second name of any other. The error is a line for the log.
+    fn make_base(&mut self, snapshot: &PlannedFile) -> Result<(), String> {
         let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
-        let files = folder.begin_with_snapshot(shared, || snapshot.location.open(), writers)?;
+        let files = folder.begin_with_snapshot(snapshot.location.path(), || snapshot.location.open(), writers)?;
         self.dealer.shared.notes().folder = Some((folder, files));
         Ok(())
     }

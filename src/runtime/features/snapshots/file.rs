@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
-use super::place::SnapshotPlace;
 use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::base::folder;
 use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::features::data_dir::place::SnapshotPlace;
 use crate::runtime::features::disk::reason;
 use crate::runtime::features::retired::Reporter;
 use crate::runtime::io::wake::Waker;

@@ -7,7 +7,7 @@
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
 //! slices, as a background job. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
 //! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas, with its `queue`.
-//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`. `name_lock` and `place` keep
+//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`. `data_dir` keeps
 //! a new file from destroying other data.
 
 mod file;
@@ -15,9 +15,7 @@ pub mod file_stream;
 pub mod flush;
 pub mod header;
 pub mod leftovers;
-pub mod name_lock;
 mod output;
-pub mod place;
 pub mod queue;
 pub mod sink;
 pub mod stream;
@@ -25,9 +23,10 @@ pub mod target;
 mod walk;
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::aof::set_aside::OutdatedFiles;
+use super::data_dir::place::{AppendOnlyFiles, OwnSnapshot, SnapshotPlace};
+use super::data_dir::set_aside::StoredFiles;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Clients, Cores, Pending};
 use super::replies::error_reply;
@@ -49,7 +48,6 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
 use file::FileSettings;
 use header::Front;
-use place::{OwnSnapshot, SnapshotPlace};
 use target::{SnapshotTarget, Written};
 use walk::{CoreWalk, WINDOW_BYTES};
 
@@ -570,6 +568,11 @@ fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> Cut
 /// Keeps the node's hold on `dbfilename`, which the start has taken.
 pub fn start(host: &mut impl FirstHost, own: OwnSnapshot) {
     state_mut(host).own = own;
+    // Only its file keeps a second node from taking the first one's name at the next start.
+    let config = &host.core().view.config;
+    if config.shared_snapshot().is_some() && !config.save.is_empty() && !Path::new(&config.dbfilename).exists() {
+        host.node_mut().persistence.saving.schedule();
+    }
 }
 
 /// Tells a successor whether it must wait for this node's last snapshot.
@@ -580,11 +583,15 @@ pub fn set_stopping(host: &impl Host, is_stopping: bool) {
 /// Where a snapshot of the present data goes that becomes `dbfilename`.
 pub fn place(host: &mut impl FirstHost) -> SnapshotPlace {
     let config = &host.core().view.config;
-    let was_user = host.node().persistence.append_only.has_used(config);
-    let outdated = (!config.appendonly).then(|| OutdatedFiles::of(config, was_user));
+    let stored = StoredFiles::of(config, host.node().persistence.append_only.has_used(config));
+    let files = match config.appendonly {
+        false => AppendOnlyFiles::Outdated(stored),
+        true if host.core().awaits_base() => AppendOnlyFiles::Pending,
+        true => AppendOnlyFiles::Current(stored),
+    };
     let (core, driver) = host.split::<SnapshotsDriver>();
     driver.own.follow(&core.view.config);
-    driver.own.place(&core.view.config, outdated)
+    driver.own.place(&core.view.config, files)
 }
 
 fn file_settings(host: &mut impl FirstHost, base: Option<Base>) -> FileSettings {
@@ -617,6 +624,7 @@ fn write_header(host: &mut impl FirstHost, purpose: SaveFor, at_cut: &AtCut) {
     let books = &mut host.node_mut().replication;
     let place = books.intake.end_cut(&mut books.log);
     state_mut(host).last_offset = matches!(purpose, SaveFor::Shutdown(_)).then_some(place);
+    state(host).own.set_unchanged(matches!(purpose, SaveFor::Shutdown(_)) && at_cut.changes == 0);
     let front = std::mem::take(&mut state_mut(host).front);
     let kind = if purpose == SaveFor::Rewrite { header::Kind::Base } else { header::Kind::AtOffset(place) };
     let header = front.header(&mut host.first_core(), kind, at_cut);
@@ -645,6 +653,7 @@ fn abandon(host: &mut impl FirstHost, number: u64) {
 fn ended(host: &mut impl FirstHost, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
     emit_on_first(host, NodeEvent::SnapshotEnded { purpose, outcome });
     take_file(host).into_iter().for_each(|file| disk::discard(host, file));
+    state(host).own.set_unchanged(false);
     match purpose {
         // A reload and a shutdown go on by themselves.
         SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,

@@ -13,9 +13,11 @@ use super::{
     read_manifest, truncate,
 };
 use crate::base::folder::{self, reason};
+use crate::runtime::features::aof::clean_stop;
 use crate::runtime::features::aof::contents::Flaw;
 use crate::runtime::features::aof::file_set::FileSet;
-use crate::runtime::features::aof::{clean_stop, marker, offset_file, owner};
+use crate::runtime::features::data_dir::names::{OFFSET_EXTENSION, marker_name};
+use crate::runtime::features::data_dir::owner;
 
 /// Removes what was written after the Unix second `time_s` from the files that `path` is or names. `said` gets the lines
 /// for the operator.
@@ -126,7 +128,7 @@ fn check_coverage(files: &[(PathBuf, FileSummary)], time_s: i64, is_one_sequence
 /// Tells the next start that these files have the wanted data. A cluster node that doubts its files would let a replica
 /// take over, which still has the mistake. And a replication offset would no longer stand for the data.
 fn declare_complete(set: FileSet<'_>, model: &Metadata) -> io::Result<()> {
-    for path in [set.path_with(offset_file::EXTENSION), set.folder.join(marker::name_of(set.file_name))] {
+    for path in [set.path_with(OFFSET_EXTENSION), set.folder.join(marker_name(set.file_name))] {
         match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -1,7 +1,7 @@
 //! The folder's files, after each kind of work.
 
 use super::*;
-use crate::runtime::features::aof::lock::lock_name;
+use crate::runtime::features::data_dir::lock::lock_name;
 
 /// An open folder for `writers` cores, to be removed with its path.
 fn folder(name: &str, writers: usize) -> Folder {

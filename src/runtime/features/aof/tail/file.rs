@@ -1,6 +1,5 @@
 //! The file of a tail: `<appendfilename>.<number>-<number>.tail`. No name is used twice, so a late removal harms no other tail.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
@@ -10,9 +9,9 @@ use nix::sys::statfs::{self, FsType};
 
 use super::segments::{self, Segments};
 use crate::persistence::aof::format::FileEnd;
+use crate::runtime::features::data_dir::names::TAIL_SUFFIX;
 use crate::runtime::io::mapping::FileMapping;
 
-const SUFFIX: &str = ".tail";
 /// Each of the two segments holds so many bytes.
 pub const SEGMENT_BYTES: usize = 256 << 10;
 /// A tail must not take the last room of the disk.
@@ -113,14 +112,8 @@ impl Drop for TailFile {
 /// The path of a new tail for the core that writes the file with this `sequence`. `prefix` ends with `appendfilename`.
 pub fn new_path(prefix: &Path, sequence: u64, now_us: u64) -> PathBuf {
     let mut path = prefix.as_os_str().to_owned();
-    path.push(format!(".{sequence}-{now_us}{SUFFIX}"));
+    path.push(format!(".{sequence}-{now_us}{TAIL_SUFFIX}"));
     path.into()
-}
-
-/// Whether a node whose `appendfilename` is `file_name` gives such a name to a tail.
-pub fn is_tail(name: &OsStr, file_name: &str) -> bool {
-    let numbers = || name.to_str()?.strip_prefix(file_name)?.strip_prefix('.')?.strip_suffix(SUFFIX)?.split_once('-');
-    numbers().is_some_and(|(sequence, time)| sequence.parse::<u64>().is_ok() && time.parse::<u64>().is_ok())
 }
 
 fn check_file_system(file: &File) -> io::Result<()> {

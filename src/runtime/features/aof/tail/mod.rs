@@ -21,8 +21,6 @@ mod segments;
 #[cfg(test)]
 mod tests;
 
-pub use file::is_tail;
-
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::mpsc::{Receiver, sync_channel};

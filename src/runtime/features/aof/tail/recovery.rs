@@ -8,10 +8,11 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::file::{SEGMENT_BYTES, is_tail};
+use super::file::SEGMENT_BYTES;
 use super::segments::{Damaged, Excerpt};
 use crate::base::folder::{self, reason};
 use crate::runtime::features::aof::file_set::FileSet;
+use crate::runtime::features::data_dir::names::is_tail;
 
 /// What a tail means for the files.
 enum Finding {

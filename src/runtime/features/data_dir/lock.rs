@@ -2,20 +2,18 @@
 //!
 //! Nodes may share a folder as long as these names differ. A node holds two locks while it uses its files:
 //!
-//! - an exclusive one on `<appendfilename>.lock` in the folder. That file stays there, and names its [`LastUser`].
+//! - an exclusive one on `<appendfilename>.lock` in the folder. That file stays there, and names their `last_user`.
 //! - a shared one on the folder. Versions that know no lock files lock the whole folder, exclusively: next to them nobody starts.
 //!
 //! Where the lock file cannot be locked, as on some network file systems, the node locks the whole folder, too. Where that is not possible
 //! either, it starts without a lock.
 
-use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
 use std::path::Path;
 
-use super::file_set::create_synced;
 use super::owner;
 use crate::base::folder::reason;
-use crate::config::Config;
 
 /// Holds the locks until it is dropped.
 pub struct FilesLock {
@@ -51,7 +49,7 @@ impl FilesLock {
             Ok(None) => {
                 return Err(format!(
                     "Sorry, the append-only files {file_name} in {shown} are already used by a different process. Please \
-                     make sure that different nodes use different files ('dir', 'appenddirname' or 'appendfilename')."
+                     stop it, or make sure that different nodes use different files ('dir', 'appenddirname' or 'appendfilename')."
                 ));
             }
             Err(error) => format!("Can't lock {}: {}.", path.display(), reason(&error)),
@@ -72,41 +70,6 @@ impl FilesLock {
     /// The folder, open.
     pub fn folder(&self) -> &File {
         &self.folder
-    }
-}
-
-/// The node that has last opened the files. The lock file has the line `<port> <dbfilename>`, or is empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastUser {
-    port: u16,
-    pub snapshot_name: String,
-}
-
-impl LastUser {
-    pub fn of(config: &Config) -> LastUser {
-        LastUser { port: config.main_port(), snapshot_name: config.dbfilename.clone() }
-    }
-
-    /// `None` if the lock file does not say.
-    pub fn read(folder: &Path, file_name: &str) -> Option<LastUser> {
-        let line = fs::read_to_string(folder.join(lock_name(file_name))).ok()?;
-        let (port, name) = line.strip_suffix('\n')?.split_once(' ')?;
-        Some(LastUser { port: port.parse().ok()?, snapshot_name: name.to_owned() })
-    }
-
-    /// Notes this node in the lock file, which it must hold. A failure is logged.
-    pub fn write(&self, folder: &Path, file_name: &str) {
-        let path = folder.join(lock_name(file_name));
-        if LastUser::read(folder, file_name).as_ref() != Some(self)
-            && let Err(error) = create_synced(&path, format!("{} {}\n", self.port, self.snapshot_name).as_bytes())
-        {
-            tracing::warn!("Can't write {}: {}", path.display(), reason(&error));
-        }
-    }
-
-    /// A node that has only got another port, or only another `dbfilename`, is the same node.
-    pub fn is_other_than(&self, node: &LastUser) -> bool {
-        self.port != node.port && self.snapshot_name != node.snapshot_name
     }
 }
 

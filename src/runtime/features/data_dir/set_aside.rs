@@ -5,22 +5,23 @@
 //!
 //! | Folder | Has | Stays |
 //! |---|---|---|
-//! | `<appendfilename>.set-aside-<number>` | Files that this process has not loaded | For good |
+//! | `<appendfilename>.set-aside-<number>` | Files that this process has not loaded, also those without a manifest | For good |
 //! | `<appendfilename>.superseded` | Its own files, after `CONFIG SET appendonly no` | Until the next such files come |
 //!
 //! The folder is called `<appendfilename>.setting-aside` until it is complete. The manifest moves first, so from then on no
 //! start loads the files. Whoever locks the files next finishes the job.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::lock::{FilesLock, LastUser};
-use super::{clean_stop, marker, offset_file, tail};
+use super::last_user::{LastUser, SnapshotVersion};
+use super::lock::{FilesLock, lock_name};
+use super::names::is_side_file;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::format::{self, Manifest};
@@ -31,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The append-only files in a node's `dir`, as its settings name them. There may be none.
 #[derive(Clone, Debug)]
-pub struct OutdatedFiles {
+pub struct StoredFiles {
     dir: PathBuf,
     folder: PathBuf,
     /// `appendfilename`.
@@ -43,11 +44,11 @@ pub struct OutdatedFiles {
     was_user: bool,
 }
 
-impl OutdatedFiles {
+impl StoredFiles {
     /// `was_user` is true if this process has had the files open.
-    pub fn of(config: &Config, was_user: bool) -> OutdatedFiles {
+    pub fn of(config: &Config, was_user: bool) -> StoredFiles {
         let dir = PathBuf::from(&config.dir);
-        OutdatedFiles {
+        StoredFiles {
             folder: dir.join(&config.appenddirname),
             dir,
             file_name: config.appendfilename.clone(),
@@ -62,6 +63,33 @@ impl OutdatedFiles {
         self.manifest().exists() || self.single_file().is_file()
     }
 
+    /// Whether they exist, and are known to have all that this snapshot has. Any files have that if there is no snapshot.
+    pub fn cover(&self, snapshot: Option<SnapshotVersion>) -> bool {
+        self.exist() && (snapshot.is_none() || self.last_user().is_some_and(|last| last.covered == snapshot))
+    }
+
+    /// Whether the files do not say whose they are, as those of other servers, and some have changed after this snapshot.
+    pub fn are_unclaimed_and_newer_than(&self, snapshot: &Path) -> bool {
+        let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+        let is_newer = |name: &OsString| modified(&self.folder.join(name)) >= modified(snapshot);
+        let manifest = read_manifest(&self.manifest()).unwrap_or_default();
+        self.last_user().is_none() && self.names(&manifest).unwrap_or_default().iter().any(is_newer)
+    }
+
+    /// Notes that they are this node's, and which snapshot they cover. The node must hold the lock.
+    pub fn note_use(&self, covered: Option<SnapshotVersion>) {
+        LastUser { covered, ..self.node.clone() }.write(&self.lock_file());
+    }
+
+    /// Notes that a snapshot has replaced one that they cover, and has the same data.
+    pub fn note_covered(&self, covered: Option<SnapshotVersion>) {
+        let _lock = self.lock().inspect(|_| {
+            if let Some(last) = self.last_user().filter(|last| last.snapshot_name == self.node.snapshot_name) {
+                LastUser { covered, ..last }.write(&self.lock_file());
+            }
+        });
+    }
+
     /// Sets the files aside for a snapshot that `put_in_place` renames, unless they are another node's. A failure of that is
     /// only logged: a node that cannot change the folder must still save.
     ///
@@ -71,7 +99,7 @@ impl OutdatedFiles {
         if self.was_user {
             // Until the snapshot is on the disk, they are this node's latest data there.
             put_in_place()?;
-            if self.exist() {
+            if self.exist() && !self.is_for_backup() {
                 folder::sync(&self.dir)?;
                 self.set_aside_if_unused();
             }
@@ -83,23 +111,53 @@ impl OutdatedFiles {
         put_in_place()
     }
 
-    /// Makes room for new files. The caller must hold the lock.
+    /// Makes room for new files that get the node's present data. The caller must hold the lock.
     ///
     /// # Errors
     /// A line for the log.
-    pub(super) fn set_aside_unless_own(&self) -> Result<(), String> {
-        let are_own = self.was_user && !self.are_another_nodes();
-        if are_own || !self.exist() {
+    pub fn make_room(&self) -> Result<(), String> {
+        if !self.was_user || self.are_another_nodes() {
+            self.set_aside(false).map_err(|error| self.failure(&error))?;
+            self.set_strays_aside()?;
+        }
+        // Older files of its own stay until the new ones are complete, and keep what is known of them.
+        if !self.exist() {
+            self.note_use(SnapshotVersion::of(&self.dir.join(&self.node.snapshot_name)));
+        }
+        Ok(())
+    }
+
+    /// Sets files with data aside that have lost their manifest, because new ones would get their names. An interrupted start
+    /// leaves only files that are empty or a copy of the snapshot. The caller must hold the lock.
+    ///
+    /// # Errors
+    /// A line for the log.
+    pub fn set_strays_aside(&self) -> Result<(), String> {
+        if self.manifest().exists() {
             return Ok(());
         }
-        self.set_aside(false).map_err(|error| self.failure(&error))
+        let snapshot = || SnapshotVersion::of(&self.dir.join(&self.node.snapshot_name));
+        let has_data = |name: &OsString| {
+            let path = self.folder.join(name);
+            let bytes = fs::metadata(&path).map_or(0, |file| file.len());
+            match name.to_str().and_then(|name| format::number_in_name(&self.file_name, name)) {
+                Some((_, true)) => bytes > 0,
+                Some((_, false)) => bytes > format::EMPTY_BASE.len() as u64 && SnapshotVersion::of(&path) != snapshot(),
+                None => false,
+            }
+        };
+        let moved = self.names(&Manifest::default()).and_then(|names| match names.iter().any(has_data) {
+            true => fs::create_dir(self.unfinished_folder()).and_then(|()| self.finish(false)),
+            false => Ok(()),
+        });
+        moved.map_err(|error| self.failure(&error))
     }
 
     /// Finishes what a crash has interrupted. The caller must hold the lock.
     ///
     /// # Errors
     /// A line for the log.
-    pub(super) fn finish_interrupted(&self) -> Result<(), String> {
+    pub fn finish_interrupted(&self) -> Result<(), String> {
         match self.unfinished_folder().is_dir() {
             true => self.finish(false).map_err(|error| self.failure(&error)),
             false => Ok(()),
@@ -125,8 +183,7 @@ impl OutdatedFiles {
     fn lock(&self) -> Option<FilesLock> {
         let model = fs::metadata(self.manifest()).ok();
         let take = || FilesLock::take(&self.folder, &self.file_name, model.as_ref()).ok();
-        let may_be_closing =
-            || self.was_user && LastUser::read(&self.folder, &self.file_name).as_ref() == Some(&self.node);
+        let may_be_closing = || self.was_user && self.last_user().is_some_and(|last| last.port == self.node.port);
         for _ in 0..CLOSING_PAUSES_MAX {
             match take() {
                 None if may_be_closing() => std::thread::sleep(PAUSE),
@@ -136,10 +193,16 @@ impl OutdatedFiles {
         None
     }
 
-    /// Whether they belong to a node that shares the folder, and is stopped now. Files of other servers and of earlier
-    /// releases do not say whose they are. They count as those of the node with the configured `dbfilename`.
+    /// Whether they belong to a node that shares the folder, and is stopped now. A node that has only got another port, or
+    /// only another `dbfilename`, is the same node. Files that do not say whose they are count as the first node's.
     fn are_another_nodes(&self) -> bool {
-        LastUser::read(&self.folder, &self.file_name).map_or(self.is_second, |last| last.is_other_than(&self.node))
+        let is_other = |last: LastUser| last.port != self.node.port && last.snapshot_name != self.node.snapshot_name;
+        self.last_user().map_or(self.is_second, is_other)
+    }
+
+    /// Whether the snapshot has got another name since the node has used them. That is a backup, which no start loads.
+    fn is_for_backup(&self) -> bool {
+        self.was_user && self.last_user().is_some_and(|last| last.snapshot_name != self.node.snapshot_name)
     }
 
     /// Whether a process has one of the files open for writing, as far as `/proc` shows. Redis and Valkey take no lock.
@@ -178,18 +241,17 @@ impl OutdatedFiles {
     fn finish(&self, are_superseded: bool) -> io::Result<()> {
         let unfinished = self.unfinished_folder();
         let sync = || folder::sync(&unfinished).and_then(|()| folder::sync(&self.folder));
-        let manifest = match fs::read(unfinished.join(format::manifest_name(&self.file_name))) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return fs::remove_dir(&unfinished),
-            text => Manifest::parse_unsealed(&text?).unwrap_or_default(),
-        };
         sync()?;
-        // With a new manifest, another server has made files of the same names since the crash.
+        // With a manifest outside, the job had not begun, or another server has made new files since the crash.
         if !self.manifest().exists() {
-            let names = fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name()));
-            for name in names.collect::<io::Result<Vec<_>>>()?.iter().filter(|name| self.belongs(name, &manifest)) {
-                fs::rename(self.folder.join(name), unfinished.join(name))?;
+            let manifest = read_manifest(&unfinished.join(format::manifest_name(&self.file_name))).unwrap_or_default();
+            for name in self.names(&manifest)? {
+                fs::rename(self.folder.join(&name), unfinished.join(&name))?;
             }
             sync()?;
+        }
+        if fs::read_dir(&unfinished)?.next().is_none() {
+            return fs::remove_dir(&unfinished);
         }
         let target = match are_superseded {
             true => self.path_with("superseded"),
@@ -205,20 +267,31 @@ impl OutdatedFiles {
         Ok(())
     }
 
+    /// The names of the files in the folder that [belong](StoredFiles::belongs) to this manifest.
+    fn names(&self, manifest: &Manifest) -> io::Result<Vec<OsString>> {
+        let names = fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name()));
+        names.filter(|name| name.as_ref().map_or(true, |name: &OsString| self.belongs(name, manifest))).collect()
+    }
+
     /// Whether a file of the folder is one of those that this manifest names, or says something about them.
     fn belongs(&self, name: &OsStr, manifest: &Manifest) -> bool {
         let mut entries =
             manifest.base.iter().chain(&manifest.increments).chain(&manifest.history).chain(&manifest.canary);
         let text = name.to_str().unwrap_or_default();
         let is_data = text.ends_with(".aof") || text.ends_with(".rdb");
-        let has_extension = |extension| *text == format!("{}.{extension}", self.file_name);
         entries.any(|entry| entry.name == name.as_bytes())
             || is_data
                 && format::number_in_name(&self.file_name, text)
                     .is_some_and(|(number, _)| number.parse::<u64>().is_ok())
-            || tail::is_tail(name, &self.file_name)
-            || [clean_stop::EXTENSION, offset_file::EXTENSION].into_iter().any(has_extension)
-            || text == marker::name_of(&self.file_name)
+            || is_side_file(name, &self.file_name)
+    }
+
+    fn last_user(&self) -> Option<LastUser> {
+        LastUser::read(&self.lock_file())
+    }
+
+    fn lock_file(&self) -> PathBuf {
+        self.folder.join(lock_name(&self.file_name))
     }
 
     fn manifest(&self) -> PathBuf {
@@ -242,6 +315,10 @@ impl OutdatedFiles {
     }
 }
 
+fn read_manifest(path: &Path) -> Option<Manifest> {
+    Manifest::parse_unsealed(&fs::read(path).ok()?).ok()
+}
+
 fn log_move(target: &Path) {
-    tracing::warn!("Set the old append-only files aside as {}, because this node has other data now", target.display());
+    tracing::warn!("Set the old append-only files aside as {}, because this node does not use them", target.display());
 }

@@ -111,6 +111,8 @@ pub fn choose(config: &mut Config) -> Option<NameLock> {
         } else if configured.has_other_user() && !configured.has_user_with_port(port) {
             tracing::warn!("Another node uses {name} in {}. This node's snapshot is {port_name}", config.dir);
             config.use_port_snapshot(port_name);
+        } else if configured.has_other_user() {
+            tracing::warn!("Another process with this port uses {name} in {}. The two share that name", config.dir);
         }
         return NameLock::take(config);
     }

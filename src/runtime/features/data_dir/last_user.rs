@@ -1,0 +1,88 @@
+//! What the lock file of the append-only files says: which node has last used them, and which snapshot they cover.
+//!
+//! ```text
+//! <port> <snapshot> <dbfilename>      snapshot: <bytes>-<checksum in hexadecimal>, or - if there is none
+//! ```
+//!
+//! The line only chooses among safe ways. Without it, as in the files of other servers, a node keeps more copies.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+
+use crate::base::folder::reason;
+use crate::config::Config;
+
+/// Tells one snapshot from another of the same name. A copy of a snapshot has the same version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotVersion {
+    bytes: u64,
+    /// The last eight bytes of the file. With `rdbchecksum no`, its time stands in for them.
+    checksum: u64,
+}
+
+impl SnapshotVersion {
+    /// `None` if there is no such file.
+    pub fn of(path: &Path) -> Option<SnapshotVersion> {
+        let found = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
+        let mut footer = [0; 8];
+        _ = File::open(path).and_then(|file| file.read_exact_at(&mut footer, found.len().saturating_sub(8)));
+        let checksum = match u64::from_le_bytes(footer) {
+            0 => found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()).cast_unsigned(),
+            checksum => checksum,
+        };
+        Some(SnapshotVersion { bytes: found.len(), checksum })
+    }
+
+    fn parse(text: &str) -> Option<SnapshotVersion> {
+        let (bytes, checksum) = text.split_once('-')?;
+        Some(SnapshotVersion { bytes: bytes.parse().ok()?, checksum: u64::from_str_radix(checksum, 16).ok()? })
+    }
+}
+
+/// A node, as the lock file names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastUser {
+    pub port: u16,
+    /// `dbfilename`.
+    pub snapshot_name: String,
+    /// A snapshot that has nothing which the files lack. Any other one must not be overwritten by a node that has loaded them.
+    pub covered: Option<SnapshotVersion>,
+}
+
+impl LastUser {
+    /// The node with these settings, whose files cover no snapshot.
+    pub fn of(config: &Config) -> LastUser {
+        LastUser { port: config.main_port(), snapshot_name: config.dbfilename.clone(), covered: None }
+    }
+
+    /// `None` if the lock file does not say.
+    pub fn read(lock_file: &Path) -> Option<LastUser> {
+        let line = fs::read_to_string(lock_file).ok()?;
+        let (port, rest) = line.strip_suffix('\n')?.split_once(' ')?;
+        let (covered, name) = rest.split_once(' ')?;
+        Some(LastUser {
+            port: port.parse().ok()?,
+            snapshot_name: name.to_owned(),
+            covered: SnapshotVersion::parse(covered),
+        })
+    }
+
+    /// Replaces the line in place, which needs no room on a full disk. A failure is logged.
+    pub fn write(&self, lock_file: &Path) {
+        if LastUser::read(lock_file).as_ref() == Some(self) {
+            return;
+        }
+        let covered = self.covered.map_or_else(|| "-".to_owned(), |it| format!("{}-{:016x}", it.bytes, it.checksum));
+        let line = format!("{} {covered} {}\n", self.port, self.snapshot_name);
+        let written = File::options().write(true).open(lock_file).and_then(|mut file| {
+            file.write_all(line.as_bytes())?;
+            file.set_len(line.len() as u64)?;
+            file.sync_all()
+        });
+        if let Err(error) = written {
+            tracing::warn!("Can't write {}: {}", lock_file.display(), reason(&error));
+        }
+    }
+}

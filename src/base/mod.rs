@@ -4,6 +4,7 @@
 //! here does I/O but `clock` (reads the clock), `random` (reads a seed once), `folder` (syncs one) and `text` (reads a
 //! file).
 pub mod account;
+pub mod allowances;
 pub mod assertions;
 pub mod bits;
 pub mod block_size;

@@ -79,14 +79,22 @@ pub struct AvailableMemory {
     cgroups: Vec<Cgroup>,
 }
 
+/// One result of [`AvailableMemory::measure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Measurement {
+    /// The least that the machine, the process's cgroup or one above it has left. Page cache counts as free, and swap does not.
+    pub available_bytes: u64,
+    /// As [`usable_bytes`].
+    pub usable_bytes: u64,
+}
+
 impl AvailableMemory {
-    /// The least that the machine, the process's cgroup or one above it has left, in bytes. Page cache counts as free,
-    /// and swap does not. `None` without /proc.
-    pub fn measure(&mut self) -> Option<u64> {
+    /// `None` without /proc.
+    pub fn measure(&mut self) -> Option<Measurement> {
         self.measure_with(&read_text)
     }
 
-    fn measure_with(&mut self, read: Reader<'_>) -> Option<u64> {
+    fn measure_with(&mut self, read: Reader<'_>) -> Option<Measurement> {
         let memberships = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
         if memberships != self.memberships {
             self.cgroups = cgroups(read).unwrap_or_default();
@@ -94,18 +102,24 @@ impl AvailableMemory {
         }
         let table = read("/proc/meminfo".as_ref())?;
         let machine_bytes = kib_field(&table, "MemTotal:")?;
+        let mut usable_bytes = machine_bytes;
         let left_in = |cgroup: &Cgroup| {
             let limit_bytes = cgroup.limit_bytes(read).filter(|bytes| *bytes <= machine_bytes)?;
+            usable_bytes = usable_bytes.min(limit_bytes);
             // A cgroup that hides its usage gives no room beyond what `maxmemory` implies.
             Some(cgroup.used_bytes(read).map_or(0, |used_bytes| limit_bytes.saturating_sub(used_bytes)))
         };
-        self.cgroups.iter().filter_map(left_in).chain(kib_field(&table, "MemAvailable:")).min()
+        let available_bytes =
+            self.cgroups.iter().filter_map(left_in).chain(kib_field(&table, "MemAvailable:")).min()?;
+        Some(Measurement { available_bytes, usable_bytes })
     }
 }
 
 /// The names that one version of cgroups uses.
 struct CgroupNames {
     limits: &'static [&'static str],
+    /// The line of memory.stat with the lowest limit of all parents, which a container cannot see otherwise.
+    inherited_limit: Option<&'static str>,
     usage: &'static str,
     /// The lines of memory.stat with what the kernel can drop. Files in tmpfs are in none of them.
     caches: &'static [&'static str],
@@ -113,11 +127,13 @@ struct CgroupNames {
 
 const V1_NAMES: CgroupNames = CgroupNames {
     limits: &["memory.limit_in_bytes"],
+    inherited_limit: Some("hierarchical_memory_limit "),
     usage: "memory.usage_in_bytes",
     caches: &["total_active_file", "total_inactive_file"],
 };
 const V2_NAMES: CgroupNames = CgroupNames {
     limits: &["memory.max", "memory.high"],
+    inherited_limit: None,
     usage: "memory.current",
     caches: &["active_file", "inactive_file", "slab_reclaimable"],
 };
@@ -134,7 +150,10 @@ impl Cgroup {
     }
 
     fn limit_bytes(&self, read: Reader<'_>) -> Option<u64> {
-        self.names.limits.iter().filter_map(|file| self.number(read, file)).min()
+        let inherited = self.names.inherited_limit.and_then(|name| {
+            read(&self.folder.join("memory.stat"))?.lines().find_map(|line| line.strip_prefix(name)?.parse().ok())
+        });
+        self.names.limits.iter().filter_map(|file| self.number(read, file)).chain(inherited).min()
     }
 
     /// What all its processes use, without the page cache.
@@ -203,13 +222,18 @@ mod tests {
         let mounts = "31 24 0:27 /docker/x /cg/cpu ro - cgroup cgroup rw,cpu\n32 24 0:28 /docker/x /cg/memory ro - cgroup cgroup rw,memory";
         let files = [("/cg/memory/memory.limit_in_bytes", "300")];
         assert_eq!(limit("5:cpu,cpuacct:/y\n4:memory:/docker/x\n0::/", mounts, &files), Some(300));
+        let below_pod = [files[0], ("/cg/memory/memory.stat", "rss 1\nhierarchical_memory_limit 200")];
+        assert_eq!(limit("4:memory:/docker/x", mounts, &below_pod), Some(200));
     }
 
     fn available(gauge: &mut AvailableMemory, groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
         let table = "MemTotal:  100 kB\nMemFree:  1 kB\nMemAvailable:  50 kB";
         let own = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts), ("/proc/meminfo", table)];
         let all = [&own, files].concat();
-        gauge.measure_with(&|path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, it)| (*it).to_owned()))
+        let read = |path: &Path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, it)| (*it).to_owned());
+        let measured = gauge.measure_with(&read)?;
+        assert_eq!(measured.usable_bytes, lowest_limit(&read).unwrap_or(u64::MAX).min(100 << 10));
+        Some(measured.available_bytes)
     }
 
     #[test]

@@ -21,12 +21,14 @@ mod queues;
 mod replies;
 
 use account::{bytes_to_evict, excess_bytes};
-pub use account::{counted_bytes, note_growth, publish, reserve_for_idle_work, unbudgeted_room_bytes, update_budget};
+pub use account::{
+    counted_bytes, follow_system, note_growth, publish, reserve_for_idle_work, unbudgeted_room_bytes, update_budget,
+};
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
 pub use queues::{is_queue_full, queued_bytes};
 pub(super) use replies::note_cut_reply;
-pub use replies::{allowance_of, charge_reply, handle_overrun, read_again, reply_bytes_max};
+pub use replies::{allowance_of, charge_reply, handle_overrun, output_bytes_max, read_again, reply_bytes_max};
 
 use super::attention;
 use super::call::Call;

@@ -8,6 +8,7 @@ use super::compression;
 use super::core::{Core, Effect, FirstCore, StateUpdate};
 use super::memory_limit;
 use super::slot_usage;
+use crate::base::allowances::Consumer;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::packing::{PackMode, PackSettings};
 use crate::keyspace::{AccessPolicy, Disposal, LazyFree};
@@ -61,6 +62,7 @@ fn append_only_changed(core: &mut FirstCore<'_>) {
 
 /// Makes anew what this core has made of its settings. Core 0 does it twice for each change.
 pub fn follow(core: &mut Core) {
+    memory_limit::follow_system(core);
     core.keyspace.set_access_policy(access_policy(&core.view.config));
     core.keyspace.lazy_free = lazy_free(&core.view.config);
     let packing = pack_settings(core);
@@ -90,8 +92,7 @@ pub(super) fn adopt(core: &mut Core, config: Box<Config>) {
 
 /// What the directives say about the packing of a core's values.
 pub fn pack_settings(core: &Core) -> PackSettings {
-    /// The samples of all cores take at most this fraction of `maxmemory`, and none is larger than this.
-    const SAMPLES_DIVISOR: u64 = 32;
+    /// The sample of one core is never larger.
     const SAMPLE_BYTES_MAX: u64 = 1 << 20;
     let config = &core.view.config;
     let mode = match (config.debug_compress_all, config.compresses()) {
@@ -99,10 +100,8 @@ pub fn pack_settings(core: &Core) -> PackSettings {
         (_, true) => PackMode::Compress,
         _ => PackMode::Off,
     };
-    let sample_bytes = match config.maxmemory.bytes {
-        0 => SAMPLE_BYTES_MAX,
-        bytes => (bytes / SAMPLES_DIVISOR / core.view.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX),
-    };
+    let node_bytes = core.view.allowances().bytes_of(Consumer::CompressionSamples);
+    let sample_bytes = (node_bytes / core.view.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX);
     PackSettings { mode, sample_bytes: sample_bytes as usize }
 }
 

@@ -9,6 +9,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use super::accounts::{Accounts, AccountsCopy, UserChanges, UserId};
+use crate::base::allowances::Allowances;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
@@ -72,6 +73,7 @@ pub struct NodeState {
 pub struct NodeView {
     state: NodeState,
     version: u64,
+    allowances: Allowances,
 }
 
 impl Deref for NodeView {
@@ -85,7 +87,18 @@ impl Deref for NodeView {
 
 impl NodeView {
     pub fn new(state: NodeState) -> NodeView {
-        NodeView { state, version: 0 }
+        NodeView { state, version: 0, allowances: Allowances::UNLIMITED }
+    }
+
+    /// The memory that background work and buffers may take.
+    #[inline]
+    pub fn allowances(&self) -> Allowances {
+        self.allowances
+    }
+
+    /// Only `memory_limit::follow_system` knows them.
+    pub(super) fn set_allowances(&mut self, allowances: Allowances) {
+        self.allowances = allowances;
     }
 
     /// Counts the state updates of the settings, the cluster, replication and the data files.

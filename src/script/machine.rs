@@ -38,6 +38,8 @@ pub enum Job {
     Unload { generation: u64 },
     /// Free all garbage.
     Collect,
+    /// Take a short step of that. It ends with `Outcome::Done` at the end of a cycle.
+    CollectSome,
     /// Call a function of a library.
     Call { generation: u64, function: Vec<u8>, exchange: Box<Exchange> },
 }
@@ -46,6 +48,8 @@ pub enum Job {
 pub enum Outcome {
     /// Compiled, forgotten, unloaded or collected.
     Done,
+    /// The cycle of the collector needs more steps.
+    Collecting,
     /// The text of why code could not be compiled, or a library not be loaded.
     Failed(Vec<u8>),
     /// What a library has registered.
@@ -141,6 +145,8 @@ impl LuaState {
             Job::Load { generation, code } => self.load(generation, &code),
             Job::Unload { generation } => self.libraries.raw_set(generation, Value::Nil).map(|()| Outcome::Done),
             Job::Collect => self.lua.gc_collect().map(|()| Outcome::Done),
+            Job::CollectSome => memory::collect_some(&self.lua)
+                .map(|has_ended| if has_ended { Outcome::Done } else { Outcome::Collecting }),
             Job::Call { generation, function, exchange } => self.call(generation, &function, exchange),
         };
         // A script that does not compile, or a lack of memory.

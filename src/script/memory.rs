@@ -183,14 +183,14 @@ unsafe extern "C" fn allocate_apart(
     }
 }
 
-/// Goes on with the collection of garbage for a while.
-pub(super) fn collect_some(lua: &Lua) -> mlua::Result<()> {
+/// Goes on with the collection of garbage for a while. Returns true if that has ended a cycle.
+pub(super) fn collect_some(lua: &Lua) -> mlua::Result<bool> {
+    let mut has_ended = false;
     // SAFETY: the function leaves the stack as it is.
     unsafe {
-        lua.exec_raw((), |machine| {
-            ffi::lua_gc(machine, ffi::LUA_GCSTEP, STEP_KILOBYTES);
-        })
-    }
+        lua.exec_raw::<()>((), |machine| has_ended = ffi::lua_gc(machine, ffi::LUA_GCSTEP, STEP_KILOBYTES) == 1)?
+    };
+    Ok(has_ended)
 }
 
 #[cfg(test)]

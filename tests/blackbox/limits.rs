@@ -310,3 +310,23 @@ fn a_string_that_no_file_could_keep_is_refused_whatever_the_limits() {
     client.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4294967296\r\n");
     assert_eq!(client.read().to_string(), "-ERR Protocol error: invalid bulk length");
 }
+
+#[test]
+fn a_query_of_time_series_stops_at_the_output_limit() {
+    let server = Server::slotcore(&["--client-output-buffer-limit", "normal 1mb 0 0"]);
+    let client = &mut server.connect();
+    client.pipeline(&["TS.ADD a 0 1 LABELS site x", "TS.ADD a 500000000 1"]);
+    let query = |step_ms: u32| format!("TS.MRANGE - + AGGREGATION avg {step_ms} EMPTY FILTER site=x");
+    assert!(client.line(&query(1000)).to_string().contains("would exceed client-output-buffer-limit"));
+    // The reply to this one nearly reaches the limit.
+    assert_eq!(client.must(&query(12_500)).items()[0].items()[2].items().len(), 40_001);
+}
+
+#[test]
+fn an_idle_core_collects_the_garbage_of_its_scripts() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    let script = "EVAL \"local t = {} for i = 1, 100000 do t[i] = 'job' .. i end return collectgarbage('count')\" 0";
+    assert!(client.must(script).integer() > 5000);
+    assert!(holds_within(Duration::from_secs(20), || client.info_number("used_memory_lua") < 1 << 20));
+}

@@ -4,6 +4,7 @@
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
+mod allowances;
 mod command_names;
 mod drivers;
 mod guards;

@@ -2,6 +2,7 @@
 
 use super::SearchCall;
 use crate::engine::context::FirstContext;
+use crate::engine::memory_limit;
 use crate::engine::node_search::Errand;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::search;
@@ -34,7 +35,8 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> SeriesOrder {
     let accounts = &cx.core.view.accounts;
     let user = (!accounts.trusts(call.user)).then(|| accounts.get(call.user).name[..].into());
-    SeriesOrder { command: (&call.args).into(), db, user, touches: !cx.caller.no_touch, scope: None }
+    let reply_bytes_max = memory_limit::output_bytes_max(&cx.core, &cx.caller);
+    SeriesOrder { command: (&call.args).into(), db, user, touches: !cx.caller.no_touch, reply_bytes_max, scope: None }
 }
 
 const MRANGE: CommandRow = CommandRow {

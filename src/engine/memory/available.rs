@@ -4,6 +4,7 @@
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
 use super::state::CoreMemory;
+use crate::base::system_memory::Measurement;
 use crate::engine::view::NodeView;
 
 /// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
@@ -57,10 +58,11 @@ impl CoreMemory {
     }
 
     /// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).
-    pub fn note_available(&self, available_bytes: u64, resident_bytes: u64) {
+    pub fn note_available(&self, measured: Measurement, resident_bytes: u64) {
+        self.ledger.enter_system_bytes(measured.usable_bytes);
         // Allocated pages that were never touched are still part of what is available.
         let own_bytes = size(self.ledger.settle(self.allocated_bytes())).min(resident_bytes as usize);
-        self.ledger.enter_capacity(available_bytes as usize + own_bytes);
+        self.ledger.enter_capacity(measured.available_bytes as usize + own_bytes);
     }
 
     /// Measures the resident memory that is not allocated, unless the machine or container has ample room.

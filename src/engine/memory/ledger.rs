@@ -46,6 +46,12 @@ pub trait Ledger {
     /// Those of all cores together.
     fn uploads(&self) -> Uploads;
 
+    /// Enters the limit of the container, or else the memory of the machine (core 0).
+    fn enter_system_bytes(&self, bytes: u64);
+
+    /// `None` before the first measurement.
+    fn system_bytes(&self) -> Option<u64>;
+
     /// Enters how many bytes the node could have allocated in all, by the last measurement (`available`, core 0).
     fn enter_capacity(&self, bytes: usize);
 

@@ -27,7 +27,7 @@ pub struct MemoryFigures {
 pub struct CoreMemory {
     pub work: WorkBudget,
     pub transfers: Transfers,
-    /// The memory of the machine or of its container when the node started, in bytes.
+    /// The memory of the machine or of its container at this core's last tick, in bytes.
     pub system_bytes: u64,
     /// What all cores know about the node's memory.
     pub(super) ledger: Box<dyn Ledger>,

@@ -3,6 +3,7 @@
 //! Removed keys and documents that a snapshot or a search index still has are no data any more. The keyspace says how much
 //! of that it *retains*.
 
+use crate::base::allowances::Allowances;
 use crate::engine::core::Core;
 use crate::engine::loans;
 use crate::engine::memory::{LARGE_WORK_BYTES, size};
@@ -44,6 +45,12 @@ pub fn reserve_for_idle_work(core: &mut Core) {
     publish(core);
 }
 
+/// Follows the last measured size of the container or machine, and `maxmemory`.
+pub fn follow_system(core: &mut Core) {
+    core.memory.system_bytes = core.memory.ledger().system_bytes().unwrap_or(core.memory.system_bytes);
+    core.view.set_allowances(Allowances::new(core.view.config.maxmemory.bytes, core.memory.system_bytes));
+}
+
 /// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
 pub fn unbudgeted_room_bytes(core: &Core) -> usize {
     if core.memory.work.is_on() && core.view.config.maxmemory_work.is_some() {
@@ -66,4 +73,24 @@ pub fn update_budget(core: &mut Core) {
     let oldest_read = core.running.long_reads.oldest_large_number();
     let Core { memory, view, time, stalls, stats, .. } = core;
     memory.update_budget(view, &time.clock, counted_bytes, oldest_read, stalls, &mut stats.guards);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::engine::memory::Room;
+
+    #[test]
+    fn large_allocations_and_the_allowances_follow_a_resized_container() {
+        let config = Config::default();
+        let users = config.users(|_| Ok(())).unwrap();
+        let mut core = crate::runtime::detached_core(config, users);
+        for (system_bytes, fits) in [(100 << 20, false), (1000 << 20, true), (100 << 20, false)] {
+            core.memory.ledger().enter_system_bytes(system_bytes);
+            follow_system(&mut core);
+            assert_eq!(Room::new(None, &core.keyspace, &core.memory).has(200 << 20), fits);
+            assert_eq!(core.view.allowances().data_limit_bytes(), system_bytes / 10 * 7);
+        }
+    }
 }

@@ -19,17 +19,22 @@ const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds m
 /// How far the reply to a call may grow.
 #[inline]
 pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
-    let output_bytes = reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
     let memory_bytes = match call.command.spec().run {
         _ if !may_refuse(core, call) => usize::MAX,
         RunKind::OnKeys => core.memory.work.share_bytes(),
         _ => core.memory.work.request_bytes_max(),
     };
-    let mut length_bytes = output_bytes.min(client_bytes_max(core, &call.caller));
+    let mut length_bytes = output_bytes_max(core, &call.caller);
     if is_bounded(core, &call.caller, call.command) {
         length_bytes = length_bytes.min(BOUNDED_REPLY_BYTES);
     }
     Allowance { length_bytes, memory_bytes }
+}
+
+/// The longest reply that this caller can get by `client-output-buffer-limit` and `maxmemory-clients`.
+#[inline]
+pub fn output_bytes_max(core: &Core, caller: &Caller) -> usize {
+    reply_bytes_max(core, caller).unwrap_or(usize::MAX).min(client_bytes_max(core, caller))
 }
 
 /// Whether CLIENT REPLY BOUNDED applies. It does not within a transaction or a script, or to the parts of a split request.

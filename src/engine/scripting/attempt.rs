@@ -13,6 +13,7 @@
 //! shows it: in removed values, and in shared parts that a write copies. A run with all keys keeps no old states.
 
 use super::run::log;
+use crate::base::allowances::Consumer;
 use crate::config::Config;
 use crate::engine::attention;
 use crate::engine::core::{Core, Effect};
@@ -30,10 +31,8 @@ use crate::resp::Args;
 /// The longest attempt, in microseconds. A fifth of `busy-reply-threshold` is the limit if that is less.
 const DURATION_MAX_US: u64 = 1_000_000;
 
-/// What the attempts of all cores may add together, unless `maxmemory` divided by the next constant is less.
+/// What the attempts of all cores may add together, unless their allowance is less.
 const NODE_BYTES_MAX: u64 = 8 << 20;
-
-const MAXMEMORY_DIVISOR: u64 = 16;
 
 /// Each core may add at least this much, so that ordinary scripts need no loan.
 const CORE_BYTES_MIN: u64 = 256 << 10;
@@ -48,10 +47,7 @@ pub(super) fn duration_max_us(config: &Config) -> u64 {
 
 /// The most memory that the writes of an attempt may add.
 fn added_bytes_max(core: &Core) -> i64 {
-    let node_bytes = match core.view.config.maxmemory.bytes {
-        0 => NODE_BYTES_MAX,
-        limit_bytes => NODE_BYTES_MAX.min(limit_bytes / MAXMEMORY_DIVISOR),
-    };
+    let node_bytes = core.view.allowances().bytes_of(Consumer::ScriptAttempts).min(NODE_BYTES_MAX);
     (node_bytes / core.view.owners.cores_count() as u64).max(CORE_BYTES_MIN).cast_signed()
 }
 

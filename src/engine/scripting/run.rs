@@ -339,7 +339,7 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
             Err(Failure { error: noted.err().unwrap_or(error), is_counted: false })
         }
         Outcome::OverBudget => Err(Failure { error: core.memory.work.refusal(), is_counted: false }),
-        Outcome::Done | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
+        Outcome::Done | Outcome::Collecting | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
     }
 }
 

@@ -7,7 +7,12 @@
 use super::Scripting;
 use crate::base::hash::HashSet;
 use crate::engine::error::CommandError;
-use crate::script::{Digest, Engine, Job, Supply};
+use crate::script::{Demand, Digest, Engine, Job, Outcome, Supply};
+
+/// An idle machine collects its garbage if it has grown by so much since it last did.
+const IDLE_GARBAGE_BYTES_MIN: usize = 1 << 20;
+/// A cycle that a script has left unfinished has marked what that script still used, so it takes another one.
+const IDLE_CYCLES_COUNT: u8 = 2;
 
 /// A machine with the books on what it knows.
 pub(in crate::engine) struct Interpreter {
@@ -20,6 +25,10 @@ pub(in crate::engine) struct Interpreter {
     loaded: HashSet<u64>,
     /// Whether it has done anything since the last collection of all garbage.
     has_run: bool,
+    /// Whether it has run a script since the last tick.
+    is_busy: bool,
+    /// Its least size since it last collected its garbage while it was idle.
+    settled_bytes: usize,
 }
 
 /// The machine that a core uses, and what it knows of those that are away.
@@ -31,6 +40,8 @@ pub(in crate::engine) struct Machines {
     newest: u64,
     /// Scripts or libraries have gone while the machine was away, and it may still have them.
     is_stale: bool,
+    /// The cycles of the collector that the idle machine has still to end.
+    cycles_count: u8,
 }
 
 impl Scripting {
@@ -42,6 +53,7 @@ impl Scripting {
         &mut self,
         new: impl FnOnce() -> std::io::Result<Engine>,
     ) -> Result<Box<Interpreter>, CommandError> {
+        self.machines.cycles_count = 0;
         if let Some(machine) = self.machines.idle.take() {
             return Ok(machine);
         }
@@ -54,6 +66,8 @@ impl Scripting {
             compiled: HashSet::default(),
             loaded: HashSet::default(),
             has_run: true,
+            is_busy: true,
+            settled_bytes: 0,
         }))
     }
 
@@ -61,6 +75,7 @@ impl Scripting {
     pub(in crate::engine) fn put_back(&mut self, mut machine: Box<Interpreter>) {
         if machine.number == self.machines.newest {
             machine.has_run = true;
+            machine.is_busy = true;
             self.machines.idle = Some(machine);
             if self.machines.is_stale {
                 self.forget_gone();
@@ -132,6 +147,41 @@ impl Scripting {
             machine.engine.resume(Supply::Start(Job::Collect));
             machine.has_run = false;
         }
+    }
+
+    /// Begins to collect the garbage of a machine that has run no script since the last call. Lua collects only while it
+    /// allocates, so each core would keep what its last script has left.
+    pub fn review_garbage(&mut self) {
+        let Some(machine) = self.machines.idle.as_mut().filter(|_| self.machines.cycles_count == 0) else { return };
+        let bytes = machine.engine.memory_bytes();
+        machine.settled_bytes = machine.settled_bytes.min(bytes);
+        if !std::mem::take(&mut machine.is_busy) && bytes >= machine.settled_bytes + IDLE_GARBAGE_BYTES_MIN {
+            self.machines.cycles_count = IDLE_CYCLES_COUNT;
+        }
+    }
+
+    /// Whether [`Scripting::collect_some`] has work.
+    #[inline]
+    pub fn is_collecting(&self) -> bool {
+        self.machines.cycles_count > 0
+    }
+
+    /// Takes a short step of that collection. Returns true if more must follow.
+    pub fn collect_some(&mut self) -> bool {
+        let Machines { idle, cycles_count, .. } = &mut self.machines;
+        let Some(machine) = idle.as_mut().filter(|_| *cycles_count > 0) else {
+            *cycles_count = 0;
+            return false;
+        };
+        if !matches!(
+            machine.engine.resume(Supply::Start(Job::CollectSome)),
+            Demand::Done { outcome: Outcome::Collecting, .. }
+        ) {
+            *cycles_count -= 1;
+            machine.settled_bytes =
+                if *cycles_count == 0 { machine.engine.memory_bytes() } else { machine.settled_bytes };
+        }
+        *cycles_count > 0
     }
 
     /// Has the machine forget the scripts and libraries that have gone while it was away.

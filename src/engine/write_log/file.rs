@@ -297,7 +297,8 @@ impl WriteLog {
     /// see records only between iterations.
     #[inline]
     pub fn renew_relay_budget(&mut self, view: &NodeView) {
-        let max_bytes = self.journal.recorded_bytes() + transit_bytes_max(&view.config, view.active_cores) as u64;
+        let max_bytes = self.journal.recorded_bytes()
+            + transit_bytes_max(&view.config, view.allowances(), view.active_cores) as u64;
         self.file.budget.max_bytes = self.journal.has_file().then_some(max_bytes);
     }
 
@@ -485,7 +486,7 @@ impl FileState {
     #[inline(always)]
     fn end_iteration(&mut self, journal: &mut impl Source, spares_disk: bool, Inputs { view, clock, .. }: Inputs<'_>) {
         let config = &view.config;
-        let budget = Budget::new(config.maxmemory.bytes, view.writers_count().min(view.owners.cores_count()));
+        let budget = Budget::new(view.allowances(), view.writers_count().min(view.owners.cores_count()));
         let conditions = Conditions { spares_disk, is_member: view.cluster.sync != SyncRole::Off, budget };
         if !self.orders.is_empty() {
             self.carry_out_orders(journal, conditions, clock, config);

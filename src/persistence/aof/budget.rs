@@ -1,12 +1,11 @@
 //! How much memory the records on their way to the append-only files may take. `maxmemory` does not count that memory, so it
 //! must fit between `maxmemory` and the limit of the container.
 
+use crate::base::allowances::{Allowances, Consumer};
 use crate::config::Config;
 
-/// The budget of a node without `maxmemory`, and the largest one.
+/// The largest budget of a node.
 const NODE_BYTES_MAX: u64 = 256 << 20;
-/// The budget of a node is `maxmemory` divided by this.
-const MAXMEMORY_DIVISOR: u64 = 10;
 /// With less, writes would be too small for the disk to keep up.
 const CORE_BYTES_MIN: u64 = 2 << 20;
 /// More written bytes than this would push the buffers of new records out of the processor's caches.
@@ -16,17 +15,16 @@ const TRANSIT_BYTES_MIN: usize = 1 << 20;
 const TRANSIT_BYTES_MAX: usize = 8 << 20;
 
 /// How many bytes may wait in each of `queues_count` queues between the cores, on their way to the files.
-pub fn transit_bytes_max(config: &Config, queues_count: usize) -> usize {
-    queue_bytes_max(config, queues_count).clamp(TRANSIT_BYTES_MIN, TRANSIT_BYTES_MAX)
+pub fn transit_bytes_max(config: &Config, allowances: Allowances, queues_count: usize) -> usize {
+    queue_bytes_max(config, allowances, queues_count).clamp(TRANSIT_BYTES_MIN, TRANSIT_BYTES_MAX)
 }
 
-/// The share of each of `queues_count` queues before the files, in bytes. Together they get a quarter of the node's budget, because
-/// each byte passes several kinds of them. There is no limit without `maxmemory` or without files.
-pub fn queue_bytes_max(config: &Config, queues_count: usize) -> usize {
-    if config.maxmemory.bytes == 0 || !config.appendonly {
+/// The share of each of `queues_count` queues before the files, in bytes. There is no limit without files.
+pub fn queue_bytes_max(config: &Config, allowances: Allowances, queues_count: usize) -> usize {
+    if !config.appendonly {
         return usize::MAX;
     }
-    (config.maxmemory.bytes / MAXMEMORY_DIVISOR / 4) as usize / queues_count.max(1)
+    allowances.bytes_of(Consumer::WriteQueues) as usize / queues_count.max(1)
 }
 
 /// The share of one core.
@@ -36,10 +34,9 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// The share of each of `writers_count` cores that write to a file. `maxmemory` is in bytes, and 0 without a limit.
-    pub fn new(maxmemory: u64, writers_count: usize) -> Budget {
-        let node_bytes =
-            if maxmemory == 0 { NODE_BYTES_MAX } else { NODE_BYTES_MAX.min(maxmemory / MAXMEMORY_DIVISOR) };
+    /// The share of each of `writers_count` cores that write to a file.
+    pub fn new(allowances: Allowances, writers_count: usize) -> Budget {
+        let node_bytes = allowances.bytes_of(Consumer::WriteLog).min(NODE_BYTES_MAX);
         Budget { memory_bytes: (node_bytes / writers_count.max(1) as u64).max(CORE_BYTES_MIN) }
     }
 

@@ -31,6 +31,7 @@ use super::budget::Budget;
 use super::orders::{AppendFile, Boundary, FileReport, Succession};
 use super::sync_lag::SyncLag;
 use super::timestamps::Timestamps;
+use crate::base::allowances::Allowances;
 use crate::base::clock::Clock;
 use crate::base::folder::reason;
 use crate::config::{AppendFsync, Config};
@@ -172,7 +173,7 @@ impl<F> Default for Writer<F> {
             failure: None,
             tries_left: 0,
             lag: SyncLag::default(),
-            budget: Budget::new(0, 1),
+            budget: Budget::new(Allowances::UNLIMITED, 1),
             boundaries: Boundaries::default(),
             doubt: None,
             timestamps: Timestamps::default(),

@@ -28,6 +28,8 @@ pub struct NodeLedger {
     resident_waste_bytes: AtomicU64,
     /// `u64::MAX` before the first measurement.
     capacity_bytes: AtomicU64,
+    /// 0 before the first measurement.
+    system_bytes: AtomicU64,
     jobs: JobNumbers,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
@@ -134,6 +136,7 @@ impl NodeLedger {
             queued_bytes: AtomicI64::new(0),
             resident_waste_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
+            system_bytes: AtomicU64::new(0),
             jobs: JobNumbers::default(),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
@@ -242,6 +245,14 @@ impl Ledger for CoreLedger {
             highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
         };
         self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)
+    }
+
+    fn enter_system_bytes(&self, bytes: u64) {
+        self.node.system_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    fn system_bytes(&self) -> Option<u64> {
+        Some(self.node.system_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     fn enter_capacity(&self, bytes: usize) {

@@ -37,6 +37,7 @@ jobs! {
     BeforeTurn: maintenance::lazy_free_urgency => maintenance::free_garbage,
     BeforeTurn: maintenance::compaction_urgency => maintenance::compact,
     BeforeTurn: maintenance::labels_urgency => maintenance::index_labels,
+    BeforeTurn: maintenance::script_garbage_urgency => maintenance::collect_script_garbage,
     BeforeTurn: snapshots::walk_urgency => snapshots::continue_walk,
     BeforeTurn: migration::walk_urgency => migration::continue_walk,
     BeforeTurn: search::indexing_urgency => search::index_writes,

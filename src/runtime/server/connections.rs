@@ -218,6 +218,6 @@ fn waiting_input_max_bytes(core: &Core) -> usize {
     if core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
-    queue_bytes_max(&core.view.config, core.clients.len() * core.view.active_cores)
+    queue_bytes_max(&core.view.config, core.view.allowances(), core.clients.len() * core.view.active_cores)
         .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)
 }

@@ -341,12 +341,15 @@ pub fn measure_system(core: &Core, limits: &mut Limits) {
     core.memory.measure_waste(&core.view, system_memory::anonymous_bytes);
     let work = &core.memory.work;
     let now_ms = core.time.clock.monotonic_us() / 1000;
-    if now_ms >= limits.measure_at_ms || work.free_bytes() < work.limit_bytes() - work.limit_bytes() / 4 {
+    // A `maxmemory` that does not fit may have been set for a container that has just been enlarged.
+    let may_have_grown = core.view.allowances().data_limit_bytes() >= core.memory.system_bytes;
+    if now_ms >= limits.measure_at_ms
+        || may_have_grown
+        || work.free_bytes() < work.limit_bytes() - work.limit_bytes() / 4
+    {
         limits.measure_at_ms = now_ms + MEASURE_EVERY_MS;
-        if let Some((available_bytes, resident_bytes)) =
-            limits.available.measure().zip(system_memory::anonymous_bytes())
-        {
-            core.memory.note_available(available_bytes, resident_bytes);
+        if let Some((measured, resident_bytes)) = limits.available.measure().zip(system_memory::anonymous_bytes()) {
+            core.memory.note_available(measured, resident_bytes);
         }
     }
 }

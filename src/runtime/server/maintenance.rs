@@ -185,3 +185,12 @@ pub fn labels_urgency(server: &CoreServer) -> Option<Urgency> {
 pub fn index_labels(server: &mut CoreServer, slice: TimeSlice) {
     slice.repeat(&server.core.time.nanos, || server.core.keyspace.update_labels());
 }
+
+#[inline]
+pub fn script_garbage_urgency(server: &CoreServer) -> Option<Urgency> {
+    server.core.scripting.is_collecting().then_some(Urgency::Normal)
+}
+
+pub fn collect_script_garbage(server: &mut CoreServer, slice: TimeSlice) {
+    slice.repeat(&server.core.time.nanos, || server.core.scripting.collect_some());
+}

@@ -2,9 +2,9 @@
 
 use super::message::Message;
 use crate::base::guards::Guard;
-use crate::config::Config;
 use crate::engine::core::Core;
 use crate::engine::stalls::Stalls;
+use crate::engine::view::NodeView;
 use crate::engine::write_log::journal::Journal;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
@@ -58,8 +58,7 @@ impl Merging {
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub fn confirm_envelopes(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
-        if self.messages.len_bytes() + core.log.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.view.config)
-        {
+        if self.messages.len_bytes() + core.log.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.view) {
             mesh.confirm();
         }
     }
@@ -67,8 +66,8 @@ impl Merging {
 
 /// Writers wait when core 0 has more bytes than this to merge, until half of them are left. This limit holds for the whole node,
 /// so their wait and the lag of replicas do not grow with the number of cores.
-fn behind_bytes(config: &Config) -> usize {
-    transit_bytes_max(config, 1)
+fn behind_bytes(view: &NodeView) -> usize {
+    transit_bytes_max(&view.config, view.allowances(), 1)
 }
 
 /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
@@ -76,14 +75,13 @@ fn behind_bytes(config: &Config) -> usize {
 pub fn limit_writers(
     stalls: &mut Stalls,
     journal: &Journal,
-    config: &Config,
+    view: &NodeView,
     mesh: &mut Mesh<Message>,
     watermark: u64,
 ) {
     let ordering = &journal.ordering;
     let was_behind = stalls.has(Guard::Merge);
-    let is_behind = ordering.unmerged_bytes()
-        > if was_behind { behind_bytes(config) / 2 } else { behind_bytes(config) }
+    let is_behind = ordering.unmerged_bytes() > if was_behind { behind_bytes(view) / 2 } else { behind_bytes(view) }
         && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
     if stalls.set(Guard::Merge, is_behind) {
         mesh.send_to_others(|| Message::MergeIsBehind(is_behind));

@@ -154,13 +154,7 @@ impl CoreServer {
             }
         }
         if self.core.view.id == CoreId::FIRST {
-            limit_writers(
-                &mut self.core.stalls,
-                &self.core.log.journal,
-                &self.core.view.config,
-                &mut self.mesh,
-                watermark,
-            );
+            limit_writers(&mut self.core.stalls, &self.core.log.journal, &self.core.view, &mut self.mesh, watermark);
         }
         while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;

@@ -7,6 +7,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
+use crate::engine::memory_limit;
 use crate::engine::readiness;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{self, metrics};
@@ -21,6 +22,8 @@ impl CoreServer {
         if self.core.view.id == CoreId::FIRST {
             self.census.note_first_tick(now_ms);
         }
+        memory_limit::follow_system(&mut self.core);
+        self.core.scripting.review_garbage();
         let own_bytes = self.core.memory.allocated_bytes();
         self.core.memory.ledger().note_peak(own_bytes);
         self.core.memory.ledger().offer_changes(self.core.keyspace.stats.dirty);
@@ -53,7 +56,11 @@ impl CoreServer {
         resting::tick(self);
         self.mesh.release_spares();
         self.core.log.journal.trim(self.core.view.config.hz.clamp(1, 500) as usize);
-        self.mesh.limit_queues(transit_bytes_max(&self.core.view.config, self.core.view.active_cores));
+        self.mesh.limit_queues(transit_bytes_max(
+            &self.core.view.config,
+            self.core.view.allowances(),
+            self.core.view.active_cores,
+        ));
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
         self.with_held_output(|held| held.close_stalled_clients());

@@ -23,10 +23,10 @@ const ROUTED_PER_STEP: usize = if cfg!(test) { 2 } else { 32 };
 
 impl Indexes {
     /// As `Workers::configure`.
-    pub fn configure_workers(&mut self, cores_count: usize, work_limit_bytes: usize) {
+    pub fn configure_workers(&mut self, cores_count: usize, backlogs_bytes_max: usize) {
         let limits = |indexes: &Indexes| (indexes.workers.count(), indexes.workers.batch_cost_max());
         let before = limits(self);
-        self.workers.configure(cores_count, work_limit_bytes);
+        self.workers.configure(cores_count, backlogs_bytes_max);
         if limits(self) != before {
             self.review_backlogs();
         }
@@ -153,7 +153,10 @@ impl Indexes {
             let is_awaited = index.is_awaited();
             self.schedule.enter(id, &mut index.line, is_awaited);
         }
-        let (cost, gauge) = (index.backlog.cost(), &index.defined.gauge);
+        let own_cost = index.backlog.cost();
+        self.workers.count_backlog(std::mem::replace(&mut index.counted_cost, own_cost), own_cost);
+        let cost = self.workers.weighted(own_cost);
+        let gauge = &index.defined.gauge;
         self.full.take_if(|full| *full == id && !self.workers.is_full(cost));
         let last = gauge.get();
         let pressure = self.workers.pressure_at(cost, last);
@@ -168,6 +171,7 @@ impl Indexes {
     /// Frees an index that has been taken out of the list.
     pub(super) fn discard(&mut self, id: Version, mut index: Index) {
         self.upkeep.clear(&mut index);
+        self.workers.count_backlog(index.counted_cost, 0);
         self.full.take_if(|full| *full == id);
         if index.defined.gauge.get() > Pressure::None {
             index.defined.gauge.set(Pressure::None);
@@ -209,8 +213,8 @@ impl Indexes {
         self.current.remove(&id);
         let Index { backlog, part, .. } = index;
         let is_indexed = || part.as_ref().is_some_and(|part| part.has(extract));
-        backlog.push_document(extract.clone(), self.workers.is_long(backlog.cost()), is_indexed);
-        self.full = self.workers.is_full(backlog.cost()).then_some(id);
+        backlog.push_document(extract.clone(), self.workers.is_long(self.workers.weighted(backlog.cost())), is_indexed);
+        self.full = self.workers.is_full(self.workers.weighted(backlog.cost())).then_some(id);
         if extract.cause == Cause::Eviction {
             self.upkeep.review(id, index);
         }

@@ -51,6 +51,8 @@ pub struct Index {
     pub is_listed: bool,
     /// What the sum of all indexes' waste has of this one.
     pub counted_waste_bytes: usize,
+    /// The same for the costs of the backlogs.
+    pub counted_cost: usize,
 }
 
 impl Index {
@@ -68,6 +70,7 @@ impl Index {
             first_exact_cut: 0,
             is_listed: false,
             counted_waste_bytes: 0,
+            counted_cost: 0,
         }
     }
 

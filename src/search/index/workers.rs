@@ -39,6 +39,10 @@ pub struct Workers {
     /// The indexes of their cores.
     cores: Range<usize>,
     batch_cost_max: usize,
+    backlogs_cost_max: usize,
+    /// The sum of the costs of all backlogs, and how many of them are not empty.
+    backlogs_cost: usize,
+    backlogs_count: usize,
     /// By core.
     loads: Vec<Load>,
     /// None is available for now.
@@ -55,6 +59,9 @@ impl Default for Workers {
         Workers {
             cores: 0..0,
             batch_cost_max,
+            backlogs_cost_max: usize::MAX,
+            backlogs_cost: 0,
+            backlogs_count: 0,
             loads: Vec::new(),
             are_excluded: false,
             last_chosen: 0,
@@ -65,16 +72,17 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// Lets the first `cores_count` cores work. With one, there is no worker. Beside a few megabytes for bursts, the backlog of an
-    /// index takes at most about a quarter of `work_limit_bytes`, and a tenth unless its writers cannot wait.
-    pub fn configure(&mut self, cores_count: usize, work_limit_bytes: usize) {
+    /// Lets the first `cores_count` cores work. With one, there is no worker. Beside a few megabytes for bursts, the backlogs of
+    /// all indexes take at most about `backlogs_bytes_max`, and the backlog of one less than half of that unless its writers cannot wait.
+    pub fn configure(&mut self, cores_count: usize, backlogs_bytes_max: usize) {
+        self.backlogs_cost_max = backlogs_bytes_max;
         self.cores = match cores_count {
             ..2 => 0..0,
             2..CORES_WITHOUT_FIRST => 0..cores_count,
             _ => 1..cores_count,
         };
         self.loads.resize_with(self.loads.len().max(cores_count), Load::default);
-        self.batch_cost_max = (work_limit_bytes / 16 / self.batches_count()).clamp(2 * BATCH_TEXT_MIN, BATCH_COST_MAX);
+        self.batch_cost_max = (backlogs_bytes_max / 4 / self.batches_count()).clamp(2 * BATCH_TEXT_MIN, BATCH_COST_MAX);
     }
 
     pub fn count(&self) -> usize {
@@ -114,7 +122,21 @@ impl Workers {
         self.batch_cost_max
     }
 
-    /// The pressure of a backlog with this cost. It falls below the `last` one only with some distance, because that wakes all cores.
+    /// Notes that the cost of one backlog has changed.
+    pub fn count_backlog(&mut self, old_cost: usize, cost: usize) {
+        self.backlogs_cost = self.backlogs_cost + cost - old_cost;
+        self.backlogs_count = self.backlogs_count + usize::from(cost > 0) - usize::from(old_cost > 0);
+    }
+
+    /// The cost by which a backlog is judged. It is more than its own while all backlogs together near their limit: at that
+    /// limit, each one that has its equal share of it or more is far behind. So a short backlog holds no writer for long ones.
+    pub fn weighted(&self, cost: usize) -> usize {
+        let shared_cost = self.backlogs_cost.min(cost.saturating_mul(self.backlogs_count));
+        let scale = self.far_behind_cost() as f64 / self.backlogs_cost_max.max(self.far_behind_cost()) as f64;
+        cost.max((shared_cost as f64 * scale) as usize)
+    }
+
+    /// The pressure of a backlog with this [weighted](Workers::weighted) cost. It falls below the `last` one only with some distance, because that wakes all cores.
     pub fn pressure_at(&self, cost: usize, last: Pressure) -> Pressure {
         let pressure_at = |cost: usize| match () {
             () if cost < self.busy_cost() => Pressure::None,
@@ -192,5 +214,24 @@ impl Workers {
 
     fn batches_count(&self) -> usize {
         self.count().min(COUNTED_WORKERS_MAX) + 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlogs_of_many_indexes_share_one_limit() {
+        const LIMIT: usize = 64 << 20;
+        let mut workers = Workers::default();
+        workers.configure(2, LIMIT);
+        let pressure = |workers: &Workers, cost| workers.pressure_at(workers.weighted(cost), Pressure::None);
+        workers.count_backlog(0, LIMIT / 50);
+        assert_eq!(pressure(&workers, LIMIT / 50), Pressure::None);
+        (0..51).for_each(|_| workers.count_backlog(0, LIMIT / 50));
+        assert_eq!([LIMIT / 50, 1000].map(|cost| pressure(&workers, cost)), [Pressure::FarBehind, Pressure::None]);
+        (0..51).for_each(|_| workers.count_backlog(LIMIT / 50, 0));
+        assert_eq!(workers.weighted(LIMIT / 50), LIMIT / 50);
     }
 }

@@ -21,6 +21,8 @@ pub struct SeriesOrder {
     pub user: Option<Box<[u8]>>,
     /// Whether the series that are read count as used. Not after CLIENT NO-TOUCH.
     pub touches: bool,
+    /// The client's output limit, in bytes.
+    pub reply_bytes_max: usize,
     /// `None` outside of a cluster.
     pub scope: Option<Box<Scope>>,
 }

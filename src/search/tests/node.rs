@@ -75,7 +75,7 @@ impl Node<'_> {
     pub fn follow(&mut self, definitions: &Immutable<Definitions>) {
         self.indexes.set_cores(CoreSet::first(self.cores.len()));
         // Batches have about a dozen documents.
-        self.indexes.configure_workers(self.cores.len(), (self.cores.len() + 1) << 16);
+        self.indexes.configure_workers(self.cores.len(), (self.cores.len() + 1) << 14);
         self.indexes.follow(definitions);
         self.cores.iter_mut().for_each(|core| core.delta.follow(definitions));
     }

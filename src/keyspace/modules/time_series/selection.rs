@@ -35,6 +35,8 @@ pub struct Selection {
     candidates: Option<Candidates>,
     reading: Option<Reading>,
     partial: Vec<u8>,
+    /// The part of it that is the rows of finished series.
+    rows_bytes: usize,
     source_slots: Vec<Slot>,
 }
 
@@ -58,6 +60,7 @@ impl Selection {
             candidates: None,
             reading: None,
             partial: Vec::new(),
+            rows_bytes: 0,
             source_slots: Vec::new(),
         }
     }
@@ -70,6 +73,13 @@ impl Selection {
     /// The bytes of the result so far.
     pub fn memory_bytes(&self) -> usize {
         self.partial.capacity()
+    }
+
+    /// The reply will have at least so many bytes, because a number takes 8 bytes here and at least 4 there. 0 with GROUPBY,
+    /// which merges rows.
+    pub fn reply_bytes_min(&self, query: &Query) -> usize {
+        let open_bytes = self.reading.as_ref().map_or(0, |reading| self.partial.len() - reading.rows_at);
+        if query.grouping.is_some() { 0 } else { (self.rows_bytes + open_bytes) / 2 }
     }
 
     /// Runs one short step. Returns the partial result after the last, and must not be called after that. `may_read` tells
@@ -179,6 +189,7 @@ impl Selection {
 
     /// Fills in the length of the rows that begin at `rows_at`.
     fn end_rows(&mut self, rows_at: usize) {
+        self.rows_bytes += self.partial.len() - rows_at;
         let length = (self.partial.len() - rows_at) as u32;
         self.partial[rows_at - size_of::<u32>()..rows_at].copy_from_slice(&length.to_le_bytes());
     }

@@ -8,7 +8,7 @@
 //! passes its inbox by.
 
 use super::sync_buffer::{SpillSettings, SyncBuffer, Unreadable};
-use crate::config::Config;
+use crate::engine::view::NodeView;
 use crate::replication::frames::{DamagedFrame, Decoder};
 use crate::runtime::features::Host;
 use crate::runtime::features::retired::{self, Retired};
@@ -69,8 +69,8 @@ impl Inbox {
     }
 
     /// Whether more should be received from the link.
-    pub fn wants_input(&self, config: &Config) -> bool {
-        self.fault.is_none() && !self.has_frame() && (self.buffer.is_empty() || self.may_fill(config))
+    pub fn wants_input(&self, view: &NodeView) -> bool {
+        self.fault.is_none() && !self.has_frame() && (self.buffer.is_empty() || self.may_fill(view))
     }
 
     /// Takes bytes of the link.
@@ -88,15 +88,15 @@ impl Inbox {
     }
 
     /// Moves frames to the buffer as far as that has room, and blocks to and from the disk.
-    pub fn poll(&mut self, config: &Config) {
+    pub fn poll(&mut self, view: &NodeView) {
         let end_bytes = self.buffer.len_bytes() + EXPANDED_BYTES_PER_STEP;
         for _ in 0..FRAMES_PER_STEP {
             let is_buffering = self.credit_bytes.is_none() || !self.buffer.is_empty();
-            let may_expand = is_buffering && self.may_fill(config) && self.buffer.len_bytes() < end_bytes;
+            let may_expand = is_buffering && self.may_fill(view) && self.buffer.len_bytes() < end_bytes;
             let Some(plain) = may_expand.then(|| self.expand()).flatten() else { break };
             self.fill(&plain);
         }
-        let outcome = self.buffer.poll(config, self.credit_bytes.is_none() || self.is_large());
+        let outcome = self.buffer.poll(view, self.credit_bytes.is_none() || self.is_large());
         self.note_read(outcome);
     }
 
@@ -138,8 +138,8 @@ impl Inbox {
         self.decoder.as_ref().is_some_and(|decoder| decoder.has_frame())
     }
 
-    fn may_fill(&self, config: &Config) -> bool {
-        self.buffer.has_room(config) && self.credit_bytes.is_none_or(|bytes| bytes > 0)
+    fn may_fill(&self, view: &NodeView) -> bool {
+        self.buffer.has_room(view) && self.credit_bytes.is_none_or(|bytes| bytes > 0)
     }
 
     fn fill(&mut self, plain: &[u8]) {

@@ -120,7 +120,7 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     }
     let (core, own) = host.split::<ReplicationDriver>();
     if let Some(waiting) = &mut own.link.waiting {
-        let read_bytes = waiting.read(&core.view.config);
+        let read_bytes = waiting.read(&core.view);
         count_received(host, read_bytes);
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
@@ -195,8 +195,7 @@ fn note_buffer(host: &mut impl FirstHost) {
     let (core, ReplicationDriver { link, dealer, .. }) = host.split();
     let buffer = link.waiting.as_ref().map_or(&dealer.buffered.inbox, |waiting| &waiting.inbox).buffer();
     let (len_bytes, spilled_bytes) = (buffer.len_bytes(), buffer.spilled_bytes());
-    if link.waiting.is_some() && !buffer.has_room(&core.view.config) && !std::mem::replace(&mut link.has_overrun, true)
-    {
+    if link.waiting.is_some() && !buffer.has_room(&core.view) && !std::mem::replace(&mut link.has_overrun, true) {
         let cause =
             buffer.refusal().unwrap_or(if spilled_bytes > 0 { "the disk is too slow" } else { "it uses no file" });
         tracing::warn!(

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::base::allowances::Consumer;
 use crate::base::spill::{Extent, SpillFile};
-use crate::config::Config;
+use crate::engine::view::NodeView;
 use crate::runtime::features::disk::reason;
 use crate::runtime::features::retired::{Reporter, ReportingThread, Retired};
 use crate::runtime::io::wake::Waker;
@@ -26,8 +27,6 @@ const BLOCK_BYTES: usize = 256 << 10;
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 /// So many blocks may be on their way to the file, and so many are read ahead.
 const JOBS_MAX: usize = 32;
-/// Unless a limit is set, the buffer takes at most this fraction of `maxmemory`.
-const MAXMEMORY_DIVISOR: u64 = 8;
 const STACK_BYTES: usize = 128 << 10;
 
 /// Where the buffer may have a file.
@@ -109,8 +108,8 @@ impl SyncBuffer {
     }
 
     /// Whether the part in memory is below its limit.
-    pub fn has_room(&self, config: &Config) -> bool {
-        self.len_bytes - self.spilled_bytes < limit_bytes(config)
+    pub fn has_room(&self, view: &NodeView) -> bool {
+        self.len_bytes - self.spilled_bytes < limit_bytes(view)
     }
 
     /// Why the disk has last refused a block, for the log.
@@ -152,11 +151,11 @@ impl SyncBuffer {
     ///
     /// # Errors
     /// A block cannot be read again.
-    pub fn poll(&mut self, config: &Config, may_spill: bool) -> Result<(), Unreadable> {
+    pub fn poll(&mut self, view: &NodeView, may_spill: bool) -> Result<(), Unreadable> {
         while let Some(done) = self.spill.as_ref().and_then(|spill| spill.thread.report()) {
             self.note(done)?;
         }
-        let kept_count = ((limit_bytes(config) / 2).min(KEPT_BYTES_MAX) as usize / BLOCK_BYTES).max(1);
+        let kept_count = ((limit_bytes(view) / 2).min(KEPT_BYTES_MAX) as usize / BLOCK_BYTES).max(1);
         self.load_ahead(kept_count.min(JOBS_MAX));
         if may_spill {
             self.store_behind(kept_count);
@@ -263,10 +262,12 @@ fn work(mut file: SpillFile, reserve_bytes: &AtomicU64, jobs: &Receiver<Job>, re
 }
 
 /// The most memory for the buffer.
-fn limit_bytes(config: &Config) -> u64 {
+fn limit_bytes(view: &NodeView) -> u64 {
+    let config = &view.config;
     if config.replica_full_sync_buffer_limit > 0 {
         return config.replica_full_sync_buffer_limit;
     }
-    let limits = [config.client_output_buffer_limit.replica.hard_bytes, config.maxmemory.bytes / MAXMEMORY_DIVISOR];
+    let limits =
+        [config.client_output_buffer_limit.replica.hard_bytes, view.allowances().bytes_of(Consumer::SyncBuffer)];
     limits.into_iter().filter(|bytes| *bytes > 0).min().unwrap_or(u64::MAX)
 }

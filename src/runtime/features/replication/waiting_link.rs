@@ -9,7 +9,7 @@ use super::inbox::Inbox;
 use super::link::Made;
 use super::sync_buffer::SpillSettings;
 use crate::base::clock::MonotonicMillis;
-use crate::config::Config;
+use crate::engine::view::NodeView;
 
 const READ_BYTES: usize = 32 << 10;
 /// A turn ends its reads after so many bytes, received or expanded.
@@ -35,17 +35,17 @@ impl WaitingLink {
 
     /// Takes what has arrived, as far as the inbox has room. Returns the number of bytes.
     #[inline(never)]
-    pub fn read(&mut self, config: &Config) -> u64 {
+    pub fn read(&mut self, view: &NodeView) -> u64 {
         let mut bytes = vec![0; READ_BYTES];
         let mut read_bytes = 0;
         let begin_bytes = self.inbox.buffer().len_bytes();
-        self.inbox.poll(config);
-        while self.inbox.wants_input(config)
+        self.inbox.poll(view);
+        while self.inbox.wants_input(view)
             && read_bytes.max(self.inbox.buffer().len_bytes().saturating_sub(begin_bytes)) < TURN_BYTES_MAX
             && let Ok(length @ 1..) = self.link.socket.read(&mut bytes)
         {
             self.inbox.receive(&bytes[..length]);
-            self.inbox.poll(config);
+            self.inbox.poll(view);
             read_bytes += length as u64;
         }
         read_bytes

@@ -439,12 +439,12 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     let windows_bytes = windows_bytes(host);
     let core = host.core_mut();
     let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.memory.ledger().held_bytes();
-    if ahead_bytes == 0 || core.view.config.maxmemory.bytes == 0 {
+    if ahead_bytes == 0 {
         return 0;
     }
     let own_bytes = core.memory.allocated_bytes();
     let used_bytes = u64::try_from(core.memory.ledger().settle(own_bytes)).unwrap_or(0);
-    if used_bytes + ahead_bytes > core.view.config.maxmemory.bytes { ahead_bytes } else { 0 }
+    if used_bytes + ahead_bytes > core.view.allowances().data_limit_bytes() { ahead_bytes } else { 0 }
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@
 use std::mem::take;
 
 use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
+use crate::base::allowances::Consumer;
 use crate::engine::core::Core;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
@@ -13,8 +14,7 @@ use crate::runtime::process::allocator::Uncounted;
 
 /// Encoded bytes of one core that wait to be written. The walk stops there; what writes hand out cannot.
 pub const WINDOW_BYTES: usize = 2 << 20;
-/// The windows of all cores take at most this fraction of `maxmemory`, unless that leaves a core less than the minimum.
-const MAXMEMORY_DIVISOR: usize = 64;
+/// A core has this much, however small the allowance of all cores is.
 const WINDOW_BYTES_MIN: usize = 256 << 10;
 /// A window has room for at least so many chunks.
 const CHUNKS_MIN: usize = 4;
@@ -48,10 +48,8 @@ impl CoreWalk {
         assert!(!self.is_under_way, "one snapshot at a time");
         let begun_us = core.time.clock.monotonic_us();
         let is_hurried = cut.plan.is_hurried;
-        let window_bytes = match core.view.config.maxmemory.bytes as usize {
-            0 => WINDOW_BYTES,
-            bytes => (bytes / MAXMEMORY_DIVISOR / core.view.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES),
-        };
+        let node_bytes = core.view.allowances().bytes_of(Consumer::SnapshotWindows) as usize;
+        let window_bytes = (node_bytes / core.view.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES);
         *self = CoreWalk {
             number: cut.number,
             is_under_way: true,

@@ -167,9 +167,9 @@ fn give_up(host: &mut impl FirstHost) {
 fn follow_inbox(host: &mut impl FirstHost) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     let (own, link) = (&mut dealer.buffered, dealer.link);
-    own.inbox.poll(&core.view.config);
+    own.inbox.poll(&core.view);
     let (thread, is_large) = (own.inbox.release_buffer(), own.inbox.is_large());
-    let holds_input = !own.inbox.wants_input(&core.view.config);
+    let holds_input = !own.inbox.wants_input(&core.view);
     let now = core.time.clock.monotonic();
     if std::mem::replace(&mut own.holds_input, holds_input) != holds_input
         && let Some(client) = core.own_client(link)

@@ -26,8 +26,12 @@ const FIRST_OUTGOING_PORT: u16 = 32768;
 pub struct Link {
     /// Nothing arrives. Bytes wait until the link is up again.
     pub is_down: bool,
-    /// The longest delay of a segment.
+    /// The time that every segment takes.
+    pub latency: Duration,
+    /// The longest further delay of a segment.
     pub delay_max: Duration,
+    /// The probability that a segment is lost. It is repeated after a round trip and [`RETRANSMISSION_NS`].
+    pub loss_chance: f64,
     /// The probability that a send arrives in two parts.
     pub split_chance: f64,
     /// The probability that a send is cut at a random byte, and its connection reset.
@@ -38,7 +42,9 @@ pub struct Link {
 
 const HEALTHY: Link = Link {
     is_down: false,
+    latency: Duration::ZERO,
     delay_max: Duration::from_micros(200),
+    loss_chance: 0.0,
     split_chance: 0.0,
     cut_chance: 0.0,
     window_bytes: 1 << 20,
@@ -324,9 +330,13 @@ impl Kernel {
     }
 
     fn transmit(&mut self, id: usize, segment: Segment) {
-        let delay_max = self.link_of(id).delay_max;
-        let (due_ns, outgoing) =
-            (self.scheduler.now_ns() + self.random.delay_ns(delay_max), &mut self.sockets[id].outgoing);
+        let Link { latency, delay_max, loss_chance, .. } = *self.link_of(id);
+        let latency_ns = latency.as_nanos() as u64;
+        let mut due_ns = self.scheduler.now_ns() + latency_ns + self.random.delay_ns(delay_max);
+        if self.random.happens(loss_chance) {
+            due_ns += 2 * latency_ns + RETRANSMISSION_NS;
+        }
+        let outgoing = &mut self.sockets[id].outgoing;
         if let Segment::Data(bytes) = &segment {
             outgoing.bytes_count += bytes.len();
         }

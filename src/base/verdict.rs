@@ -118,7 +118,7 @@ reasons! {
     TooFewReplicas, "too-few-replicas", Outage, "it has fewer replicas than min-replicas-to-write";
     Paused, "paused", Outage, "CLIENT PAUSE is in force";
     Handover, "handover", Outage, "it is handing over to a replica, or shutting down";
-    CutOff, "cut-off", Outage, "one of its cores is stuck, so a replica may take over";
+    CutOff, "cut-off", Outage, "it is cut off from the other nodes or has a stuck core, so a replica may take over";
     OutOfMemory, "out-of-memory", Outage, "it has reached maxmemory, and can evict nothing";
     SlowDisk, "slow-disk", Outage, "its disk does not finish a write or an fsync";
     AwaitsSet, "awaits-set", Outage, "its replies wait for the in-sync set";

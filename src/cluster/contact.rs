@@ -51,6 +51,8 @@ pub struct Contact {
     pub pinged_ms: u64,
     /// Of the last ping that it has answered: when that was sent.
     pub answered_ms: u64,
+    /// When its last answer to this node has come.
+    pub replied_ms: Option<u64>,
     /// How long its answers take.
     pub(super) round_trips: RoundTrips,
     /// When it last answered, as far as this node knows.

@@ -86,6 +86,8 @@ pub(super) struct Outlook {
     pub(super) is_unconfirmed: bool,
     /// This primary of a group holds its writes for a successor, or is shutting down.
     pub(super) is_handing_over: bool,
+    /// This primary holds writes, because it hears neither from a replica nor from a majority.
+    pub(super) is_cut_off: bool,
     /// Another process has this node's id, so this one has left the bus.
     pub(super) is_duplicate: bool,
     /// This stand-in refuses writes, because it is about to leave the bus for the original.

@@ -60,9 +60,12 @@ impl ClusterState {
             None if self.map().is_on() => SyncRole::Other,
             None => SyncRole::Off,
         };
+        // The writes that have waited get their error, or are redirected, with the view that says so.
+        let is_cut_off = self.outlook.is_cut_off && self.health() == Health::Ok && self.myself().is_primary();
         if self.is_in_group() {
             let (mut view, group) = (ClusterView::disabled(), self.group_role());
             (view.ok, view.sync, view.group) = (group != GroupRole::Fenced, sync, group);
+            view.is_cut_off = is_cut_off;
             view.is_duplicate = self.outlook.is_duplicate;
             return view;
         }
@@ -73,6 +76,7 @@ impl ClusterState {
         let own_ports = [false, true].map(|is_tls| self.myself().client_port(is_tls));
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
+        view.is_cut_off = is_cut_off;
         (view.has_lost_data, view.sync) = (self.outlook.has_lost_data, sync);
         view.is_duplicate = self.outlook.is_duplicate;
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();

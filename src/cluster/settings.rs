@@ -2,6 +2,7 @@
 
 use super::announced::Announced;
 use super::group::GroupSettings;
+use crate::base::leadership::Validity;
 use crate::config::{AppendFsync, Config, EndpointType, ReplicationMode};
 
 /// The bus listens this much above the port unless cluster-port says otherwise.
@@ -43,6 +44,8 @@ pub struct ClusterSettings {
     pub needs_replica: bool,
     /// `cluster-allow-reads-when-down`.
     pub allows_reads_when_down: bool,
+    /// `cluster-hold-writes-when-cut-off`.
+    pub holds_writes_when_cut_off: bool,
     /// Gossip does not bring back a forgotten node for so long.
     pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
@@ -90,6 +93,7 @@ impl ClusterSettings {
             wants_sync: config.replication_mode == ReplicationMode::Sync,
             has_files: config.appendonly,
             allows_reads_when_down: config.cluster_allow_reads_when_down,
+            holds_writes_when_cut_off: config.cluster_hold_writes_when_cut_off,
             needs_replica: config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0,
             fsyncs_always: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
@@ -103,6 +107,15 @@ impl ClusterSettings {
             tls_replication: config.tls_replication,
             endpoint_type: config.cluster_preferred_endpoint_type,
             group: GroupSettings::of(config),
+        }
+    }
+
+    /// For how long a replica without a link may still be elected.
+    pub(super) fn validity(&self) -> Validity {
+        Validity {
+            factor: self.validity_factor,
+            node_timeout_ms: self.node_timeout_ms,
+            replica_ping_ms: self.replica_ping_ms,
         }
     }
 

@@ -225,6 +225,8 @@ pub struct ClusterView {
     pub has_lost_data: bool,
     /// Another process has this node's id. No setting lets this one serve reads.
     pub is_duplicate: bool,
+    /// This primary holds writes, because a replica may be about to take over without them.
+    pub is_cut_off: bool,
     pub sync: SyncRole,
     pub group: GroupRole,
     /// The open slots are those of this node's primary.
@@ -256,6 +258,7 @@ impl ClusterView {
             ok: false,
             has_lost_data: false,
             is_duplicate: false,
+            is_cut_off: false,
             sync: SyncRole::Off,
             group: GroupRole::Outside,
             is_replica: false,

@@ -148,6 +148,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cluster-discovery-host", "ours: the machine that the node runs on"),
     ("cluster-discovery-leaving", "ours: whether the node is about to leave for good"),
     ("cluster-secret", "ours: what the nodes of a cluster prove to each other on the bus"),
+    ("cluster-hold-writes-when-cut-off", "ours: whether a primary that is cut off stops acknowledging writes early"),
     ("group-name", "ours: the failover group that the node is a member of"),
     ("group-members", "ours: where the members of that group are"),
     ("group-size", "ours: how many members it is meant to have"),

@@ -414,6 +414,8 @@ directives! {
     cluster_replica_no_failover: bool = false; "cluster-replica-no-failover" | "cluster-slave-no-failover", YesNo, [], Now;
     cluster_require_full_coverage: bool = true; "cluster-require-full-coverage", YesNo, [], Now;
     cluster_allow_reads_when_down: bool = false; "cluster-allow-reads-when-down", YesNo, [], Now;
+    /// Ours: whether a primary holds writes while it hears neither from a replica nor from a majority.
+    cluster_hold_writes_when_cut_off: bool = true; "cluster-hold-writes-when-cut-off", YesNo, [], Now;
     cluster_allow_pubsubshard_when_down: bool = true; "cluster-allow-pubsubshard-when-down", YesNo, [], Now;
     /// Of Valkey 9: bytes that may wait for the target when writes are held; -1 for any number.
     slot_migration_max_failover_repl_bytes: i64 = 0; "slot-migration-max-failover-repl-bytes", integer(-1, LONG), [], Now;

@@ -166,10 +166,11 @@ impl Stalls {
         self.is_paused(clock.unix()) || view.migration.held.is_some()
     }
 
-    /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
-    pub fn has_only_client_pause(&self, view: &NodeView, clock: &Clock) -> bool {
+    /// Whether the requests that a pause holds are dropped when their client closes. That is so for the long pauses: a primary
+    /// that is cut off from the other nodes, and CLIENT PAUSE unless the node itself makes requests wait too.
+    pub fn drops_abandoned_requests(&self, view: &NodeView, clock: &Clock) -> bool {
         let is_held = self.reported.has_any(NODE_PAUSES) || view.migration.held.is_some();
-        self.is_paused_by_client(clock.unix()) && !is_held
+        view.cluster.is_cut_off || self.is_paused_by_client(clock.unix()) && !is_held
     }
 
     /// For how long the disk has been behind without a break, in microseconds.

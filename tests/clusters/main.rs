@@ -9,6 +9,7 @@ mod clocks;
 mod clones;
 mod cluster;
 mod cluster_secret;
+mod cut_off;
 mod defragmentation;
 mod discovery;
 mod failing_disks;

@@ -153,7 +153,8 @@ fn no_folders_import_each_other_in_a_circle() {
 
 #[test]
 fn the_parts_of_the_cluster_machine_know_only_earlier_parts() {
-    const PARTS: &[&str] = &["data", "storing", "group", "peers", "in_sync", "ownership", "failover", "consensus"];
+    const PARTS: &[&str] =
+        &["data", "storing", "group", "peers", "in_sync", "ownership", "failover", "consensus", "cut_off"];
     const COORDINATORS: &[&str] = &["Machine", "dispatch", "drafts", "event", "maps", "orders", "packets", "step"];
     let part_of = |path: &[String]| path.get(2).filter(|_| path[..2] == ["cluster", "machine"]).cloned();
     let rank = |name: &str| PARTS.iter().position(|part| *part == name);

@@ -57,9 +57,9 @@ guards! {
     Handover: "handover", Delays, "cluster-manual-failover-timeout", [Failover],
         "Writes wait while the node hands over to a replica, or shuts down.",
         "Check the replica's lag if it lasts.";
-    CutOff: "cut_off", Delays, "cluster-node-timeout", [],
-        "Writes wait because core 0 has not spoken with the cluster, and a failover would lose them.",
-        "Look for a slow command in the slow log.";
+    CutOff: "cut_off", Delays, "cluster-hold-writes-when-cut-off", [],
+        "Writes wait because a failover would lose them: the primary hears neither from a replica nor from a majority, or a core is stuck.",
+        "Check the network between the nodes, and look for a slow command in the slow log.";
     SlowCore: "slow_core", Delays, "", [],
         "Writes wait because a slow command on one core keeps them from the replicas.",
         "Look for that command in the slow log.";

@@ -6,7 +6,7 @@
 
 use super::outbox::Outbox;
 use crate::base::leadership::{
-    self, Candidate, Condition, DataCopy, Extent, Files, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
+    self, Candidate, Condition, DataCopy, Extent, Files, HistoryMark, HistoryPlace, Objection, Predecessor,
 };
 use crate::base::slot::SlotSet;
 use crate::base::verdict::Reason;
@@ -258,12 +258,7 @@ impl OwnData {
 
     /// The state of this replica's data.
     pub fn condition(&self, state: &ClusterState) -> Condition {
-        let settings = &state.settings;
-        let validity = Validity {
-            factor: settings.validity_factor,
-            node_timeout_ms: settings.node_timeout_ms,
-            replica_ping_ms: settings.replica_ping_ms,
-        };
+        let validity = state.settings.validity();
         match self.facts.upstream.and_then(|upstream| upstream.age_ms) {
             _ if self.is_lacking => Condition::Loading,
             _ if self.is_halted => Condition::Halted,

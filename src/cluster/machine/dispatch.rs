@@ -1,6 +1,7 @@
 //! Gives a rule the scope of its part, and carries out what follows from it: its effects, and its packets.
 
 use super::consensus::Consensus;
+use super::cut_off::CutOff;
 use super::failover::Failover;
 use super::group::GroupState;
 use super::in_sync::SyncState;
@@ -61,7 +62,15 @@ macro_rules! parts {
     )*};
 }
 
-parts!(group: GroupState, peers: Peers, in_sync: SyncState, ownership: Ownership, failover: Failover, consensus: Consensus);
+parts!(
+    group: GroupState,
+    peers: Peers,
+    in_sync: SyncState,
+    ownership: Ownership,
+    failover: Failover,
+    consensus: Consensus,
+    cut_off: CutOff
+);
 
 impl Machine {
     /// Runs a rule of one part, and carries out what follows from it.

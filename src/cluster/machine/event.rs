@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::cut_off::{self, Acknowledgement};
 use super::drafts::Draft;
 use super::in_sync::{ReplicaFacts, SyncState};
 use super::ownership::Grant;
@@ -79,6 +80,8 @@ pub enum Event<'a> {
     MoveGranted { job: HexId, source: HexId, slots: Box<SlotSet> },
     /// Where the replication stream of this primary ends, with and without its last pings, and what the links of its replicas show.
     Replicas { end: u64, data_end: u64, links: &'a [ReplicaFacts] },
+    /// What the replicas have last acknowledged. Is due ten times a second.
+    Acknowledgements(&'a [Acknowledgement<'a>]),
     /// All members have everything that this primary had when it began to lead the set.
     Serving,
     /// This node's data or files are about to lack what it has acknowledged. It leaves its in-sync set.
@@ -188,6 +191,7 @@ impl Machine {
                 let may_lead = in_sync::may_have_followers(self.read());
                 self.in_sync.note_replicas(&self.state, may_lead, now, end, links);
             }
+            Event::Acknowledgements(all) => self.apply(|scope| cut_off::check(scope, now, all)),
             Event::Serving => self.in_sync.note_serving(&self.state),
             Event::LosingData => self.apply(in_sync::renew_copy::<SyncState>),
             Event::ReplacingData => self.apply(in_sync::pledge_to_leave_set),

@@ -18,6 +18,7 @@
 //! | `ownership` | Claims, grants and open slots. It gives slots their owners, and members their roles |
 //! | `failover` | Elections, manual failover, handover, recovery |
 //! | `consensus` | The rounds in which the voters choose the shard map |
+//! | `cut_off` | Whether this primary holds writes, because it may be about to be replaced |
 //!
 //! Each part has one state type, whose fields no other part sees, and imports only the parts above it. No part knows the
 //! [`Machine`]. A rule gets the `scope` of its part: its own state, the shared [`ClusterState`], and a read-only view of the
@@ -36,6 +37,7 @@
 
 mod bus;
 mod consensus;
+mod cut_off;
 mod data;
 mod dispatch;
 mod drafts;
@@ -56,6 +58,7 @@ mod storing;
 mod views;
 mod waits;
 
+pub use cut_off::Acknowledgement;
 pub use data::{DataFacts, UpstreamFacts};
 pub use drafts::{Draft, Rehearsal};
 pub use event::{Event, Fact};
@@ -83,6 +86,7 @@ use crate::cluster::message::{KINDS_COUNT, Kind};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::ClusterState;
 use consensus::Consensus;
+use cut_off::CutOff;
 use data::OwnData;
 use failover::Failover;
 use group::GroupState;
@@ -218,6 +222,7 @@ pub struct Machine {
     failover: Failover,
     ownership: Ownership,
     consensus: Consensus,
+    cut_off: CutOff,
     in_sync: SyncState,
     data: OwnData,
     group: GroupState,
@@ -248,6 +253,7 @@ impl Machine {
             failover: Failover::default(),
             ownership: Ownership::default(),
             consensus,
+            cut_off: CutOff::default(),
             in_sync,
             data: OwnData::default(),
             group: GroupState::default(),

@@ -14,7 +14,7 @@ use crate::base::core_id::CoreSet;
 use crate::base::guards::Guard;
 use crate::base::sparse::Sparse;
 use crate::cluster::view::GroupRole;
-use crate::engine::client::{Client, CloseReason, Endpoint};
+use crate::engine::client::{Client, CloseReason, Endpoint, WaitState};
 use crate::engine::core::Core;
 use crate::engine::spec::Flags;
 use crate::engine::updates;
@@ -139,11 +139,16 @@ impl Departures<'_> {
     /// This node is no longer the primary of its group, nor about to be. Its clients are closed so that they look for the
     /// new one, as Sentinel would have it. An operator's connection to this node's own port stays.
     pub fn close_clients_of_primary(&mut self) {
+        // A write that waits for the guard `cut_off` first gets its error, which closes the client too.
+        let refuses_held = self.core.view.cluster.group == GroupRole::Fenced
+            && self.core.stalls.has(Guard::CutOff)
+            && !self.core.stalls.is_paused_by_client(self.core.time.clock.unix());
         let must_leave = |client: &Client| {
             let is_operator = client.monitor || client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
             let wants_primary =
                 matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.view.config.group_port);
-            !client.is_node() && (wants_primary || !is_operator)
+            let awaits_error = refuses_held && client.wait == WaitState::Paused;
+            !client.is_node() && !awaits_error && (wants_primary || !is_operator)
         };
         // What still runs on a node that was replaced without a handover is lost, and may be refused on some cores only.
         let is_replaced = self.core.view.cluster.group == GroupRole::Replica && !self.core.stalls.has(Guard::Handover);

@@ -284,10 +284,10 @@ impl CoreServer {
         let is_paused =
             own.wait == WaitState::Paused && wait.is_some_and(|wait| !wait.is_over() && wait.work.is_empty());
         if is_paused
-            && self.core.stalls.has_only_client_pause(&self.core.view, &self.core.time.clock)
+            && self.core.stalls.drops_abandoned_requests(&self.core.view, &self.core.time.clock)
             && !self.has_pause_changed
         {
-            // As in Redis, requests that CLIENT PAUSE holds do not run if the client has gone.
+            // Redis does this for CLIENT PAUSE. The client may have given up, and repeated its writes elsewhere.
             self.departures().close(index, CloseReason::AfterReply);
         } else if own.may_be_blocked() {
             self.departures().announce(client, Departure::InputEnded);

@@ -52,7 +52,8 @@ fn remedy(reason: Reason) -> Option<(&'static str, &'static str)> {
         Reason::Handover => {
             ("This should end within seconds. If it does not, a replica is not catching up.", "info replication")
         }
-        Reason::Blocked | Reason::CutOff => ("Look for the slow command that keeps the core busy.", "slowlog get"),
+        Reason::Blocked => ("Look for the slow command that keeps the core busy.", "slowlog get"),
+        Reason::CutOff => ("Check its network, and look for a slow command that keeps a core busy.", "slowlog get"),
         Reason::OutOfMemory => ("Delete keys, add a shard, or raise maxmemory if the host has room.", "info memory"),
         Reason::SlowDisk => ("Replies to writes wait for it. Check what else uses the disk.", "info persistence"),
         Reason::NotInSync => (

@@ -139,6 +139,7 @@ pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node_mut(index);
     node.contact.round_trips.note_pong(now.ms, node.contact.pinged_ms, pause_max_ms);
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
+    node.contact.replied_ms = Some(now.ms);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {
         node.contact.answered_ms = sent_ms;
     }

@@ -78,7 +78,7 @@ pub enum BusMessage {
 pub struct BusDriver {
     /// When the last tick ran or a standstill was noticed, in monotonic milliseconds. 0 before the first tick.
     ticked_ms: u64,
-    /// Core 0 has been silent for too long, and speaks again.
+    /// Writes wait for the guard `cut_off`, and core 0 speaks. They go on in this turn, unless its view holds them.
     hears_first_again: bool,
     /// Core 0 only: another core or a claim is stuck, so this one neither ticks nor sends nor beats (`engine::core::liveness`).
     is_silent: bool,
@@ -122,7 +122,7 @@ impl Feature for BusDriver {
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
-        if std::mem::take(&mut state_mut(host).hears_first_again) {
+        if std::mem::take(&mut state_mut(host).hears_first_again) && !host.core().view.cluster.is_cut_off {
             host.core_mut().stalls.set(Guard::CutOff, false);
             host.resume_paused_clients();
         }
@@ -310,19 +310,17 @@ fn look_for_standstill(host: &mut impl Host) {
 }
 
 /// While a long command keeps core 0 from the cluster and from replicas, writes to other cores wait: a replica that takes over would not
-/// have them. Redis answers nobody meanwhile.
+/// have them. Redis answers nobody meanwhile. They also wait while the cluster's machine finds this primary cut off.
 #[inline]
 fn listen_to_first(host: &mut impl Host) {
     let is_silent =
         if host.core().view.id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
     let (core, own) = host.split::<BusDriver>();
-    if is_silent != core.stalls.has(Guard::CutOff) {
-        match is_silent {
-            true => _ = core.stalls.set(Guard::CutOff, true),
-            // What it has said by now is heard first: this node may have been replaced.
-            false => own.hears_first_again = true,
-        }
+    if is_silent || core.view.cluster.is_cut_off {
+        core.stalls.set(Guard::CutOff, true);
     }
+    // What it has said by now is heard first: this node may have been replaced.
+    own.hears_first_again = !is_silent && core.stalls.has(Guard::CutOff);
 }
 
 #[cold]
@@ -441,7 +439,8 @@ fn watch_cores(host: &mut impl FirstHost) -> bool {
     let is_claim_stuck = is_claim_stuck(host);
     let (core, own) = host.split::<BusDriver>();
     let is_silent = own.watchdog.finds_stuck_core(core) && is_replaceable || is_claim_stuck;
-    own.hears_first_again = std::mem::replace(&mut own.is_silent, is_silent) && !is_silent;
+    own.is_silent = is_silent;
+    own.hears_first_again = !is_silent && core.stalls.has(Guard::CutOff);
     is_silent
 }
 
@@ -476,6 +475,8 @@ fn tick(host: &mut impl FirstHost) {
         cluster.note(Fact::ChangesCount(changes_count));
         ((), cluster.tick(clock))
     });
+    let step = progress::report_acknowledgements(&mut host.first_core());
+    step.into_iter().for_each(|step| take_step(host, step));
     host.carry_out_effects();
 }
 

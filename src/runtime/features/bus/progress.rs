@@ -2,10 +2,12 @@
 
 use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
-use crate::cluster::machine::{DataFacts, UpstreamFacts};
+use crate::cluster::machine::{Acknowledgement, DataFacts, Event, UpstreamFacts};
+use crate::cluster::membership::Step;
 use crate::config::Config;
 use crate::engine::core::FirstCore;
 use crate::replication::history::HistoryFacts;
+use crate::replication::replicas::Replica;
 
 /// Tells the cluster's machine this node's replication offset. Returns true if a manual failover has waited for it.
 pub fn report(core: &mut FirstCore<'_>) -> bool {
@@ -40,6 +42,25 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
         }
     };
     cluster.note_data(data, lacks_data, is_disk_failing)
+}
+
+/// Tells the cluster's machine what the replicas have acknowledged. The caller must carry out the step.
+pub fn report_acknowledgements(core: &mut FirstCore<'_>) -> Option<Step> {
+    report(core);
+    let clock = core.time.clock;
+    let node = core.node_mut();
+    let all: Vec<Acknowledgement<'_>> = node.replication.replicas.list.iter().filter_map(acknowledgement).collect();
+    Some(node.cluster.as_mut()?.step(&clock, Event::Acknowledgements(&all)))
+}
+
+fn acknowledgement(replica: &Replica) -> Option<Acknowledgement<'_>> {
+    Some(Acknowledgement {
+        node: replica.facts.node_id,
+        host: &replica.host,
+        port: replica.facts.port,
+        offset: replica.acked.filter(|_| replica.state.is_online())?,
+        at_ms: replica.heard.0.try_into().ok()?,
+    })
 }
 
 /// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.

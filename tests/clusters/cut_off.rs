@@ -474,8 +474,10 @@ fn no_write_waits_if_no_replica_would_stand() {
 #[test]
 fn no_write_waits_if_the_other_voters_are_no_majority() {
     simulate(3, |seed| {
-        let mut shard = Shard::in_cluster(seed, [1, 2, 4][seed as usize], 1, "");
-        shard.cut_with(&shard.voters[..usize::from(seed == 2)]);
+        // How many primaries there are, and how many others are cut off with the first.
+        let (primaries_count, companions_count) = [(1, 0), (2, 0), (4, 1)][seed as usize % 3];
+        let mut shard = Shard::in_cluster(seed, primaries_count, 1, "");
+        shard.cut_with(&shard.voters[..companions_count]);
         shard.write_unhindered_for(5_000);
     });
 }

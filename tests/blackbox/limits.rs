@@ -330,3 +330,18 @@ fn an_idle_core_collects_the_garbage_of_its_scripts() {
     assert!(client.must(script).integer() > 5000);
     assert!(holds_within(Duration::from_secs(20), || client.info_number("used_memory_lua") < 1 << 20));
 }
+
+#[test]
+fn a_limit_that_is_calculated_from_info_leaves_the_intended_room() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    // A queued transaction is work, and stays.
+    let holder = &mut server.connect();
+    holder.pipeline(&["MULTI".to_owned(), format!("SET other {}", "x".repeat(400_000))]);
+    let info = client.must("INFO memory").text();
+    let number = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<i64>().ok()).expect(name);
+    let limit_bytes = number("used_memory:") - number("mem_not_counted_for_evict:") + (200 << 10);
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    check(client, &[("SET small 1", "+OK"), ("SETBIT large 8000000 1", ":0")]);
+    assert!(client.line("SET small 2").to_string().contains("OOM"));
+}

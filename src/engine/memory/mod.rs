@@ -20,6 +20,6 @@ pub use ledger::{CutContents, Ledger};
 pub use pressure::Transit;
 pub use room::Room;
 pub use shares::ExcessTrend;
-pub use state::{CoreMemory, MemoryFigures};
+pub use state::{CoreMemory, MemoryFigures, RESERVED_BYTES_MAX};
 pub use uploads::Uploads;
 pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, budget_bytes};

@@ -159,7 +159,7 @@ impl Transfers {
 }
 
 /// The most work memory that a new limit sets aside.
-const RESERVED_BYTES_MAX: i64 = 1 << 20;
+pub const RESERVED_BYTES_MAX: i64 = 1 << 20;
 
 /// A core whose data have grown by this much in one step may have copied a value that a snapshot retains.
 const LARGE_STEP_BYTES: i64 = 64 << 10;

@@ -15,6 +15,7 @@ use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::host::{CpuTimes, ProcessMemory};
+use crate::engine::memory::RESERVED_BYTES_MAX;
 use crate::engine::memory_limit::{self, HeldMemory};
 use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripts::ScriptFigures;
@@ -572,9 +573,11 @@ impl<'a> Figures<'a> {
         self.used_bytes().saturating_sub(self.startup_bytes() + self.data_bytes())
     }
 
-    /// Bytes that do not count against `maxmemory`.
+    /// Bytes that do not count against `maxmemory`. Without that, those that would not count if it were set now: a new limit
+    /// reserves some work, and programs calculate their limit from this figure.
     pub fn uncounted_bytes(&self) -> u64 {
-        self.used_bytes().saturating_sub(self.counted_bytes.max(0).unsigned_abs())
+        let reserved_bytes = if self.config.maxmemory.bytes == 0 { RESERVED_BYTES_MAX } else { 0 };
+        self.used_bytes().saturating_sub((self.counted_bytes.max(0) + reserved_bytes).unsigned_abs())
     }
 
     pub fn peak_bytes(&self) -> u64 {

@@ -297,11 +297,40 @@ fn the_held_writes_of_a_client_that_closes_never_run() {
         shard.write_until_held();
         drop(shard.held_client(&["SET {b}first 1", "SET {b}second 1"]));
         shard.primary.client().send(&["GET b", "SET {b}hasty 1"]).unwrap();
+        shard.primary.client().send(&vec![format!("SET {{b}}large {}", "x".repeat(600_000)); 3]).unwrap();
         sleep_ms(100);
         shard.heal();
         shard.receive_count();
         shard.write_for(500);
-        assert_eq!(shard.primary.ask("EXISTS {b}first {b}second {b}hasty"), ":0");
+        assert_eq!(shard.primary.ask("EXISTS {b}first {b}second {b}hasty {b}large"), ":0");
+    });
+}
+
+#[test]
+fn a_primary_with_slow_turns_holds_writes_too() {
+    in_both_kinds("", |shard| {
+        let mut sleeper = shard.primary.client();
+        shard.cut_with(&[]);
+        for _ in 0..7 {
+            assert_eq!(sleeper.ask("DEBUG SLEEP 0.4"), "+OK");
+            sleep_ms(1);
+        }
+        assert!(shard.primary.process().output().contains(HOLDS));
+    });
+}
+
+#[test]
+fn the_hold_ends_although_the_old_links_to_the_voters_stay_silent() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_cluster(seed, 3, 1, "");
+        // What is sent now arrives late, as after several retransmissions.
+        shard.set_all_links(&Link { latency: Duration::from_secs(12), ..Link::default() });
+        shard.write_until_held();
+        sleep_ms(3_000);
+        shard.heal();
+        let healed = linux::now();
+        shard.receive_count();
+        assert!(linux::now() - healed < Duration::from_millis(2_500));
     });
 }
 
@@ -371,6 +400,20 @@ fn no_write_waits_for_a_replica_that_is_stopped_or_busy() {
         assert_eq!(sleeper.receive().unwrap(), "+OK");
         replica.shut_down();
         shard.write_unhindered_for(4_000);
+    });
+}
+
+#[test]
+fn no_write_waits_while_all_members_of_a_group_repeat_a_slow_command() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_group(seed, 3, 0, "");
+        shard.primary.must("DEBUG SLEEP 2");
+        let mut sleepers: Vec<Client> = shard.replicas.iter().map(Node::client).collect();
+        sleepers.iter_mut().for_each(|sleeper| sleeper.send(&["DEBUG SLEEP 5"]).unwrap());
+        shard.write_for(7_000);
+        shard.assert_never_found_cut_off();
+        shard.cut_with(&[]);
+        shard.write_until_held();
     });
 }
 

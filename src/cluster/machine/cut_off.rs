@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Now;
+use super::outbox::Effect;
 use super::scope::Scope;
 use crate::base::hex::HexId;
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
@@ -20,8 +21,15 @@ use crate::cluster::state::{ClusterState, Health};
 const FRESH_MS: u64 = 1_150;
 /// The voters have so long to answer. With [`FRESH_MS`] and one tick, that is less than two seconds.
 const PATIENCE_MS: u64 = 600;
-/// A late tick counts as no longer than this. The answers may be here, unread, if this process was paused.
-const TICK_MAX_MS: u64 = 200;
+/// A late tick counts as no longer than this, so one more must follow. The answers may be here, unread, if this process was paused.
+const TICK_MAX_MS: u64 = 500;
+/// After a slow command of this node, its replicas run the same command. In a group they are the voters too, and nobody
+/// answers meanwhile. So after a gap of this length between two checks, no hold begins for so many times the gap.
+const SLOW_COMMAND_MS: u64 = 800;
+const SLOW_COMMAND_FACTOR: u64 = 3;
+/// While writes wait, the links to silent voters are opened again so often. TCP doubles its pauses, so an old link would stay
+/// silent after the cut for about as long as the cut has lasted.
+const REDIAL_MS: u64 = 2_000;
 /// Writes wait for at most so many node timeouts. If the cluster is still up then, the voters reach this node over their own
 /// links, and only its pings fail.
 const HOLD_TIMEOUTS_MAX: u64 = 3;
@@ -55,6 +63,10 @@ pub(super) struct CutOff {
     stream_ends: VecDeque<(u64, u64)>,
     /// For how many milliseconds this process has waited for the voters. `None` if it does not wait.
     waited_ms: Option<u64>,
+    /// Until when the others may be busy with a slow command of this node.
+    busy_until_ms: u64,
+    /// When the hold has begun, or the voters were last dialled in it.
+    dialled_ms: u64,
 }
 
 /// How far a replica is. This outlasts its link.
@@ -97,14 +109,19 @@ pub(super) fn check(scope: &mut Scope<'_, CutOff>, now: Now, acknowledgements: &
     match scope.others.data.own_place(scope.state).filter(|_| may_lose_writes(scope.state)) {
         Some(place) => {
             let last_ms = scope.own.stream_ends.back().map_or(now.ms, |(at_ms, _)| *at_ms);
-            let passed_ms = now.ms.saturating_sub(last_ms).min(TICK_MAX_MS);
+            let gap_ms = now.ms.saturating_sub(last_ms);
+            if gap_ms >= SLOW_COMMAND_MS {
+                scope.own.busy_until_ms = scope.own.busy_until_ms.max(now.ms + SLOW_COMMAND_FACTOR * gap_ms);
+            }
             scope.own.note_progress(scope.state, now, place.offset, acknowledgements);
-            let waits = scope.own.misses_successor(scope.state, now) && ask_voters(scope, now);
+            let may_hold = scope.state.outlook.is_cut_off || now.ms >= scope.own.busy_until_ms;
+            let waits = may_hold && scope.own.misses_successor(scope.state, now) && ask_voters(scope, now);
+            let passed_ms = gap_ms.min(TICK_MAX_MS);
             scope.own.waited_ms = waits.then(|| scope.own.waited_ms.map_or(0, |waited_ms| waited_ms + passed_ms));
         }
         None => *scope.own = CutOff::default(),
     }
-    let hold_ms = PATIENCE_MS..HOLD_TIMEOUTS_MAX * scope.state.timeout_ms();
+    let hold_ms = PATIENCE_MS..scope.state.timeout_ms().saturating_mul(HOLD_TIMEOUTS_MAX);
     let holds_writes = scope.own.waited_ms.is_some_and(|waited_ms| hold_ms.contains(&waited_ms));
     if std::mem::replace(&mut scope.state.outlook.is_cut_off, holds_writes) == holds_writes {
         return;
@@ -152,8 +169,15 @@ fn ask_voters(scope: &mut Scope<'_, CutOff>, now: Now) -> bool {
     if silent.len() < state.quorum() {
         return false;
     }
+    let is_holding = state.outlook.is_cut_off;
+    let redials = is_holding && now.ms >= scope.own.dialled_ms + REDIAL_MS;
+    if redials || !is_holding {
+        scope.own.dialled_ms = now.ms;
+    }
     for index in silent {
-        if scope.state.node(index).contact.ping_sent_ms.is_none() {
+        if redials {
+            scope.outbox.effects.push(Effect::Redial(now, scope.state.node(index).id));
+        } else if scope.state.node(index).contact.ping_sent_ms.is_none() {
             scope.ping(now, index);
         }
     }

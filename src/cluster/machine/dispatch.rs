@@ -119,6 +119,11 @@ fn carry_out(machine: &mut Machine, effect: Effect) {
                 machine.apply(|scope| peers::reconnect(scope, now, index));
             }
         }
+        Effect::Redial(now, id) => {
+            if let Some(index) = machine.state.find(&id) {
+                machine.apply(|scope| peers::redial(scope, now, index));
+            }
+        }
         Effect::NewPrimary { now, is_of_another_shard, is_successor } => {
             machine.data.note_new_primary(is_of_another_shard);
             machine.apply(|scope| failover::note_new_primary(scope, now, is_successor));

@@ -29,6 +29,8 @@ pub(super) enum Effect {
     StoodStill { now: Now, is_long: bool },
     /// This node must be pinged over a new link, because the old one may contain earlier answers.
     Reconnect(Now, HexId),
+    /// The same, also if the old link is still being opened.
+    Redial(Now, HexId),
     /// This node has been given a primary. `is_successor` is true if that has taken this node's place.
     NewPrimary { now: Now, is_of_another_shard: bool, is_successor: bool },
     /// This node's data may lack writes that another process has acknowledged under its id.

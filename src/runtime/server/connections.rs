@@ -13,6 +13,8 @@ use crate::runtime::net::connection::Connection;
 /// The range of [`waiting_input_max_bytes`].
 const WAITING_INPUT_MIN_BYTES: usize = 16 << 10;
 const WAITING_INPUT_MAX_BYTES: usize = 1 << 20;
+/// A primary that is cut off drops the writes of a client that has closed. It sees that only after their last byte.
+const CUT_OFF_INPUT_MAX_BYTES: usize = 16 << 20;
 /// Up to this much output that waits for an earlier reply is checked against the limits only at the tick.
 const UNCHECKED_PENDING_BYTES: usize = 64 * 1024;
 
@@ -218,6 +220,7 @@ fn waiting_input_max_bytes(core: &Core) -> usize {
     if core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
+    let bytes_max = if core.view.cluster.is_cut_off { CUT_OFF_INPUT_MAX_BYTES } else { WAITING_INPUT_MAX_BYTES };
     queue_bytes_max(&core.view.config, core.view.allowances(), core.clients.len() * core.view.active_cores)
-        .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)
+        .clamp(WAITING_INPUT_MIN_BYTES, bytes_max)
 }

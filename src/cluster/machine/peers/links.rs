@@ -115,8 +115,15 @@ fn wake_up(scope: &mut Scope<'_, Peers>, now: Now, slept_ms: u64, doubt: Doubt) 
 
 /// Pings a node over a new connection: in the old one may be answers from before.
 pub fn reconnect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    if scope.state.node(index).is_connected {
+        redial(scope, now, index);
+    }
+}
+
+/// Replaces the connection to a node, also one that is not open yet. The node's time to answer goes on running.
+pub fn redial(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
-    if let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) {
+    if let Some(link) = node.contact.link.filter(|_| !node.is_in_handshake()) {
         close(scope, link);
         connect_if_needed(scope, now, index);
     }

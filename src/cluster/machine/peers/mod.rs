@@ -31,7 +31,7 @@ pub(super) use grace::tick_grace;
 pub(super) use host_names::tick_host_names;
 pub(super) use links::{
     close as close_link, close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, reconnect,
-    relink, remove_node, show_life, tick_links,
+    redial, relink, remove_node, show_life, tick_links,
 };
 pub(super) use meetings::{meet, tick_group_meetings, tick_meetings};
 pub(super) use packets::{

@@ -7,9 +7,10 @@
 //! | `no` | | The snapshot |
 //!
 //! A second node in a folder that has no snapshot of its own yet loads that of the first. The two may be a primary and a
-//! replica that have shared the file so far, and an empty primary would erase its replica. A cluster node does not: the
-//! keys would be those of another shard.
+//! replica that have shared the file so far, and an empty primary would erase its replica. A cluster node without a
+//! role yet does not: the keys would be those of another shard.
 
+use std::fs;
 use std::path::Path;
 
 use super::features::aof::Folder;
@@ -18,7 +19,9 @@ use super::features::data_dir::last_user::SnapshotVersion;
 use super::features::data_dir::set_aside::StoredFiles;
 use super::features::loading::Plan;
 use super::features::snapshots::leftovers;
+use crate::base::whole_file;
 use crate::config::Config;
+use crate::persistence::aof::format::EMPTY_BASE;
 
 /// What a start has found in `dir`.
 pub struct StoredData {
@@ -30,20 +33,23 @@ pub struct StoredData {
     pub covered: Option<SnapshotVersion>,
 }
 
-/// Looks for the node's data, and marks the append-only files if they will lack any.
+/// Looks for the node's data, and marks the append-only files if they will lack any. `is_newcomer` is true for a cluster
+/// node that has neither slots nor a primary.
 ///
 /// # Errors
 /// One line for the operator: the node must not start.
-pub fn find(config: &Config) -> Result<StoredData, String> {
+pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
     let folder = config.appendonly.then(|| Folder::open(config)).transpose()?;
     leftovers::remove(config);
     let files = StoredFiles::of(config, false);
     let name = &config.dbfilename;
+    let shared = config.shared_snapshot().filter(|_| !Path::new(name).exists());
+    let loaded_name = shared.filter(|_| !is_newcomer).unwrap_or(name);
     let found = SnapshotVersion::of(Path::new(name));
     let mut covered = found;
     let (plan, gap) = match &folder {
         Some(folder) if files.exist() => {
-            covered = found.filter(|_| files.cover(found) || files.are_unclaimed_and_newer_than(Path::new(name)));
+            covered = found.filter(|_| files.cover(Path::new(name)));
             if covered != found {
                 tracing::warn!(
                     "{name} is not loaded because of 'appendonly yes', although it may have data that the append-only files \
@@ -57,7 +63,7 @@ pub fn find(config: &Config) -> Result<StoredData, String> {
             (plan, gap)
         }
         // The files may have been lost, and the snapshot may be of any age.
-        Some(_) => (snapshot(config)?.map(Plan::opened).transpose()?, Some(Gap::Everything)),
+        Some(_) => (Plan::snapshot(loaded_name)?.map(Plan::opened).transpose()?, Some(Gap::Everything)),
         None => {
             if files.exist() {
                 tracing::warn!(
@@ -65,9 +71,13 @@ pub fn find(config: &Config) -> Result<StoredData, String> {
                      first snapshot with new data sets them aside"
                 );
             }
-            (snapshot(config)?, Some(Gap::LastWrites))
+            (Plan::snapshot(loaded_name)?, Some(Gap::LastWrites))
         }
     };
+    if shared.is_some() && !config.save.is_empty() {
+        let is_loaded = plan.as_ref().is_some_and(|plan| plan.contents.is_none());
+        covered = create_port_file(name, is_loaded.then_some(loaded_name));
+    }
     if folder.is_some() {
         files.note_use(covered);
     }
@@ -77,9 +87,9 @@ pub fn find(config: &Config) -> Result<StoredData, String> {
     Ok(StoredData { folder, plan, covered })
 }
 
-fn snapshot(config: &Config) -> Result<Option<Plan>, String> {
-    match (Plan::snapshot(&config.dbfilename)?, config.shared_snapshot()) {
-        (None, Some(shared)) if !config.cluster_enabled => Plan::snapshot(shared),
-        (own, _) => Ok(own),
-    }
+/// Gives a second node its file at once, which keeps it from taking the first one's name after a crash. That is a second name
+/// of the snapshot that it has `loaded`, or else a snapshot without keys. If that fails, its first save makes the file.
+fn create_port_file(name: &str, loaded: Option<&str>) -> Option<SnapshotVersion> {
+    let created = loaded.map_or_else(|| whole_file::replace(name, EMPTY_BASE), |shared| fs::hard_link(shared, name));
+    created.ok().and_then(|()| SnapshotVersion::of(Path::new(name)))
 }

@@ -489,7 +489,7 @@ fn the_files_of_format_19_open_whole() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
-/// Format 20 names the last user of the append-only files, and the snapshot that they cover, in their lock file.
+/// Format 20 names the last user of the append-only files, and the snapshot that they cover, in `appendonly.aof.user`.
 #[test]
 fn the_files_of_format_20_open_whole_and_stay_their_nodes() {
     let dir = dir_with("format-20");

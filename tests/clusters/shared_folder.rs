@@ -293,7 +293,6 @@ fn a_second_node_starts_from_the_shared_snapshot_and_keeps_its_name_after_a_cras
         let options = format!("{SAVE_POINTS} --appendonly {}", ["no", "yes"][seed as usize % 2]);
         second.start(&options);
         assert_eq!(second.ask("GET key"), "'1'");
-        wait_until("it has its file", || first.host.run(|| Path::new("/data/dump.port-7001.rdb").exists()));
         first.stop();
         second.kill();
         second.start(&options);
@@ -302,7 +301,7 @@ fn a_second_node_starts_from_the_shared_snapshot_and_keeps_its_name_after_a_cras
 }
 
 #[test]
-fn a_cluster_node_does_not_load_the_snapshot_of_its_neighbour() {
+fn a_cluster_node_loads_the_shared_snapshot_only_if_it_has_a_role() {
     simulate(1, |_| {
         let [mut first, mut second] = Tenant::pair();
         first.start(SAVE_POINTS);
@@ -310,6 +309,11 @@ fn a_cluster_node_does_not_load_the_snapshot_of_its_neighbour() {
         first.ask("SAVE");
         second.start("--cluster-enabled yes");
         assert_eq!(second.ask("DBSIZE").integer(), 0);
+        second.ask("CLUSTER ADDSLOTSRANGE 0 16383");
+        second.kill();
+        second.host.run(|| fs::remove_file("/data/dump.port-7001.rdb").unwrap());
+        second.start("--cluster-enabled yes");
+        assert_eq!(second.ask("DBSIZE").integer(), 1);
     });
 }
 
@@ -343,6 +347,87 @@ fn a_backup_under_another_name_leaves_the_files_in_force() {
         node.kill();
         node.start("--appendonly yes");
         assert_eq!(node.ask("GET key"), "'1'");
+    });
+}
+
+#[test]
+fn a_backup_under_another_name_leaves_the_snapshot_covered() {
+    simulate(1, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start("--appendonly yes --enable-protected-configs yes");
+        for line in ["SAVE", "SET key 1", "CONFIG SET dbfilename backup.rdb", "SAVE"] {
+            node.ask(line);
+        }
+        node.kill();
+        node.start("--appendonly yes");
+        node.ask("SAVE");
+        assert_eq!(set_aside(node.host), [""; 0]);
+    });
+}
+
+#[test]
+fn new_files_do_not_cover_the_snapshot_of_another_process() {
+    simulate(1, |_| {
+        let [mut node, _] = Tenant::pair();
+        node.start("");
+        node.host.run(|| fs::write("/data/dump.rdb", "of another process").unwrap());
+        node.ask("CONFIG SET appendonly yes");
+        node.wait_for_rewrite();
+        node.kill();
+        node.start("--appendonly yes");
+        node.ask("SAVE");
+        assert_eq!(set_aside(node.host), ["/data/dump.rdb.set-aside-1"]);
+    });
+}
+
+#[test]
+fn files_that_do_not_name_their_node_count_by_their_times() {
+    simulate(2, |seed| {
+        let are_newer = seed % 2 == 0;
+        let [mut node, _] = Tenant::pair();
+        node.start("--appendonly yes --save \"\"");
+        for line in if are_newer { ["SAVE", "SET key 1"] } else { ["SET key 1", "SAVE"] } {
+            sleep(Duration::from_secs(1));
+            node.ask(line);
+        }
+        node.kill();
+        node.host.run(|| fs::remove_file("/data/appendonlydir/appendonly.aof.user").unwrap());
+        if are_newer {
+            node.start(SAVE_POINTS);
+            node.stop();
+        } else {
+            node.host.run(|| fs::write("/data/appendonlydir/appendonly.aof.incomplete", "stale\n").unwrap());
+        }
+        node.start("--appendonly yes");
+        node.ask("SAVE");
+        assert_eq!(
+            (node.ask("EXISTS key").integer(), set_aside(node.host)),
+            (1, vec!["/data/dump.rdb.set-aside-1".to_owned()])
+        );
+    });
+}
+
+#[test]
+fn the_newest_snapshot_of_a_shard_leads_also_after_two_starts_with_append_only_files() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, SAVE_POINTS);
+        let primary = cluster.primary_of(crate::cluster::slot_of("key"));
+        let replica = cluster.replica_of(&primary);
+        assert_eq!(primary.client().ask_all(&["SET key old", "SAVE", "SET key new", "WAIT 1 0"])[3].integer(), 1);
+        assert_eq!(replica.ask("SAVE"), "+OK");
+        for node in cluster.nodes() {
+            node.kill();
+            node.add_options("--appendonly yes");
+        }
+        for node in [&primary, &replica] {
+            node.start();
+            node.wait_until_up();
+            node.kill();
+        }
+        cluster.nodes().iter().for_each(|node| node.start());
+        wait_until("the replica leads with the new value", || {
+            replica.try_ask("GET key").is_ok_and(|value| value == "'new'")
+        });
     });
 }
 

@@ -27,6 +27,7 @@ use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
 use crate::runtime::features::data_dir::lock::FilesLock;
 use crate::runtime::features::data_dir::owner;
+use crate::runtime::features::data_dir::place::SnapshotPlace;
 use crate::runtime::features::data_dir::set_aside::StoredFiles;
 use crate::runtime::process::threads::Pool;
 
@@ -80,9 +81,9 @@ impl Folder {
     ///
     /// # Errors
     /// One line for the operator.
-    pub fn open_to_replace(config: &Config, was_user: bool) -> Result<Folder, String> {
+    pub fn open_to_replace(config: &Config, was_user: bool, snapshot: &SnapshotPlace) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        StoredFiles::of(config, was_user).make_room()?;
+        StoredFiles::of(config, was_user).make_room(snapshot.own_version())?;
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
         folder.recover(config)
     }

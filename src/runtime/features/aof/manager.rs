@@ -311,8 +311,9 @@ fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
     }
     let config = host.core().view.config.clone();
     let was_user = host.node().persistence.append_only.has_used(&config);
+    let snapshot = snapshots::place(host);
     let open = move || {
-        let folder = Folder::open_to_replace(&config, was_user);
+        let folder = Folder::open_to_replace(&config, was_user, &snapshot);
         // The folder may be new, and nothing is appended to its files yet.
         Marker::of(&config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
         Done::Opened(number, folder)

@@ -1,4 +1,4 @@
-//! What the lock file of the append-only files says: which node has last used them, and which snapshot they cover.
+//! The file `<appendfilename>.user`: which node has last used the append-only files, and which snapshot they cover.
 //!
 //! ```text
 //! <port> <snapshot> <dbfilename>      snapshot: <bytes>-<checksum in hexadecimal>, or - if there is none
@@ -41,7 +41,7 @@ impl SnapshotVersion {
     }
 }
 
-/// A node, as the lock file names it.
+/// A node, as that file names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastUser {
     pub port: u16,
@@ -57,9 +57,9 @@ impl LastUser {
         LastUser { port: config.main_port(), snapshot_name: config.dbfilename.clone(), covered: None }
     }
 
-    /// `None` if the lock file does not say.
-    pub fn read(lock_file: &Path) -> Option<LastUser> {
-        let line = fs::read_to_string(lock_file).ok()?;
+    /// `None` if the file is missing or damaged.
+    pub fn read(path: &Path) -> Option<LastUser> {
+        let line = fs::read_to_string(path).ok()?;
         let (port, rest) = line.strip_suffix('\n')?.split_once(' ')?;
         let (covered, name) = rest.split_once(' ')?;
         Some(LastUser {
@@ -70,19 +70,19 @@ impl LastUser {
     }
 
     /// Replaces the line in place, which needs no room on a full disk. A failure is logged.
-    pub fn write(&self, lock_file: &Path) {
-        if LastUser::read(lock_file).as_ref() == Some(self) {
+    pub fn write(&self, path: &Path) {
+        if LastUser::read(path).as_ref() == Some(self) {
             return;
         }
         let covered = self.covered.map_or_else(|| "-".to_owned(), |it| format!("{}-{:016x}", it.bytes, it.checksum));
         let line = format!("{} {covered} {}\n", self.port, self.snapshot_name);
-        let written = File::options().write(true).open(lock_file).and_then(|mut file| {
+        let written = File::options().write(true).create(true).truncate(false).open(path).and_then(|mut file| {
             file.write_all(line.as_bytes())?;
             file.set_len(line.len() as u64)?;
             file.sync_all()
         });
         if let Err(error) = written {
-            tracing::warn!("Can't write {}: {}", lock_file.display(), reason(&error));
+            tracing::warn!("Can't write {}: {}", path.display(), reason(&error));
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Nodes may share a folder as long as these names differ. A node holds two locks while it uses its files:
 //!
-//! - an exclusive one on `<appendfilename>.lock` in the folder. That file stays there, and names their `last_user`.
+//! - an exclusive one on `<appendfilename>.lock` in the folder. That file is empty and stays there.
 //! - a shared one on the folder. Versions that know no lock files lock the whole folder, exclusively: next to them nobody starts.
 //!
 //! Where the lock file cannot be locked, as on some network file systems, the node locks the whole folder, too. Where that is not possible

@@ -47,6 +47,12 @@ enum Expected {
     Only(Option<SnapshotVersion>),
 }
 
+impl Expected {
+    fn allows(self, found: SnapshotVersion) -> bool {
+        self == Expected::Any || self == Expected::Only(Some(found))
+    }
+}
+
 /// What a new snapshot means for the append-only files.
 #[derive(Clone, Debug)]
 pub enum AppendOnlyFiles {
@@ -126,12 +132,12 @@ impl SnapshotPlace {
             known.expected = Expected::Only(version);
             Ok(())
         };
-        let is_covered = |files: &StoredFiles| {
-            self.is_unchanged.load(Ordering::Relaxed) && files.cover(SnapshotVersion::of(&self.path))
-        };
+        let is_covered = |files: &StoredFiles| self.is_unchanged.load(Ordering::Relaxed) && files.cover(&self.path);
         match &self.files {
-            AppendOnlyFiles::Current(files) => rename().map(|()| files.note_use(version)),
-            AppendOnlyFiles::Outdated(files) if is_covered(files) => rename().map(|()| files.note_covered(version)),
+            AppendOnlyFiles::Current(files) => rename().map(|()| files.note_covered(version)),
+            AppendOnlyFiles::Outdated(files) if is_covered(files) => {
+                rename().map(|()| files.lock_and_note_covered(version))
+            }
             AppendOnlyFiles::Outdated(files) => files.set_aside_for(rename),
             AppendOnlyFiles::Pending => rename(),
         }
@@ -146,6 +152,17 @@ impl SnapshotPlace {
         fs::remove_file(&self.path)
     }
 
+    /// The present file, if this node has had its data.
+    pub fn own_version(&self) -> Option<SnapshotVersion> {
+        let known = self.known();
+        SnapshotVersion::of(&self.path).filter(|found| known.expected.allows(*found))
+    }
+
+    /// The same place for a snapshot whose data have not reached the append-only files.
+    pub fn beside_pending_files(self) -> SnapshotPlace {
+        SnapshotPlace { files: AppendOnlyFiles::Pending, ..self }
+    }
+
     /// Lets the next snapshot overwrite the present file, because this node is about to load it.
     pub fn adopt(&self) {
         self.known().expected = Expected::Only(SnapshotVersion::of(&self.path));
@@ -153,7 +170,7 @@ impl SnapshotPlace {
 
     fn keep_if_foreign(&self, known: &mut Known) -> io::Result<()> {
         let Some(found) = SnapshotVersion::of(&self.path) else { return Ok(()) };
-        if [Expected::Any, Expected::Only(Some(found))].contains(&known.expected) {
+        if known.expected.allows(found) {
             return Ok(());
         }
         // A second name takes no room. A file system without hard links has no snapshot until the next one is in its place.

@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::last_user::{LastUser, SnapshotVersion};
-use super::lock::{FilesLock, lock_name};
-use super::names::is_side_file;
+use super::lock::FilesLock;
+use super::names::{is_side_file, marker_name};
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::format::{self, Manifest};
@@ -63,31 +63,41 @@ impl StoredFiles {
         self.manifest().exists() || self.single_file().is_file()
     }
 
-    /// Whether they exist, and are known to have all that this snapshot has. Any files have that if there is no snapshot.
-    pub fn cover(&self, snapshot: Option<SnapshotVersion>) -> bool {
-        self.exist() && (snapshot.is_none() || self.last_user().is_some_and(|last| last.covered == snapshot))
+    /// Whether they exist, and have all that this snapshot has. Any files have that if there is no snapshot.
+    pub fn cover(&self, snapshot: &Path) -> bool {
+        let Some(version) = SnapshotVersion::of(snapshot) else { return self.exist() };
+        self.exist()
+            && self.last_user().map_or_else(|| self.are_newer_than(snapshot), |last| last.covered == Some(version))
     }
 
-    /// Whether the files do not say whose they are, as those of other servers, and some have changed after this snapshot.
-    pub fn are_unclaimed_and_newer_than(&self, snapshot: &Path) -> bool {
+    /// Whether some have changed after this snapshot. The files of other servers tell no more than that.
+    fn are_newer_than(&self, snapshot: &Path) -> bool {
         let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
-        let is_newer = |name: &OsString| modified(&self.folder.join(name)) >= modified(snapshot);
+        // A node that does not load the files writes the marker.
+        let is_newer = |name: &OsString| {
+            *name != *marker_name(&self.file_name) && modified(&self.folder.join(name)) >= modified(snapshot)
+        };
         let manifest = read_manifest(&self.manifest()).unwrap_or_default();
-        self.last_user().is_none() && self.names(&manifest).unwrap_or_default().iter().any(is_newer)
+        self.names(&manifest).unwrap_or_default().iter().any(is_newer)
     }
 
     /// Notes that they are this node's, and which snapshot they cover. The node must hold the lock.
     pub fn note_use(&self, covered: Option<SnapshotVersion>) {
-        LastUser { covered, ..self.node.clone() }.write(&self.lock_file());
+        LastUser { covered, ..self.node.clone() }.write(&self.user_file());
     }
 
-    /// Notes that a snapshot has replaced one that they cover, and has the same data.
+    /// Notes that they cover a new snapshot, unless that has another name, as a backup does. The node must hold the lock.
     pub fn note_covered(&self, covered: Option<SnapshotVersion>) {
-        let _lock = self.lock().inspect(|_| {
-            if let Some(last) = self.last_user().filter(|last| last.snapshot_name == self.node.snapshot_name) {
-                LastUser { covered, ..last }.write(&self.lock_file());
-            }
-        });
+        if let Some(last) = self.last_user().filter(|last| last.snapshot_name == self.node.snapshot_name) {
+            LastUser { covered, ..last }.write(&self.user_file());
+        }
+    }
+
+    /// As [`StoredFiles::note_covered`], for a node that does not use the files.
+    pub fn lock_and_note_covered(&self, covered: Option<SnapshotVersion>) {
+        if let Some(_lock) = self.lock() {
+            self.note_covered(covered);
+        }
     }
 
     /// Sets the files aside for a snapshot that `put_in_place` renames, unless they are another node's. A failure of that is
@@ -111,18 +121,18 @@ impl StoredFiles {
         put_in_place()
     }
 
-    /// Makes room for new files that get the node's present data. The caller must hold the lock.
+    /// Makes room for new files that get the node's present data, and so will cover this snapshot. The caller must hold the lock.
     ///
     /// # Errors
     /// A line for the log.
-    pub fn make_room(&self) -> Result<(), String> {
+    pub fn make_room(&self, covered: Option<SnapshotVersion>) -> Result<(), String> {
         if !self.was_user || self.are_another_nodes() {
             self.set_aside(false).map_err(|error| self.failure(&error))?;
             self.set_strays_aside()?;
         }
         // Older files of its own stay until the new ones are complete, and keep what is known of them.
         if !self.exist() {
-            self.note_use(SnapshotVersion::of(&self.dir.join(&self.node.snapshot_name)));
+            self.note_use(covered);
         }
         Ok(())
     }
@@ -287,11 +297,11 @@ impl StoredFiles {
     }
 
     fn last_user(&self) -> Option<LastUser> {
-        LastUser::read(&self.lock_file())
+        LastUser::read(&self.user_file())
     }
 
-    fn lock_file(&self) -> PathBuf {
-        self.folder.join(lock_name(&self.file_name))
+    fn user_file(&self) -> PathBuf {
+        self.path_with("user")
     }
 
     fn manifest(&self) -> PathBuf {

@@ -68,6 +68,7 @@ impl Prepared {
             base_for: None,
             start,
             items_count: 0,
+            commands_count: 0,
             has_foreign_keys: false,
         };
         Prepared { inboxes, rules, reader }

@@ -366,7 +366,8 @@ pub fn load_primarys(host: &mut impl FirstHost, plan: Plan) -> Result<(), String
     let config = &host.core().view.config;
     let old_data =
         if keeps_old_data(config) { OldData::Swapped } else { OldData::Flushed(disposal_on_replica(config)) };
-    let prepared = prepare(host, plan, config.appendonly, replaces, old_data)?;
+    let becomes_base = config.appendonly;
+    let prepared = prepare(host, plan, becomes_base, replaces, old_data)?;
     begin(host, prepared, LoadFor::Primary, old_data);
     Ok(())
 }
@@ -452,12 +453,13 @@ fn plan_of(host: &mut impl FirstHost, order: Reload) -> Result<Plan, String> {
 /// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
 /// replaced. The error is a line for the log.
 fn prepare(
-    host: &impl FirstHost,
+    host: &mut impl FirstHost,
     plan: Plan,
     becomes_base: bool,
     replaces: bool,
     old_data: OldData,
 ) -> Result<Started, String> {
+    let snapshot = snapshots::place(host);
     let (core, wakers) = (host.core(), host.wakers());
     let mut prepared = Prepared::new(
         plan,
@@ -473,6 +475,7 @@ fn prepare(
         config: core.view.config.clone(),
         writers_count: core.view.writers_count(),
         was_user: host.node().persistence.append_only.has_used(&core.view.config),
+        snapshot,
     });
     prepared.reader.settings.defers_libraries = old_data == OldData::Swapped;
     let started = (prepared.reading(), prepared.take_parts());

@@ -16,12 +16,14 @@ use super::plan::{Afterwards, Plan, PlannedFile, Source};
 use super::records::RecordCutter;
 use super::section::{Section, Sorted};
 use super::window::{self, CHUNK_BYTES, Window};
-use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
+use crate::base::leadership::Files;
 use crate::config::{Config, RdbVersionCheck};
 use crate::engine::replay::Routes;
 use crate::persistence::loading::interleaving::interleave;
+use crate::replication::history::HistoryFacts;
 use crate::runtime::features::aof::Folder;
 use crate::runtime::features::aof::start::{Findings, Start};
+use crate::runtime::features::data_dir::place::SnapshotPlace;
 use crate::runtime::process::threads::Pool;
 
 /// What the reader does as the settings say.
@@ -58,6 +60,7 @@ pub struct BaseFor {
     pub writers_count: usize,
     /// This process has had the folder open before.
     pub was_user: bool,
+    pub snapshot: SnapshotPlace,
 }
 
 pub struct FileReader {
@@ -74,6 +77,8 @@ pub struct FileReader {
     pub start: Option<Start>,
     /// Keys and commands so far: every so many of them are delayed.
     pub items_count: u64,
+    /// What the cores were given after the last RDB part.
+    pub commands_count: u64,
     /// The last incremental file of a core has keys of another core.
     pub has_foreign_keys: bool,
 }
@@ -86,8 +91,10 @@ impl FileReader {
     pub fn load(&mut self) -> Result<(), Failure> {
         self.dealer.begin();
         let begins_files = self.folder.is_some();
-        if let Some(BaseFor { config, writers_count, was_user }) = self.base_for.take() {
-            let folder = Folder::open_to_replace(&config, was_user).inspect_err(|line| tracing::warn!("{line}"));
+        let wants_base = self.base_for.is_some();
+        if let Some(BaseFor { config, writers_count, was_user, snapshot }) = self.base_for.take() {
+            let folder =
+                Folder::open_to_replace(&config, was_user, &snapshot).inspect_err(|line| tracing::warn!("{line}"));
             self.folder = folder.ok().zip(Some(writers_count));
         }
         let begun = Instant::now();
@@ -110,16 +117,18 @@ impl FileReader {
                 } else if let Err(line) = self.make_base(snapshot) {
                     tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
                 }
-                self.put_in_place();
+                let lacks_base = wants_base && self.dealer.shared.notes().folder.is_none();
+                self.put_in_place(lacks_base);
             }
         }
         Ok(())
     }
 
     /// What was received from a primary becomes this node's snapshot, or goes. The data are loaded, so they stay even if
-    /// that fails.
-    fn put_in_place(&mut self) {
+    /// that fails. With `lacks_base`, the append-only files still have the old data.
+    fn put_in_place(&mut self, lacks_base: bool) {
         let Some(Afterwards { path, becomes }) = self.plan.afterwards.take() else { return };
+        let becomes = becomes.map(|place| if lacks_base { place.beside_pending_files() } else { place });
         if let Some(Err(error)) = becomes.map(|place| place.replace_with(&path)) {
             let path = path.display();
             tracing::warn!("Failed trying to rename the temp DB {path} in MASTER <-> REPLICA synchronization: {error}");
@@ -139,8 +148,9 @@ impl FileReader {
         let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
         let (mut history, files) = start.finish(&mut folder, writers, self.has_foreign_keys)?;
         // The files were made from a snapshot, and the node has ended before it was compared with the other copies.
-        if let (Some(Files::Absent { .. }), Some(id), Some(offset)) = (history.append_only, of_base.id, of_base.place) {
-            history.append_only = Some(Files::Snapshot(Some(HistoryPlace { history: HistoryMark::of(&id), offset })));
+        if matches!(history.append_only, Some(Files::Absent { .. })) && of_base.id.is_some() && self.commands_count == 0
+        {
+            history = HistoryFacts { files_digest: history.files_digest, ..of_base };
         }
         let mut notes = self.dealer.shared.notes();
         notes.history = history;
@@ -242,6 +252,7 @@ impl FileReader {
             self.deal(sorters, section)?;
         }
         self.settle(sorters)?;
+        self.commands_count = 0;
         let [loaded, expired, empty] =
             [&shared.keys.loaded, &shared.keys.expired, &shared.keys.empty].map(|count| count.load(Ordering::Relaxed));
         let skipped = if empty > 0 { format!(", empty keys skipped: {empty}") } else { String::new() };
@@ -290,6 +301,7 @@ impl FileReader {
 
     fn hand_out(&mut self, sorted: Sorted) -> Result<(), Failure> {
         self.delay(sorted.items_count);
+        self.commands_count += sorted.items_count;
         self.has_foreign_keys |= sorted.strays();
         self.dealer.hand_out(sorted.chunk, sorted.parcels)?;
         self.dealer.shared.handed_bytes.fetch_add(sorted.progress_bytes, Ordering::Relaxed);

@@ -23,7 +23,7 @@ pub mod target;
 mod walk;
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::data_dir::place::{AppendOnlyFiles, OwnSnapshot, SnapshotPlace};
 use super::data_dir::set_aside::StoredFiles;
@@ -429,7 +429,7 @@ pub fn windows_bytes(host: &impl Host) -> u64 {
 }
 
 /// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
-/// they take the node above `maxmemory`. Without that limit, they are never more than the data at the cut.
+/// they take the node above `maxmemory`, or without that above the advised part of its container or machine.
 #[inline]
 pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     if current(host) != Some(SaveFor::Replicas) {
@@ -568,11 +568,6 @@ fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> Cut
 /// Keeps the node's hold on `dbfilename`, which the start has taken.
 pub fn start(host: &mut impl FirstHost, own: OwnSnapshot) {
     state_mut(host).own = own;
-    // Only its file keeps a second node from taking the first one's name at the next start.
-    let config = &host.core().view.config;
-    if config.shared_snapshot().is_some() && !config.save.is_empty() && !Path::new(&config.dbfilename).exists() {
-        host.node_mut().persistence.saving.schedule();
-    }
 }
 
 /// Tells a successor whether it must wait for this node's last snapshot.

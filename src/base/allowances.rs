@@ -13,7 +13,7 @@ use super::system_memory::MAXMEMORY_ADVISED_PERCENT;
 pub enum Consumer {
     /// The records of all cores that are not in their append-only files yet.
     WriteLog,
-    /// Each kind of queue that such records pass before.
+    /// Each kind of queue that writes pass before, such as the input of the clients that wait.
     WriteQueues,
     /// The stream that a replica keeps in memory during a full synchronisation.
     SyncBuffer,

@@ -335,6 +335,44 @@ fn the_hold_ends_although_the_old_links_to_the_voters_stay_silent() {
 }
 
 #[test]
+fn the_hold_ends_on_a_slow_network() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_cluster(seed, 3, 1, "");
+        shard.cut_with(&[]);
+        shard.write_until_held();
+        shard.replicas[0].host.lose_power();
+        sleep_ms(2_500);
+        // Opening a link and pinging over it takes longer than the pause between two dials.
+        shard.set_all_links(&Link { latency: Duration::from_millis(600), ..Link::default() });
+        let healed = linux::now();
+        shard.receive_count();
+        assert!(linux::now() - healed < Duration::from_secs(5));
+    });
+}
+
+#[test]
+fn held_pipelines_stay_within_the_limits_of_memory() {
+    simulate(3, |seed| {
+        let limit = ["maxmemory 40mb", "client-query-buffer-limit 4mb", "maxmemory-clients 8mb"][seed as usize % 3];
+        let mut shard = Shard::in_cluster(seed, 3, 1, &format!("--{limit}"));
+        let clients: Vec<Client> = (0..if seed % 3 == 1 { 1 } else { 10 }).map(|_| shard.primary.client()).collect();
+        let pipeline = vec![format!("SET {{b}}large {}", "x".repeat(20_000)); 600 / clients.len()];
+        shard.cut_with(&[]);
+        shard.write_until_held();
+        let write = |mut client: Client| {
+            let pipeline = pipeline.clone();
+            std::thread::spawn(move || client.ask_all(&pipeline))
+        };
+        let writers: Vec<_> = clients.into_iter().map(write).collect();
+        sleep_ms(1_000);
+        let input_bytes: u64 = shard.primary.info("mem_clients_normal").parse().unwrap();
+        assert!(input_bytes < 6 << 20, "{input_bytes} bytes with {limit}");
+        shard.heal();
+        assert!(writers.into_iter().flat_map(|writer| writer.join().unwrap()).all(|reply| reply == "+OK"));
+    });
+}
+
+#[test]
 fn the_directive_turns_the_hold_off_and_on() {
     in_both_kinds("--cluster-hold-writes-when-cut-off no", |shard| {
         shard.cut_with(&[]);

@@ -3,10 +3,12 @@
 use std::os::fd::RawFd;
 
 use super::unread_pipelines;
+use crate::base::allowances::Consumer;
 use crate::base::client_ref::ClientRef;
 use crate::base::index_set::IndexSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
+use crate::engine::memory::clients_limit_bytes;
 use crate::persistence::aof::budget::queue_bytes_max;
 use crate::runtime::net::connection::Connection;
 
@@ -220,7 +222,20 @@ fn waiting_input_max_bytes(core: &Core) -> usize {
     if core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
-    let bytes_max = if core.view.cluster.is_cut_off { CUT_OFF_INPUT_MAX_BYTES } else { WAITING_INPUT_MAX_BYTES };
-    queue_bytes_max(&core.view.config, core.view.allowances(), core.clients.len() * core.view.active_cores)
-        .clamp(WAITING_INPUT_MIN_BYTES, bytes_max)
+    let clients_count = core.clients.len() * core.view.active_cores;
+    if core.view.cluster.is_cut_off {
+        return cut_off_input_max_bytes(core, clients_count);
+    }
+    queue_bytes_max(&core.view.config, core.view.allowances(), clients_count)
+        .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)
+}
+
+/// The share of each of `clients_count` clients while a primary is cut off. It stays well below the limits that close clients.
+#[cold]
+fn cut_off_input_max_bytes(core: &Core, clients_count: usize) -> usize {
+    let config = &core.view.config;
+    let allowance = core.view.allowances().bytes_of(Consumer::WriteQueues);
+    let node_bytes = clients_limit_bytes(config).map_or(allowance, |limit| allowance.min(limit / 4));
+    let share = node_bytes / clients_count.max(1) as u64;
+    (share.min(config.client_query_buffer_limit / 2) as usize).clamp(WAITING_INPUT_MIN_BYTES, CUT_OFF_INPUT_MAX_BYTES)
 }

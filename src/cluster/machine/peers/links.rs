@@ -12,6 +12,10 @@ use crate::cluster::state::ClusterState;
 const PING_DRAWS: usize = 5;
 /// A tick that is late by less is late, whatever the node timeout.
 const STANDSTILL_MIN_MS: u64 = 500;
+/// The first answer on a new link may take so many times as long as opening it took. Retransmissions may have delayed that,
+/// so there is a limit.
+const FIRST_ANSWER_CONNECTS: u64 = 3;
+const FIRST_ANSWER_MAX_MS: u64 = 3_000;
 /// `tick` is called ten times a second.
 pub(super) const TICKS_PER_SECOND: u64 = 10;
 
@@ -116,12 +120,22 @@ fn wake_up(scope: &mut Scope<'_, Peers>, now: Now, slept_ms: u64, doubt: Doubt) 
 /// Pings a node over a new connection: in the old one may be answers from before.
 pub fn reconnect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     if scope.state.node(index).is_connected {
-        redial(scope, now, index);
+        replace_link(scope, now, index);
     }
 }
 
-/// Replaces the connection to a node, also one that is not open yet. The node's time to answer goes on running.
+/// Replaces the connection to a silent node, also one that is not open yet. One that has just opened stays, because on a slow
+/// network its first answer is still on the way.
 pub fn redial(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let answer_ms = |link: &Link| (FIRST_ANSWER_CONNECTS * link.connect_ms).min(FIRST_ANSWER_MAX_MS);
+    let is_new = |link: &Link| link.is_up && !link.is_heard && now.ms <= link.created_ms + answer_ms(link);
+    if !scope.state.node(index).contact.link.is_some_and(|id| is_new(&scope.own.links[&id])) {
+        replace_link(scope, now, index);
+    }
+}
+
+/// The node's time to answer goes on running.
+fn replace_link(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
     if let Some(link) = node.contact.link.filter(|_| !node.is_in_handshake()) {
         close(scope, link);

@@ -75,8 +75,9 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
         }
     };
     if shared.is_some() && !config.save.is_empty() {
-        let is_loaded = plan.as_ref().is_some_and(|plan| plan.contents.is_none());
-        covered = create_port_file(name, is_loaded.then_some(loaded_name));
+        let source = Path::new(loaded_name);
+        let has_its_data = source.exists() && (folder.is_none() || !files.exist() || files.cover(source));
+        covered = create_port_file(name, has_its_data.then_some(source));
     }
     if folder.is_some() {
         files.note_use(covered);
@@ -88,8 +89,10 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
 }
 
 /// Gives a second node its file at once, which keeps it from taking the first one's name after a crash. That is a second name
-/// of the snapshot that it has `loaded`, or else a snapshot without keys. If that fails, its first save makes the file.
-fn create_port_file(name: &str, loaded: Option<&str>) -> Option<SnapshotVersion> {
-    let created = loaded.map_or_else(|| whole_file::replace(name, EMPTY_BASE), |shared| fs::hard_link(shared, name));
+/// of the snapshot whose data it has, or else a snapshot without keys. If that fails, its first save makes the file.
+///
+/// A copy would delay the start, and could fill the disk of the first node.
+fn create_port_file(name: &str, source: Option<&Path>) -> Option<SnapshotVersion> {
+    let created = source.map_or_else(|| whole_file::replace(name, EMPTY_BASE), |source| fs::hard_link(source, name));
     created.ok().and_then(|()| SnapshotVersion::of(Path::new(name)))
 }

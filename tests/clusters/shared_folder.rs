@@ -318,6 +318,23 @@ fn a_cluster_node_loads_the_shared_snapshot_only_if_it_has_a_role() {
 }
 
 #[test]
+fn a_node_that_comes_second_keeps_its_snapshot() {
+    simulate(2, |seed| {
+        let [mut node, mut other] = Tenant::pair();
+        let options = format!("{SAVE_POINTS} --appendonly {}", ["no", "yes"][seed as usize % 2]);
+        node.start(&options);
+        node.ask("SET key 1");
+        node.stop();
+        other.start("--save \"\"");
+        node.start(&options);
+        node.kill();
+        node.host.run(|| fs::remove_file("/data/dump.rdb").unwrap());
+        node.start(SAVE_POINTS);
+        assert_eq!(node.ask("GET key"), "'1'");
+    });
+}
+
+#[test]
 fn the_base_is_the_snapshot_that_was_loaded_although_another_takes_its_name() {
     simulate(1, |_| {
         let [mut node, _] = Tenant::pair();
@@ -393,17 +410,17 @@ fn files_that_do_not_name_their_node_count_by_their_times() {
         node.kill();
         node.host.run(|| fs::remove_file("/data/appendonlydir/appendonly.aof.user").unwrap());
         if are_newer {
-            node.start(SAVE_POINTS);
-            node.stop();
+            for _ in 0..2 {
+                node.start(SAVE_POINTS);
+                node.stop();
+            }
         } else {
             node.host.run(|| fs::write("/data/appendonlydir/appendonly.aof.incomplete", "stale\n").unwrap());
         }
         node.start("--appendonly yes");
         node.ask("SAVE");
-        assert_eq!(
-            (node.ask("EXISTS key").integer(), set_aside(node.host)),
-            (1, vec!["/data/dump.rdb.set-aside-1".to_owned()])
-        );
+        assert_eq!(node.ask("EXISTS key").integer(), 1);
+        assert_eq!(set_aside(node.host), if are_newer { vec![] } else { vec!["/data/dump.rdb.set-aside-1"] });
     });
 }
 

@@ -93,10 +93,13 @@ impl StoredFiles {
         }
     }
 
-    /// As [`StoredFiles::note_covered`], for a node that does not use the files.
+    /// As [`StoredFiles::note_covered`], for a node that does not use the files. Those of another server get their first
+    /// record, because their times no longer tell.
     pub fn lock_and_note_covered(&self, covered: Option<SnapshotVersion>) {
-        if let Some(_lock) = self.lock() {
-            self.note_covered(covered);
+        let Some(_lock) = self.lock() else { return };
+        match self.last_user() {
+            None if !self.are_another_nodes() => self.note_use(covered),
+            _ => self.note_covered(covered),
         }
     }
 

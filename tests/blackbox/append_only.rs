@@ -463,8 +463,8 @@ fn a_rewrite_puts_the_data_into_a_new_base_and_goes_on_behind_it() {
             assert!(rewrites(&mut client));
             assert_eq!(client.info("aof_last_bgrewrite_status").as_deref(), Some("ok"));
             let count = || fs::read_dir(server.dir.join("appendonlydir")).expect("the folder").count();
-            // A second core adds its file and the canary.
-            assert!(holds_within(LONG, || count() == if is_cluster { 6 } else { 4 }), "old files stay");
+            // Base, increment, manifest, lock and last user. A second core adds its file and the canary.
+            assert!(holds_within(LONG, || count() == if is_cluster { 7 } else { 5 }), "old files stay");
             assert!(manifest(&server).contains(&format!("appendonly.aof.{round}.base.rdb seq {round} type b")));
             assert!(round > 2 || client.info_number("aof_current_size") < size + 20_000);
         }

@@ -315,19 +315,19 @@ fn aof_disable_auto_gc_keeps_files_that_are_no_longer_needed() {
     let history = "file appendonly.aof.1.base.rdb seq 1 type h\nfile appendonly.aof.1.incr.aof seq 1 type h\n\
                    file appendonly.aof.2.base.rdb seq 2 type h\nfile appendonly.aof.2.incr.aof seq 2 type h\n";
     assert!(manifest(&server).contains(history), "{}", manifest(&server));
-    assert_eq!(names(&server).len(), 8);
+    assert_eq!(names(&server).len(), 9);
     check_aof(&server);
     // The next start keeps them as well.
     server.restart();
-    assert!(manifest(&server).contains(history) && names(&server).len() == 8, "{}", manifest(&server));
+    assert!(manifest(&server).contains(history) && names(&server).len() == 9, "{}", manifest(&server));
     let mut client = server.connect();
     client.must("CONFIG SET aof-disable-auto-gc no");
-    assert!(holds_within(LONG, || !manifest(&server).contains("type h") && names(&server).len() == 4));
+    assert!(holds_within(LONG, || !manifest(&server).contains("type h") && names(&server).len() == 5));
     client.must("CONFIG SET aof-disable-auto-gc yes");
     client.must("SET b 2");
     client.must("BGREWRITEAOF");
     assert!(rewrites(&mut client));
-    assert_eq!((manifest(&server).matches("type h").count(), names(&server).len()), (2, 6));
+    assert_eq!((manifest(&server).matches("type h").count(), names(&server).len()), (2, 7));
     server.stop();
     check(&mut read_by_redis(&server).connect(), &[("MGET a b", "['1', '2']")]);
 }

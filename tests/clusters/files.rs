@@ -145,6 +145,8 @@ fn a_node_that_gossip_has_removed_stays_away_after_a_loss_of_power() {
         replica.must("CLUSTER SAVECONFIG");
         primary.must(&format!("CLUSTER FORGET {id}"));
         wait_until("the replica hears of it", || replica.view().unwrap().len() == 2);
+        // Another thread syncs the file, and needs a moment. An ordinary change would wait for up to a second.
+        thread::sleep(Duration::from_millis(2));
         primary.lose_power();
         replica.lose_power();
         replica.restart();

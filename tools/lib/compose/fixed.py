@@ -256,6 +256,9 @@ def drill(world, number, title, action):
         failures.append(f"wrong values were read: {load.wrong_reads()[:3]}")
     if promised:
         failures.append(f"{len(promised)} writes that a replica had acknowledged are missing: {promised[:5]}")
+    for name in world.hosts:
+        if " aside as " in docker("logs", world.container(name)):
+            failures.append(f"{name} has set files aside in an ordinary restart")
     if bound is not None and max(gaps) > bound * PATIENCE:
         failures.append(f"slots were without service for {max(gaps):.2f} s, more than {bound * PATIENCE} s")
     if len(waited) < 20 or not all(prober.successes for prober in load.probers):

@@ -18,17 +18,38 @@ def own_group() -> tuple[pathlib.Path, str]:
     return ROOT / paths.get("", ""), "memory.max"
 
 
+class Group:
+    """A new cgroup, which is removed with `cleanup`. Raises OSError if this user may make none."""
+
+    def __init__(self, cleanup: contextlib.ExitStack, limit_bytes: int) -> None:
+        parent, limit_file = own_group()
+        self.is_version_2 = limit_file == "memory.max"
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="slotcore-bench-", dir=parent))
+        cleanup.callback(self.folder.rmdir)
+        (self.folder / limit_file).write_text(str(limit_bytes))
+        # The words that run a command line within the limit.
+        self.prefix = shlex.join(["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(self.folder / "cgroup.procs")])
+
+    def forbid_swap(self) -> None:
+        # A kernel without swap accounting lacks the file.
+        with contextlib.suppress(OSError):
+            (self.folder / ("memory.swap.max" if self.is_version_2 else "memory.swappiness")).write_text("0")
+
+    def process_ids(self) -> list[int]:
+        return [int(word) for word in (self.folder / "cgroup.procs").read_text().split()]
+
+    def kills_count(self) -> int:
+        """How many processes the kernel has killed here for lack of memory."""
+        lines = (self.folder / ("memory.events" if self.is_version_2 else "memory.oom_control")).read_text()
+        return int(dict(line.split() for line in lines.splitlines())["oom_kill"])
+
+
 @contextlib.contextmanager
 def limited(limit_bytes: int) -> Iterator[str | None]:
     """Yields the words that run a command line within the limit, or None if this user may make no such cgroup."""
     with contextlib.ExitStack() as cleanup:
         try:
-            parent, limit_file = own_group()
-            group = pathlib.Path(tempfile.mkdtemp(prefix="slotcore-bench-", dir=parent))
-            cleanup.callback(group.rmdir)
-            (group / limit_file).write_text(str(limit_bytes))
+            prefix = Group(cleanup, limit_bytes).prefix
         except OSError:
             prefix = None
-        else:
-            prefix = shlex.join(["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")])
         yield prefix

@@ -285,6 +285,7 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
     // A task over borrowed keys must end before they go back.
     let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.key_users.is_borrowing());
     check_place(&cx.core)?;
+    errand.job.limit_reply(memory_limit::output_bytes_max(&cx.core, &cx.caller));
     let end_ns = match errand.timeout_ms {
         _ if may_defer => TimeSlice::of_requests(cx.core.stats.last_instant_ns, 0).end_ns(),
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),

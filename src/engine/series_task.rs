@@ -16,8 +16,6 @@ use crate::search::job::SeriesOrder;
 use crate::search::rows::Row;
 use crate::search::scan::{Coverage, Failure, Share, SlotView};
 
-const TOO_LONG: &str = "ERR TSDB: the reply would exceed client-output-buffer-limit or maxmemory-clients";
-
 /// The work of one core for one order.
 pub struct SeriesTask {
     order: SeriesOrder,
@@ -90,7 +88,7 @@ impl SeriesTask {
             match step.map_err(|refusal| Failure::Refused(error_of(refusal)))? {
                 Some(partial) => break partial,
                 None if running.selection.reply_bytes_min(&running.query) > order.reply_bytes_max => {
-                    return Err(Failure::Refused(SearchError(TOO_LONG.to_owned())));
+                    return Err(Failure::Refused(SearchError::reply_too_long()));
                 }
                 None if is_over() => return Ok(None),
                 None => {}

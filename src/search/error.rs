@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::resp::OUTPUT_LIMIT_EXCEEDED;
+
 /// The most bytes of a client's text that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
@@ -21,6 +23,11 @@ macro_rules! refuse {
 pub(super) use refuse;
 
 impl SearchError {
+    /// A query has stopped, because its client could not take the reply.
+    pub fn reply_too_long() -> SearchError {
+        SearchError(OUTPUT_LIMIT_EXCEEDED.to_owned())
+    }
+
     /// For a name that is no index or alias. `command` is in lower case. Libraries compare the whole text, which in Redis
     /// depends on the command.
     pub fn unknown_index(command: &str, name: &[u8]) -> SearchError {

@@ -7,10 +7,11 @@ use crate::commands::data::collection_scan::{NamesOnly, parse_cursor};
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::memory_limit;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
 use crate::keyspace::ScanCursor;
-use crate::resp::{Args, Reply, ReplyBuffer};
+use crate::resp::{Args, OUTPUT_LIMIT_EXCEEDED, Reply, ReplyBuffer};
 
 /// Keys that SCAN looks at when it is not told.
 const COUNT_DEFAULT: usize = 10;
@@ -174,7 +175,8 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let all = pattern == b"*";
     let mut found = Found::default();
     let work = &cx.core.memory.work;
-    let bytes_max = found_bytes_max(cx, Some(pattern));
+    let output_bytes_max = memory_limit::output_bytes_max(cx.core, &cx.caller);
+    let bytes_max = found_bytes_max(cx, Some(pattern)).min(output_bytes_max);
     let mut visit = |slot: Slot, key: &[u8]| {
         if found.bulks.len_bytes() <= bytes_max && (all || glob::matches(pattern, key, false)) {
             found.push(slot, key);
@@ -187,7 +189,11 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
         None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
     }
-    if found.bulks.len_bytes() > bytes_max { Err(work.refusal()) } else { Ok(Part::new(found)) }
+    match found.bulks.len_bytes() {
+        bytes if bytes > output_bytes_max => Err(CommandError::text_static(OUTPUT_LIMIT_EXCEEDED)),
+        bytes if bytes > bytes_max => Err(work.refusal()),
+        _ => Ok(Part::new(found)),
+    }
 }
 
 fn keys_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {

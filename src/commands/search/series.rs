@@ -9,7 +9,7 @@ use crate::engine::search;
 use crate::engine::series_task::{self, error_of};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::time_series::write_merged;
-use crate::resp::{Args, Reply, ReplyBuffer};
+use crate::resp::Args;
 use crate::search::job::{ClusterCall, Job, SeriesOrder};
 
 /// TS.MRANGE, TS.MREVRANGE, TS.MGET and TS.QUERYINDEX. A replica in a cluster asks its primary for its own shard, unless the
@@ -21,11 +21,8 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         let cluster = call.for_cluster(cx);
         ClusterCall { reads_replica: cluster.reads_replica && cx.caller.routing.is_readonly(), ..cluster }
     });
-    let resp = call.resp;
-    let job = Job::series(order(cx, &call, cx.caller.db.into()), cluster, async move |partials| {
-        let mut buffer = ReplyBuffer::new();
-        write_merged(&query, partials, &mut Reply::new(&mut buffer, resp)).await.map_err(error_of)?;
-        Ok(buffer)
+    let job = Job::series(order(cx, &call, cx.caller.db.into()), cluster, call.resp, async move |partials, reply| {
+        write_merged(&query, partials, reply).await.map_err(error_of)
     });
     let errand = Errand { job, timeout_ms: None, forwarded_in: None };
     search::begin(cx, errand, call.attempt).map(drop)

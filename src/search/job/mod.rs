@@ -44,6 +44,8 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// The most rows whose shown columns one round loads.
 const LOADED_ROWS_MAX: usize = 4096;
+/// The rows of the first round, for a client with an output limit.
+const FIRST_LOADED_ROWS: usize = 128;
 /// So often a command begins again because a row cannot get the values that it was found with. Then the row is left out.
 pub const STRICT_ATTEMPTS: u32 = 3;
 
@@ -152,7 +154,7 @@ impl Subject {
             && self.view.is_none()
             && !matches!(request.output, Output::Aggregate { cursor: Some(_), .. })
             && request.plans.iter().all(keeps_few);
-        if request.defers_loading() && !is_contended {
+        if request.defers_loading(first_loaded_count(port)) && !is_contended {
             match self.table(port, 0, request.plans[0].clone(), false).await {
                 Err(Stop::OlderShard) => {}
                 table => return Ok((table?, request.plans.pop().map(Immutable::new))),
@@ -174,11 +176,20 @@ impl Subject {
     }
 
     /// Returns the rows with their shown columns. A row is left out if its key has gone, or does not match any more.
-    async fn load(&self, port: &Port, plan: &Immutable<Plan>, mut rows: VecDeque<Row>) -> Result<VecDeque<Row>, Stop> {
+    async fn load(
+        &self,
+        port: &Port,
+        plan: &Immutable<Plan>,
+        output: &Output,
+        mut rows: VecDeque<Row>,
+    ) -> Result<VecDeque<Row>, Stop> {
         let mut loaded = VecDeque::new();
         let mut loaded_bytes = 0;
+        let mut text_bytes = 0;
         while !rows.is_empty() {
-            let count = rows.len().min(LOADED_ROWS_MAX);
+            // Rounds that double their size find out early that the reply is too long.
+            let count_max = loaded.len().max(first_loaded_count(port));
+            let count = rows.len().min(LOADED_ROWS_MAX).min(count_max);
             let name = |row: &Row| Row {
                 key: row.key.clone(),
                 values: if plan.checks.is_empty() { Vec::new() } else { row.values.clone() },
@@ -194,9 +205,11 @@ impl Subject {
                     row.set(*column, shown.values.get_mut(*column).map(std::mem::take).unwrap_or_default());
                 }
                 loaded_bytes += row.memory_bytes();
+                text_bytes += if port.limits_reply() { replies::text_bytes(output, &row) } else { 0 };
                 loaded.push_back(row);
             }
             check_bytes(loaded_bytes)?;
+            port.check_reply(text_bytes)?;
         }
         Ok(loaded)
     }
@@ -215,14 +228,16 @@ impl Subject {
                 // The keys may be on another node by now.
                 self.view = None;
             }
-            rows = self.load(port, plan, rows).await?;
+            rows = self.load(port, plan, &cursor.output, rows).await?;
         }
-        let mut buffer = ReplyBuffer::new();
-        let mut reply = Reply::new(&mut buffer, self.resp);
-        reply.array(2);
-        replies::write_rows(port, &mut reply, &cursor.output, total, &mut rows).await;
+        let write = async |reply: &mut Reply<'_>| {
+            reply.array(2);
+            replies::write_rows(port, reply, &cursor.output, total, &mut rows).await;
+            Ok(())
+        };
+        let mut buffer = port.make_reply(self.resp, write).await?;
         cursor.end_page(count, next);
-        reply.integer(if cursor.has_ended() { 0 } else { cursor.id.cast_signed() });
+        Reply::new(&mut buffer, self.resp).integer(if cursor.has_ended() { 0 } else { cursor.id.cast_signed() });
         Ok(Outcome::Page(buffer, cursor))
     }
 }
@@ -255,19 +270,21 @@ impl Job {
             }
             if let Some(plan) = unloaded {
                 let count = rows.len();
-                rows = subject.load(&port, &plan, rows).await?;
+                rows = subject.load(&port, &plan, &output, rows).await?;
                 if rows.len() < count && subject.is_strict {
                     return Err(Stop::Interrupted);
                 }
                 total = total.saturating_sub((count - rows.len()) as u64);
             }
-            let mut buffer = ReplyBuffer::new();
-            let reply = &mut Reply::new(&mut buffer, subject.resp);
-            match &output {
-                Output::TagValues => spelling::write_tag_values(&port, reply, rows).await,
-                Output::Spelling(spelling) => spelling::write_spelling(&port, reply, spelling, rows).await,
-                _ => replies::write_rows(&port, reply, &output, total, &mut rows).await,
-            }
+            let write = async |reply: &mut Reply<'_>| {
+                match &output {
+                    Output::TagValues => spelling::write_tag_values(&port, reply, rows).await,
+                    Output::Spelling(spelling) => spelling::write_spelling(&port, reply, spelling, rows).await,
+                    _ => replies::write_rows(&port, reply, &output, total, &mut rows).await,
+                }
+                Ok(())
+            };
+            let mut buffer = port.make_reply(subject.resp, write).await?;
             if let Some(mut profile) = profile {
                 let count = async |index, plan| subject.table(&port, index, plan, true).await.map(|(_, total)| total);
                 buffer = profile.finish(buffer, subject.resp, count).await?;
@@ -304,17 +321,18 @@ impl Job {
         })
     }
 
-    /// A command that selects time series. `merge` makes its reply from the partial results of all cores and shards.
+    /// A command that selects time series. `merge` writes its reply from the partial results of all cores and shards.
     pub fn series(
         order: SeriesOrder,
         cluster: Option<ClusterCall>,
-        merge: impl AsyncFnOnce(&[&[u8]]) -> Result<ReplyBuffer, SearchError> + 'static,
+        resp: RespVersion,
+        merge: impl AsyncFnOnce(&[&[u8]], &mut Reply<'_>) -> Result<(), SearchError> + 'static,
     ) -> Job {
         Job::new(async move |port| {
             let (part, order) = (Part::Series(order.db), Order::Series(order));
             let shares = Gather { port: &port, order, part, cluster: cluster.as_ref() }.run().await?;
             let partials: Vec<&[u8]> = shares.iter().flat_map(|share| &share.rows).map(|row| &*row.key).collect();
-            Ok(Outcome::Reply(merge(&partials).await?))
+            Ok(Outcome::Reply(port.make_reply(resp, async |reply| merge(&partials, reply).await).await?))
         })
     }
 
@@ -370,6 +388,11 @@ impl Job {
             Ok(Outcome::Reply(reply))
         })
     }
+}
+
+/// The most rows whose shown columns are loaded before the job knows their size.
+fn first_loaded_count(port: &Port) -> usize {
+    if port.limits_reply() { FIRST_LOADED_ROWS } else { usize::MAX }
 }
 
 /// The shares of this node as one. Only time series have several.

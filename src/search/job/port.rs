@@ -12,6 +12,8 @@ use std::task::{Context, Poll, Waker};
 use super::{Order, Outcome, Stop};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::resp::{Allowance, Reply, ReplyBuffer, RespVersion};
+use crate::search::error::SearchError;
 use crate::search::index::{View, Wish};
 use crate::search::scan::{Failure, Share};
 
@@ -104,6 +106,8 @@ struct Mailbox {
     need: Cell<Option<Need>>,
     supply: Cell<Supply>,
     rows_count: Cell<u32>,
+    /// `None` if the client has no output limit.
+    reply_bytes_max: Cell<Option<usize>>,
 }
 
 /// A job's end of the conversation.
@@ -126,6 +130,11 @@ impl Job {
     pub(super) fn new<F: Future<Output = Result<Outcome, Stop>> + 'static>(work: impl FnOnce(Port) -> F) -> Job {
         let port = Port::default();
         Job { future: Box::pin(work(port.clone())), port }
+    }
+
+    /// Makes the job fail as soon as it knows that its reply would be longer than this.
+    pub fn limit_reply(&mut self, bytes: usize) {
+        self.port.0.reply_bytes_max.set(Some(bytes).filter(|bytes| *bytes < usize::MAX));
     }
 
     /// Gives the job what it has last needed, at first nothing, and runs it until its next need or its end.
@@ -158,6 +167,34 @@ impl Port {
         if self.0.rows_count.get().is_multiple_of(ROWS_PER_PAUSE) {
             self.ask(Need::Pause).await;
         }
+    }
+
+    /// Whether the client has an output limit.
+    pub fn limits_reply(&self) -> bool {
+        self.0.reply_bytes_max.get().is_some()
+    }
+
+    /// # Errors
+    /// A reply of this length would exceed the client's output limit.
+    pub fn check_reply(&self, bytes: usize) -> Result<(), SearchError> {
+        let fits = self.0.reply_bytes_max.get().is_none_or(|bytes_max| bytes <= bytes_max);
+        if fits { Ok(()) } else { Err(SearchError::reply_too_long()) }
+    }
+
+    /// Lets `write` make a reply. What exceeds the client's output limit is dropped at once.
+    ///
+    /// # Errors
+    /// Something was dropped, or `write` has failed.
+    pub async fn make_reply(
+        &self,
+        resp: RespVersion,
+        write: impl AsyncFnOnce(&mut Reply<'_>) -> Result<(), SearchError>,
+    ) -> Result<ReplyBuffer, SearchError> {
+        let mut buffer = ReplyBuffer::new();
+        let length_bytes = self.0.reply_bytes_max.get().unwrap_or(usize::MAX);
+        buffer.allow(Allowance { length_bytes, ..Allowance::UNLIMITED });
+        write(&mut Reply::new(&mut buffer, resp)).await?;
+        buffer.end_allowance().map_or(Ok(buffer), |_| Err(SearchError::reply_too_long()))
     }
 
     pub async fn sleep(&self, duration_ms: u64) {

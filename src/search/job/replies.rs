@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::port::Port;
 use crate::resp::{Reply, RespVersion};
 use crate::search::load::unpack;
-use crate::search::plan::{Layout, Output, SEARCH_COLUMNS};
+use crate::search::plan::{Layout, Output, SEARCH_COLUMNS, ShownColumn};
 use crate::search::rows::Row;
 use crate::search::value::{Value, format_exactly, format_number};
 
@@ -96,17 +96,33 @@ fn write_row(reply: &mut Reply<'_>, output: &Output, row: &Row) {
     has_names.then(|| reply.raw(b"+values\r\n*0\r\n"));
 }
 
-/// A column takes the place of a packed field with the same name.
-fn write_fields(reply: &mut Reply<'_>, layout: &Layout, row: &Row) {
-    let columns = layout
-        .columns
-        .iter()
-        .map(|shown| (shown, row.get(shown.column)))
-        .filter(|(_, value)| **value != Value::Missing);
+/// The bytes of the texts that the reply has for a row. The reply is longer.
+pub(super) fn text_bytes(output: &Output, row: &Row) -> usize {
+    let (Output::Aggregate { layout, .. } | Output::Hybrid { layout } | Output::Search { layout: Some(layout), .. }) =
+        output
+    else {
+        return 0;
+    };
+    let of_columns = columns(layout, row).map(|(_, value)| if let Value::Text(text) = value { text.len() } else { 0 });
+    of_columns.chain(packed_fields(layout, row).map(|(_, value)| value.map_or(0, <[u8]>::len))).sum()
+}
+
+/// The shown columns that a row has.
+fn columns<'a>(layout: &'a Layout, row: &'a Row) -> impl Iterator<Item = (&'a ShownColumn, &'a Value)> + Clone {
+    layout.columns.iter().map(|shown| (shown, row.get(shown.column))).filter(|(_, value)| **value != Value::Missing)
+}
+
+/// The packed fields of a row. A column takes the place of one with the same name.
+fn packed_fields<'a>(layout: &'a Layout, row: &'a Row) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {
     let packed = unpack(layout.content.map_or(&Value::Missing, |column| row.get(column)));
-    let packed = packed.filter(|(name, _)| columns.clone().all(|(shown, _)| *shown.name != **name));
+    packed.filter(|(name, _)| columns(layout, row).all(|(shown, _)| *shown.name != **name))
+}
+
+fn write_fields(reply: &mut Reply<'_>, layout: &Layout, row: &Row) {
+    let columns = columns(layout, row);
+    let packed = packed_fields(layout, row);
     reply.map(columns.clone().count() + packed.clone().count());
-    for (shown, value) in columns.clone() {
+    for (shown, value) in columns {
         reply.bulk(&shown.name);
         write_value(reply, value, shown.is_stored);
     }

@@ -207,8 +207,8 @@ impl Request {
     }
 
     /// Whether the shown columns should be loaded in a round of their own, because a reply shows only a few of the rows
-    /// that the cores keep.
-    pub fn defers_loading(&self) -> bool {
+    /// that the cores keep. Or because it may show more than `loaded_count_max`, the most that should be loaded at once.
+    pub fn defers_loading(&self, loaded_count_max: usize) -> bool {
         let [plan] = &self.plans[..] else { return false };
         let kept_count = if let Collect::Sort(sorting) = &plan.stage.collect { sorting.kept_count } else { None };
         let passed_count = |stage: &Stage| {
@@ -219,7 +219,8 @@ impl Request {
             if let Output::Aggregate { cursor: Some(cursor), .. } = self.output { Some(cursor.count) } else { None };
         let shown_count = self.stages.iter().chain([&plan.stage]).filter_map(passed_count).chain(page_count).min();
         let is_wasteful = |shown_count| kept_count.unwrap_or(usize::MAX).saturating_sub(shown_count) > SPARE_ROWS_MAX;
-        !plan.shown.is_empty() && shown_count.is_some_and(is_wasteful)
+        !plan.shown.is_empty()
+            && (shown_count.is_some_and(is_wasteful) || shown_count.unwrap_or(usize::MAX) > loaded_count_max)
     }
 }
 

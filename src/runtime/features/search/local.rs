@@ -105,6 +105,7 @@ fn prepare(core: &Core, own: &LocalQueries, call: &Call<'_>, target: ReplyTarget
     let begun_ns = core.time.nanos.now_ns();
     let shared = offer.view.handle()?;
     let Prepared { mut job, timeout_ms, dialect } = local::prepare(core, call, &shared)?;
+    job.limit_reply(memory_limit::output_bytes_max(core, &call.caller));
     let Stand::Needs(Need::View(wish)) = job.resume(Supply::Nothing) else { return None };
     let view = shared.view(wish, core.keyspace.expiry_time())?;
     Some(Query {

@@ -46,6 +46,13 @@ impl Chunks {
             ..=CHUNK_BYTES => CHUNK_BYTES,
             needed_bytes => (needed_bytes + SLACK_BYTES).max(2 * self.tail.len()),
         };
+        if self.newest_bytes > CHUNK_BYTES && self.tail.capacity() == self.newest_bytes {
+            // No reader has a part of this chunk. The allocator can move it without having it twice.
+            self.tail.reserve(size_bytes - self.tail.len());
+            self.memory_bytes += block_bytes(self.tail.capacity()) - block_bytes(self.newest_bytes);
+            self.newest_bytes = self.tail.capacity();
+            return;
+        }
         let mut next = self.spare.pop_if(|_| size_bytes == CHUNK_BYTES).unwrap_or_else(|| {
             self.memory_bytes += block_bytes(size_bytes);
             BytesMut::with_capacity(size_bytes)
@@ -93,8 +100,9 @@ impl Chunks {
         }
     }
 
-    /// Readers give chunks up in the order in which they have got them.
-    fn reclaim_oldest(&mut self) {
+    /// Takes back the chunks that no reader has, and frees the large ones. Readers give them up in the order in which they
+    /// have got them.
+    pub fn reclaim_oldest(&mut self) {
         while let Some((chunk, size_bytes)) = self.shared.pop_front_if(|(chunk, bytes)| chunk.try_reclaim(*bytes)) {
             self.put_back(chunk, size_bytes);
         }

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::chunks::CHUNK_BYTES;
 use super::heads::Heads;
 use super::records::{Entry, Kind, Record, Run};
 use super::stream::{Readers, Stream};
@@ -70,6 +71,23 @@ impl Output {
             self.write_whole(&entry, commands);
             self.close_unit();
         }
+    }
+
+    /// Adds a unit that has a chunk of its own. The readers get that chunk, and no copy.
+    #[cold]
+    fn add_large(&mut self, entry: &Entry, commands: &Bytes) {
+        if entry.databases.is_none() || entry.readers == Readers::default() {
+            return self.add(entry, commands);
+        }
+        self.set_readers(entry.readers);
+        let is_transaction = matches!(entry.kind, Kind::Transaction);
+        self.stream.write(if is_transaction { MULTI } else { &[] });
+        self.write(entry, &[]);
+        self.close_unit();
+        self.stream.share(commands);
+        self.file_bytes += if entry.readers.file { commands.len() as u64 } else { 0 };
+        self.stream.write(if is_transaction { EXEC } else { &[] });
+        self.close_unit();
     }
 
     /// Adds the parts of one request as one unit.
@@ -272,6 +290,7 @@ impl Merge {
         let (entry, commands) = (Entry { readers, ..unit.entry }, &run.bytes[unit.range.clone()]);
         let bytes = commands.len();
         match self.request.is_empty() && !matches!(entry.kind, Kind::Part { .. }) {
+            true if bytes > 2 * CHUNK_BYTES => self.output.add_large(&entry, &run.bytes.slice_ref(commands)),
             true => self.output.add(&entry, commands),
             false => self.request.push((entry, run.bytes.slice_ref(commands))),
         }

@@ -140,6 +140,11 @@ impl Journal {
         (self.for_file | self.for_log | self.has_taps()) & !self.is_suspended
     }
 
+    /// How many copies of a large command there are while it is recorded: the journal's, the log's and a tap's.
+    pub fn copies_count(&self) -> usize {
+        [self.is_on(), self.is_for(JournalReader::Log), self.has_taps()].map(usize::from).iter().sum()
+    }
+
     /// Whether changes are recorded for anybody but a node that slots are on their way to.
     pub fn is_kept(&self) -> bool {
         (self.for_file | self.for_log) & !self.is_suspended
@@ -463,6 +468,12 @@ impl Journal {
             stream.trim(2 * hz, is_on);
         }
         self.ordering.merge.shrink();
+    }
+
+    /// Frees the chunks of large units that no reader has any more, without waiting for [`Journal::trim`].
+    pub fn free_large_chunks(&mut self) {
+        self.stream.reclaim();
+        self.ordering.merge.output.stream.reclaim();
     }
 
     /// Whether there is something for the log.

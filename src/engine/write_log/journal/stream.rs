@@ -256,6 +256,11 @@ impl Stream {
         self.chunks.memory_bytes() + self.copies.memory_bytes()
     }
 
+    /// As [`Chunks::reclaim_oldest`].
+    pub fn reclaim(&mut self) {
+        self.chunks.reclaim_oldest();
+    }
+
     /// Frees memory as [`Chunks::trim`] does. Without `is_in_use`, no chunk is kept for further units.
     pub fn trim(&mut self, periods_count: usize, is_in_use: bool) {
         /// The lists keep room for so many items.

@@ -240,6 +240,27 @@ fn the_merge_writes_what_a_single_core_would() {
 }
 
 #[test]
+fn the_merge_passes_a_large_unit_on_without_a_copy() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    journal.set_route(Route::AllMerged);
+    let line = format!("SET a {}", "v".repeat(4000));
+    (0..1000).for_each(|_| record(&mut journal, 3, &line));
+    journal.close_unit();
+    for record in journal.take_records().collect::<Vec<_>>() {
+        journal.ordering.add_record(CoreId::FIRST, record);
+    }
+    let recorded_bytes = journal.buffer_bytes();
+    journal.merge_up_to(0, usize::MAX);
+    assert!(journal.buffer_bytes() < recorded_bytes + 1_000_000);
+    let commands = taken(&mut journal);
+    assert!(commands[..2] == ["MULTI", "SELECT 3"] && commands[2..1002].iter().all(|one| *one == line));
+    assert_eq!(commands[1002..], ["EXEC"]);
+    journal.free_large_chunks();
+    assert!(journal.buffer_bytes() < 1_000_000);
+}
+
+#[test]
 fn the_parts_of_a_split_request_become_one_unit() {
     let (command, transaction) = (Some(PartOf::Command), Some(PartOf::Transaction));
     let mset =

@@ -13,6 +13,7 @@ pub mod cgroups;
 pub mod checkpoints;
 pub mod client_ref;
 pub mod clock;
+pub mod consumers;
 pub mod core_id;
 pub mod folder;
 pub mod geo;

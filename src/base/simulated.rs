@@ -21,6 +21,7 @@ thread_local! {
     /// The real time of the last reading, while virtual time passes as fast as real time.
     static READ_AT: Cell<Option<quanta::Instant>> = const { Cell::new(None) };
     static SCHEDULER: Cell<Scheduler> = const { Cell::new(Scheduler { cpu_ns: 0, queued_ns: 0, idle_cpus: None }) };
+    static WASTE_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
     static ENTROPY: RefCell<Option<Random>> = const { RefCell::new(None) };
 }
 
@@ -92,6 +93,7 @@ impl Drop for Environment {
     fn drop(&mut self) {
         NOW_NS.set(0);
         SCHEDULER.take();
+        WASTE_BYTES.take();
         ENTROPY.set(None);
     }
 }
@@ -119,6 +121,16 @@ fn read_virtual_ns() -> u64 {
 /// The figures of the simulated scheduler. `None` if the thread runs no simulation.
 pub fn scheduler() -> Option<Scheduler> {
     is_active().then(|| SCHEDULER.get())
+}
+
+/// The bytes that the simulated process has resident although they are not allocated. `None` if its size is unknown.
+pub fn waste_bytes() -> Option<usize> {
+    WASTE_BYTES.get()
+}
+
+/// Sets [`waste_bytes`] until the simulation ends.
+pub fn set_waste_bytes(bytes: usize) {
+    WASTE_BYTES.set(Some(bytes));
 }
 
 /// Lets virtual time pass, and returns the new time.

@@ -345,10 +345,7 @@ fn timed(
     core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
-    let is_limited = core.observed.thresholds().limits_replies | call.caller.bounds_replies;
-    if is_limited {
-        output.allow(memory_limit::allowance_of(core, call));
-    }
+    let is_limited = memory_limit::limit_reply(core, call, output);
     let mut remarks = Remarks::default();
     let mut outcome = handler(core, call, output, &mut remarks);
     if is_limited

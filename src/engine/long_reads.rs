@@ -128,6 +128,11 @@ impl LongReads {
         !self.running.is_empty()
     }
 
+    /// About what the running reads have allocated.
+    pub fn memory_bytes(&self) -> usize {
+        self.running.iter().map(|running| running.memory_bytes).sum()
+    }
+
     /// The place of the first read that is overdue, or need not wait for memory.
     #[inline(never)]
     fn next(&self, budget: &WorkBudget, ledger: &dyn Ledger, now_ns: u64) -> Option<usize> {

@@ -22,13 +22,15 @@ mod replies;
 
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{
-    counted_bytes, follow_system, note_growth, publish, reserve_for_idle_work, unbudgeted_room_bytes, update_budget,
+    counted_bytes, follow_system, note_growth, publish, renew_allowances, reserve_for_idle_work, unbudgeted_room_bytes,
+    update_budget,
 };
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
+pub(super) use queues::is_write_too_large;
 pub use queues::{is_queue_full, queued_bytes};
 pub(super) use replies::note_cut_reply;
-pub use replies::{allowance_of, charge_reply, handle_overrun, output_bytes_max, read_again, reply_bytes_max};
+pub use replies::{charge_reply, handle_overrun, limit_reply, output_bytes_max, read_again, reply_bytes_max};
 
 use super::attention;
 use super::call::Call;
@@ -100,7 +102,7 @@ pub fn admits(core: &mut Core, call: &Call<'_>) -> bool {
 fn arguments_as_data(core: &Core, call: &Call<'_>) -> Option<Vec<DataBuffer>> {
     let evicts_any = eviction_rule(core).is_some_and(|rule| !rule.volatile_only);
     let will_fit = evicts_any && (call.args.total_bytes() as u64) < core.view.config.maxmemory.bytes;
-    (!will_fit).then(|| call.args.shared_buffers().iter().cloned().map(DataBuffer::new).collect())
+    (!will_fit).then(|| (0..call.args.len()).filter_map(|index| call.args.shared(index)).map(DataBuffer::new).collect())
 }
 
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their
@@ -165,7 +167,11 @@ fn relieve(core: &mut Core) -> Pressure {
         return Pressure::None;
     }
     let begun_ns = core.time.nanos.now_ns();
-    let pressure = ease(core, begun_ns);
+    let pressure = match ease(core, begun_ns) {
+        // No write is refused for one that has not arrived.
+        Pressure::Full if (1..=core.memory.ledger().expected_bytes()).contains(&excess_bytes(core)) => Pressure::None,
+        pressure => pressure,
+    };
     note_exceeded(core, pressure);
     if pressure == Pressure::Full {
         core.memory.note_full(&core.time.clock);

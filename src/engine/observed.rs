@@ -24,8 +24,8 @@ pub struct Observations {
 /// What follows from the settings for each call.
 #[derive(Default)]
 pub struct Thresholds {
-    /// Whether any limit applies to a reply while it grows.
-    pub limits_replies: bool,
+    /// Whether a limit of clients applies to a reply while it grows.
+    pub limits_output: bool,
     /// Calls that take this long are reported: the lower threshold of the slow log and the latency monitor.
     pub slow_threshold_ns: u64,
     /// Calls with a reply of at least this size are observed (`execute::observe`). 0 while every call is measured.
@@ -71,10 +71,11 @@ impl Observations {
         self.thresholds.slow_threshold_ns = slow_threshold_ns(config);
         let charged_bytes = match memory::limits_clients(config) {
             true => CHARGED_REPLY_BYTES_MIN,
-            false => memory::budget_bytes(config).map_or(OFF, |_| NOTED_REPLY_BYTES_MIN),
+            false if memory::has_budget(config) => NOTED_REPLY_BYTES_MIN,
+            false => OFF,
         };
-        self.thresholds.limits_replies =
-            charged_bytes != OFF || config.client_output_buffer_limit.normal.hard_bytes != 0;
+        self.thresholds.limits_output =
+            memory::limits_clients(config) || config.client_output_buffer_limit.normal.hard_bytes != 0;
         self.thresholds.reply_bytes =
             if measures_all { 0 } else { bytes(config.commandlog_reply_larger_than).min(charged_bytes) };
         self.thresholds.large_request_bytes = bytes(config.commandlog_request_larger_than);

@@ -8,7 +8,7 @@ use super::compression;
 use super::core::{Core, Effect, FirstCore, StateUpdate};
 use super::memory_limit;
 use super::slot_usage;
-use crate::base::allowances::Consumer;
+use crate::base::consumers::Consumer;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::packing::{PackMode, PackSettings};
 use crate::keyspace::{AccessPolicy, Disposal, LazyFree};
@@ -100,7 +100,7 @@ pub fn pack_settings(core: &Core) -> PackSettings {
         (_, true) => PackMode::Compress,
         _ => PackMode::Off,
     };
-    let node_bytes = core.view.allowances().bytes_of(Consumer::CompressionSamples);
+    let node_bytes = core.view.allowances().bytes_of(Consumer::Compression);
     let sample_bytes = (node_bytes / core.view.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX);
     PackSettings { mode, sample_bytes: sample_bytes as usize }
 }

@@ -4,7 +4,7 @@
 //! | Kind | Who waits | Stalls |
 //! |---|---|---|
 //! | Pause | Whatever may change data or be replicated, at the gate. No key expires or is evicted | `ClientPause`, `Handover`, `CutOff`, `SlowCore` |
-//! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression` |
+//! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression`, `FullContainer` |
 //! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `SyncThrottle`, `Search` |
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
 //! | Large requests | Those with large replies or arguments (`runtime::server::congestion`) | `WorkMemory` |
@@ -18,7 +18,7 @@ use crate::base::verdict::Reason;
 use crate::keyspace::{Keyspace, search};
 
 const NODE_PAUSES: GuardSet = GuardSet::NONE.with(Guard::Handover).with(Guard::CutOff).with(Guard::SlowCore);
-const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression);
+const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression).with(Guard::FullContainer);
 const THROTTLES: GuardSet = GuardSet::NONE.with(Guard::Replica).with(Guard::SyncThrottle);
 /// These concern only a core whose records go to core 0.
 const OF_RECORDS: GuardSet = THROTTLES.with(Guard::Merge);
@@ -58,7 +58,7 @@ impl Stalls {
         self.reported.has(stall)
     }
 
-    /// Whether writes wait at the gate for the disk or for compression.
+    /// Whether writes wait at the gate for the disk, for compression or for memory.
     #[inline]
     pub fn lacks_room(&self) -> bool {
         self.lacks_room

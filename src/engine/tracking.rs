@@ -153,6 +153,11 @@ fn excess_over(core: &Core, max: u64) -> usize {
     }
 }
 
+/// About the memory of this core's table.
+pub fn memory_bytes(core: &Core) -> usize {
+    core.keyspace.readers().pairs_count() * PAIR_BYTES
+}
+
 /// How many keys this core must forget so that the tables of all cores take at most half of the limit for work. It assumes
 /// that the keys of other cores have as many readers as its own.
 fn unfit_count(core: &Core) -> usize {

@@ -29,6 +29,12 @@ pub struct Queued {
 }
 
 impl Queued {
+    /// Drops the arguments of a request that has run. Small buffers stay for the next transaction.
+    #[inline]
+    pub fn release_arguments(&mut self) {
+        self.args.clear(SPARE_REQUEST_BYTES_MAX);
+    }
+
     /// The database that this selects, if it is a SELECT of one of so many.
     #[inline]
     pub fn selected_db(&self, databases_count: u32) -> Option<u16> {
@@ -46,6 +52,8 @@ pub struct Transaction {
     pub queue: Vec<Queued>,
     /// The size of all queued requests. `client-query-buffer-limit` bounds it.
     pub requests_bytes: usize,
+    /// The size of those that may add data.
+    pub stored_bytes: usize,
     /// The size of the largest one. As outside of a transaction, `maxmemory-work` does not limit that.
     pub largest_bytes: usize,
     /// A request was refused: EXEC will be, too.
@@ -77,6 +85,7 @@ impl Transaction {
         }
         let bytes = queued.args.as_args().total_bytes();
         self.requests_bytes += bytes;
+        self.stored_bytes += if queued.flags.has(Flags::DENYOOM) { bytes } else { 0 };
         self.largest_bytes = self.largest_bytes.max(bytes);
         if self.queue.capacity() == 0 {
             self.queue = spare.queue.take().unwrap_or_else(|| Vec::with_capacity(FIRST_CAPACITY));

@@ -375,13 +375,18 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     core.running.guest = exec.guest.take();
     core.log.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
-    let stands_at = exec.queue.iter().enumerate().position(|(place, queued)| {
+    let mut queue = std::mem::take(&mut exec.queue);
+    let stands_at = queue.iter_mut().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
         has_only_read &= queued.command.spec().flags.has(Flags::READONLY);
         let is_overrun = last_write < Some(place) && output.len_bytes() > core.memory.hard_limit_bytes(&core.view);
         core.memory.work.begin_part(has_only_read || is_overrun);
         run_queued(core, exec, queued, output);
         is_aborted = core.memory.work.end_part() && has_only_read;
+        if !exec.may_be_undone {
+            // The values of later commands can use the memory.
+            queued.release_arguments();
+        }
         if memory_limit::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
             // The transaction runs to its end, but its client is closed.
             output.clear();
@@ -389,6 +394,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
         }
         is_aborted || core.scripting.parked.has_parked_script() || core.scripting.attempt.has_failed()
     });
+    exec.queue = queue;
     core.scripting.follows_writes = false;
     if core.scripting.attempt.is_on() {
         attempt::end(core);

@@ -92,11 +92,11 @@ impl NodeView {
 
     /// The memory that background work and buffers may take.
     #[inline]
-    pub fn allowances(&self) -> Allowances {
-        self.allowances
+    pub fn allowances(&self) -> &Allowances {
+        &self.allowances
     }
 
-    /// Only `memory_limit::follow_system` knows them.
+    /// Only `memory_limit::renew_allowances` knows them.
     pub(super) fn set_allowances(&mut self, allowances: Allowances) {
         self.allowances = allowances;
     }

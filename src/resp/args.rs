@@ -4,6 +4,7 @@ use std::ops::Index;
 
 use bytes::Bytes;
 
+use super::request::LARGE_BYTES_MIN;
 use crate::base::assertions::test_assert;
 
 /// Where an argument lies: in the request's bytes, or in its list of large arguments.
@@ -88,10 +89,13 @@ impl<'a> Args<'a> {
     #[inline]
     pub fn shared(&self, index: usize) -> Option<Bytes> {
         let span = self.spans.get(index)?;
-        (span.start == Span::LARGE).then(|| self.large[span.length as usize].clone())
+        let buffer = (span.start == Span::LARGE).then(|| &self.large[span.length as usize])?;
+        // A shorter one would keep its whole request allocated (`ArgsBuf::sharing`).
+        (buffer.len() >= LARGE_BYTES_MIN).then(|| buffer.clone())
     }
 
-    /// The buffers that large arguments were received into. Those of other requests may be among them.
+    /// The buffers that large arguments were received into. Those of other requests may be among them. One that is shorter than
+    /// `LARGE_BYTES_MIN` is only a part of a buffer.
     #[inline]
     pub fn shared_buffers(&self) -> &'a [Bytes] {
         self.large
@@ -168,6 +172,26 @@ impl ArgsBuf {
     /// No arguments, and room for `count` of them with `bytes` together.
     pub fn with_room(count: usize, bytes: usize) -> ArgsBuf {
         ArgsBuf { data: Vec::with_capacity(bytes), spans: Vec::with_capacity(count), large: Vec::new() }
+    }
+
+    /// The arguments of a huge request that lies in `request`. All but the shortest stay there, also in further copies.
+    ///
+    /// # Panics
+    /// The request lies elsewhere.
+    pub fn sharing(args: &Args<'_>, request: &Bytes) -> ArgsBuf {
+        /// A handle would save little of a shorter argument.
+        const SHARED_BYTES_MIN: usize = 128;
+        let mut own = ArgsBuf::with_room(args.len(), 0);
+        for (index, bytes) in args.iter().enumerate() {
+            match args.shared(index).or_else(|| (bytes.len() >= SHARED_BYTES_MIN).then(|| request.slice_ref(bytes))) {
+                Some(buffer) => {
+                    own.spans.push(Span::large(own.large.len()));
+                    own.large.push(buffer);
+                }
+                None => own.push(bytes),
+            }
+        }
+        own
     }
 
     pub fn as_args(&self) -> Args<'_> {

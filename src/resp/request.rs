@@ -207,6 +207,18 @@ impl RequestParser {
         filling + self.large.iter().map(Bytes::len).sum::<usize>()
     }
 
+    /// Bytes of the current request that have been parsed, and lie in the caller's data.
+    #[inline]
+    pub fn parsed_bytes(&self) -> usize {
+        self.at
+    }
+
+    /// Bytes of the current request that have been parsed, wherever they lie.
+    #[inline]
+    pub fn arrived_bytes(&self) -> usize {
+        self.at + self.collected_bytes()
+    }
+
     /// Bytes that are allocated for the large argument that is being collected, and have not come yet.
     pub fn unfilled_bytes(&self) -> usize {
         self.filling.as_ref().map_or(0, |filling| filling.sizes().1 - filling.sizes().0)

@@ -1,4 +1,4 @@
-//! A feature takes its share of memory from `base/allowances.rs`, and derives none from `maxmemory`.
+//! A feature takes its share of memory from the pool (`base/consumers.rs`), and derives none from `maxmemory`.
 
 use crate::assert_none;
 use crate::source::sources;

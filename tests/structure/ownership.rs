@@ -47,6 +47,7 @@ const RESERVED: &[(&str, &str)] = &[
     ("set(Guard::Compression", "engine/memory_limit runtime/server/limits"),
     ("set(Guard::CutOff", "runtime/features/bus/"),
     ("set(Guard::Disk", "engine/stalls"),
+    ("set(Guard::FullContainer", "runtime/server/limits"),
     ("set(Guard::Handover", "engine/updates.rs"),
     ("set(Guard::Merge", "runtime/server/merging runtime/server/mail"),
     ("set(Guard::Replica", "runtime/features/replication/throttle"),

@@ -94,8 +94,11 @@ guards! {
         "Large requests and queries take turns, because memory for work is short.",
         "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";
     LargeUpload: "large_upload", Delays, "maxmemory-work", [],
-        "Large arguments do not fit together, and wait for the largest one or for defragmentation.",
+        "Large requests or transactions do not fit together, and wait for the largest one.",
         "Add memory, raise a `maxmemory-work` that you have set, or send fewer at a time.";
+    FullContainer: "full_container", Delays, "maxmemory-work", [],
+        "Writes wait because the container is full, until defragmentation or the disk has returned memory.",
+        "Add memory, or lower `maxmemory`.";
     UnreadOutput: "unread_output", Delays, "maxmemory-work", [],
         "A client waits until it has read its replies, which take much of the memory for work.",
         "Use shorter pipelines.";

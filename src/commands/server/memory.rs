@@ -1,6 +1,9 @@
 //! MEMORY: what keys, clients and the node take.
 
+use std::cmp::Reverse;
+
 use super::info::{Figures, Share, Wanted, human};
+use crate::base::consumers::{ROWS, Row};
 use crate::commands::answer_ok;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
@@ -16,6 +19,8 @@ const EMPTY_BYTES: u64 = 5 << 20;
 const NOTABLE_BYTES: i64 = 10 << 20;
 /// Clients that take more than this on average have long replies waiting.
 const CLIENT_BYTES_MAX: u64 = 200 << 10;
+/// MEMORY DOCTOR names the consumers of work that hold at least this much.
+const HOLDER_BYTES_MIN: u64 = 1 << 20;
 
 const fn row(name: &'static str, arity: Arity, flags: Flags, summary: &'static str, run: Run) -> CommandRow {
     CommandRow {
@@ -245,10 +250,20 @@ fn report(figures: &Figures<'_>) -> String {
         ));
     }
     if findings.is_empty() {
-        return "Nothing about the memory in use is unusual.\n".to_owned();
+        return format!("Nothing about the memory in use is unusual.\n{}", holders_of_work(figures));
     }
     let lines: Vec<String> = findings.into_iter().map(|finding| format!(" * {finding}\n")).collect();
-    format!("This is unusual about the memory in use:\n\n{}", lines.concat())
+    format!("This is unusual about the memory in use:\n\n{}{}", lines.concat(), holders_of_work(figures))
+}
+
+/// Lists the consumers that hold much memory for work, the largest first. Empty if there is none.
+fn holders_of_work(figures: &Figures<'_>) -> String {
+    let held = &figures.common.reservations;
+    let mut rows: Vec<&Row> = ROWS.iter().filter(|row| held[row.consumer] >= HOLDER_BYTES_MIN).collect();
+    rows.sort_by_key(|row| Reverse(held[row.consumer]));
+    let line = |row: &&Row| format!(" * {}: {}, for {}.\n", row.name, human(held[row.consumer]), row.contents);
+    let lines: String = rows.iter().map(line).collect();
+    if lines.is_empty() { lines } else { format!("\nThese hold memory beside the data:\n\n{lines}") }
 }
 
 /// MEMORY PURGE.

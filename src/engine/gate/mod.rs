@@ -283,6 +283,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if let Some(awaited) = stalled::awaited(core, client, asked, slot) {
         return Verdict::Wait(awaited);
     }
+    if memory_limit::is_write_too_large(core, client, asked) {
+        return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
+    }
     Verdict::Run { command, place, slot, is_slot_open }
 }
 

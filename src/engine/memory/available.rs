@@ -3,15 +3,22 @@
 //! Core 0 measures what is available from time to time, so the memory of other processes counts. That and the node's own
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
+use super::brake::Gauge;
 use super::state::CoreMemory;
+use crate::base::clock::Clock;
+use crate::base::consumers::Consumer;
 use crate::base::system_memory::Measurement;
 use crate::engine::view::NodeView;
 
 /// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
 const KERNEL_BYTES: usize = 16 << 20;
+/// The part of that which the kernel can take back, at the price of slow files.
+const RECLAIMABLE_BYTES: usize = 10 << 20;
+/// A node with ample room looks again after so long whether it needs its `brake`.
+const BRAKE_REST_MS: u64 = 20;
 /// What the kernel takes for the thread and the ring of each core, active or not. A measurement includes it.
 const KERNEL_BYTES_PER_CORE: usize = 160 << 10;
-/// The resident size is measured at each tick if `maxmemory` is above this fraction of the container or machine.
+/// The resident size is measured at each tick if the node or its `maxmemory` is above this fraction of the container or machine.
 const TIGHT_DIVISOR: u64 = 4;
 
 /// A sum of the ledger as a size. It can be negative for a moment.
@@ -26,6 +33,16 @@ impl CoreMemory {
         self.room_beside(view, size(self.ledger.settle(self.allocated_bytes())))
     }
 
+    /// The same if no other process used the container or the machine.
+    pub(super) fn unshared_room_bytes(&self, view: &NodeView) -> usize {
+        self.unshared_room_beside(view, size(self.ledger.settle(self.allocated_bytes())))
+    }
+
+    /// All that the node has allocated, also what `used_memory` leaves out.
+    fn node_bytes(&self) -> usize {
+        size(self.ledger.settle(self.allocated_bytes()) + self.ledger.uncounted_bytes())
+    }
+
     /// The bytes that all work together could take now, with what it has. Data keep their room up to `maxmemory`, because small
     /// writes never wait.
     #[inline]
@@ -36,40 +53,82 @@ impl CoreMemory {
     /// What the capacity leaves beside so many allocated bytes.
     #[inline]
     fn room_beside(&self, view: &NodeView, allocated_bytes: usize) -> usize {
-        match self.ledger.capacity_bytes() {
-            Some(bytes) => bytes.saturating_sub(KERNEL_BYTES + allocated_bytes),
-            None => self.unshared_room_beside(view, allocated_bytes),
-        }
+        let taken_bytes = KERNEL_BYTES + allocated_bytes + size(self.ledger.uncounted_bytes());
+        let measured_bytes = self.ledger.capacity_bytes().map_or(usize::MAX, |bytes| bytes.saturating_sub(taken_bytes));
+        // The waste is measured more often than the capacity.
+        measured_bytes.min(self.unshared_room_beside(view, allocated_bytes))
     }
 
     /// The same if no other process used the container or the machine.
     #[inline]
     pub(super) fn unshared_room_beside(&self, view: &NodeView, allocated_bytes: usize) -> usize {
         let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
-        let taken_bytes = kernel_bytes + allocated_bytes + self.ledger.resident_waste_bytes();
-        (self.system_bytes as usize).saturating_sub(taken_bytes)
+        let unseen_bytes = size(self.ledger.uncounted_bytes()) + self.ledger.resident_waste_bytes();
+        (self.system_bytes as usize).saturating_sub(kernel_bytes + allocated_bytes + unseen_bytes)
     }
 
-    /// Whether waste has used up the room of the container or machine. Defragmentation will return it, but needs some time.
-    pub fn is_full_of_waste(&self, view: &NodeView) -> bool {
-        view.config.activedefrag
-            && self.ledger.resident_waste_bytes() >= KERNEL_BYTES
-            && self.unshared_room_beside(view, size(self.ledger.settle(self.allocated_bytes()))) == 0
+    /// What the node could allocate before the kernel kills it, if no other process used the container or the machine.
+    pub(in crate::engine) fn last_room_bytes(&self, view: &NodeView) -> usize {
+        self.unshared_room_beside(
+            view,
+            size(self.ledger.settle(self.allocated_bytes())).saturating_sub(RECLAIMABLE_BYTES),
+        )
+    }
+
+    /// Whether the `brake` needs a measurement at this monotonic millisecond.
+    #[inline]
+    pub fn is_brake_due(&self, now_ms: u64) -> bool {
+        self.brake.is_due(now_ms)
+    }
+
+    /// Whether the `brake` needs a measurement before each script, because one alone may write much.
+    #[inline]
+    pub fn watches_scripts(&self, clock: &Clock) -> bool {
+        self.brake.is_watching() && self.work.has_long_scripts(clock)
+    }
+
+    /// Measures the resident size for the `brake`, and returns true if writes must wait.
+    pub fn follow_brake(
+        &mut self,
+        view: &NodeView,
+        now_ms: u64,
+        anonymous_bytes: impl FnOnce() -> Option<u64>,
+    ) -> bool {
+        let Some(resident_bytes) = self.measure_waste(view, anonymous_bytes) else {
+            self.brake.rest(now_ms + BRAKE_REST_MS);
+            return false;
+        };
+        let buffers = [Consumer::WriteLog, Consumer::WriteQueues, Consumer::Scripts];
+        let buffers_bytes: usize = buffers.map(|consumer| size(self.ledger.reserved_bytes(consumer))).iter().sum();
+        let waste_bytes = if view.config.activedefrag { self.ledger.resident_waste_bytes() } else { 0 };
+        let incoming_bytes =
+            self.ledger.uploads().arrived_bytes.max(self.ledger.queued_bytes().unsigned_abs()) as usize;
+        let kernel_bytes = KERNEL_BYTES - RECLAIMABLE_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
+        let taken_bytes = kernel_bytes + resident_bytes + incoming_bytes * self.work.copies_count();
+        let free_bytes = (self.system_bytes as usize).saturating_sub(taken_bytes);
+        self.brake.follow(Gauge { now_ms, resident_bytes, free_bytes, returnable_bytes: waste_bytes + buffers_bytes });
+        self.brake.is_on()
     }
 
     /// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).
     pub fn note_available(&self, measured: Measurement, resident_bytes: u64) {
         self.ledger.enter_system_bytes(measured.usable_bytes);
         // Allocated pages that were never touched are still part of what is available.
-        let own_bytes = size(self.ledger.settle(self.allocated_bytes())).min(resident_bytes as usize);
+        let own_bytes = self.node_bytes().min(resident_bytes as usize);
         self.ledger.enter_capacity(measured.available_bytes as usize + own_bytes);
     }
 
-    /// Measures the resident memory that is not allocated, unless the machine or container has ample room.
-    pub fn measure_waste(&self, view: &NodeView, anonymous_bytes: impl FnOnce() -> Option<u64>) {
-        let matters = self.work.is_on() && view.config.maxmemory.bytes > self.system_bytes / TIGHT_DIVISOR;
-        let allocated_bytes = size(self.ledger.settle(self.allocated_bytes()));
-        let resident_bytes = matters.then(anonymous_bytes).flatten().unwrap_or(0) as usize;
-        self.ledger.enter_resident_waste(resident_bytes.saturating_sub(allocated_bytes));
+    /// Measures the resident memory that is not allocated, and returns the resident size. `None` if the machine or container
+    /// has ample room.
+    pub fn measure_waste(&self, view: &NodeView, anonymous_bytes: impl FnOnce() -> Option<u64>) -> Option<usize> {
+        let allocated_bytes = self.node_bytes();
+        let needed_bytes = view.config.maxmemory.bytes.max(allocated_bytes as u64);
+        let matters = self.work.is_on() && needed_bytes > self.system_bytes / TIGHT_DIVISOR;
+        let resident_bytes = matters.then(anonymous_bytes).flatten().map(|bytes| bytes as usize);
+        let waste_bytes = resident_bytes.unwrap_or(0).saturating_sub(allocated_bytes);
+        if waste_bytes != self.ledger.resident_waste_bytes() {
+            self.ledger.enter_resident_waste(waste_bytes);
+        }
+        resident_bytes
     }
 }

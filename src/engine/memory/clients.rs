@@ -20,8 +20,9 @@ pub struct Charge {
     /// Its large replies and arguments, and the age of the oldest.
     pub transit: Transit,
     pub transit_age: Option<TransitAge>,
-    /// Its large transaction (`queues`).
+    /// Its large transaction (`queues`), and the part of that which may add data.
     pub queued_bytes: i64,
+    pub stored_bytes: i64,
 }
 
 /// Since when the same bytes of a client have been in transit.

@@ -3,6 +3,7 @@
 use super::pressure::Transit;
 use super::shares::ExcessTrend;
 use super::uploads::Uploads;
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample};
@@ -39,6 +40,20 @@ pub trait Ledger {
 
     /// As `settle`, for the memory that replies which are being made have claimed (`replies`).
     fn settle_claimed(&self, own_bytes: i64) -> i64;
+
+    /// Changes the sum of a consumer's reservations (`pool`).
+    fn add_reserved(&self, consumer: Consumer, bytes: i64);
+
+    fn reserved_bytes(&self, consumer: Consumer) -> i64;
+
+    /// The sum of all reservations that the allocator's figures leave out.
+    fn uncounted_bytes(&self) -> i64;
+
+    /// Enters how much eviction must free ahead for the large writes of this core's clients (`work`).
+    fn enter_expected(&self, own_bytes: i64);
+
+    /// The sum of that for all cores.
+    fn expected_bytes(&self) -> i64;
 
     /// Enters the large arguments that this core's clients are sending.
     fn enter_uploads(&self, own: Uploads);

@@ -3,9 +3,11 @@
 //! This module measures and decides. `memory_limit` acts on that: it evicts keys, and refuses or holds requests.
 
 mod available;
+mod brake;
 mod clients;
 mod jobs;
 mod ledger;
+mod pool;
 mod pressure;
 mod room;
 pub(super) mod shares;
@@ -22,4 +24,4 @@ pub use room::Room;
 pub use shares::ExcessTrend;
 pub use state::{CoreMemory, MemoryFigures, RESERVED_BYTES_MAX};
 pub use uploads::Uploads;
-pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, budget_bytes};
+pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, NOTED_REPLY_BYTES_MIN, WorkBudget, has_budget};

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use super::brake::Brake;
 use super::clients::TurnReplies;
 use super::ledger::Ledger;
 use super::shares::{ExcessTrend, tolerance_bytes};
@@ -9,6 +10,7 @@ use super::work::WorkBudget;
 use crate::base::account;
 use crate::base::block_size::Counter;
 use crate::base::clock::Clock;
+use crate::base::consumers::ByConsumer;
 use crate::base::core_id::CoreId;
 use crate::config::Config;
 use crate::keyspace::{Keyspace, retained_bytes};
@@ -31,6 +33,10 @@ pub struct CoreMemory {
     pub system_bytes: u64,
     /// What all cores know about the node's memory.
     pub(super) ledger: Box<dyn Ledger>,
+    pub(super) brake: Brake,
+    /// The reservations of this core, and what the ledger has of them (`pool`).
+    pub(super) held: ByConsumer<i64>,
+    pub(super) entered: ByConsumer<i64>,
     /// What the results of queries and cursors take, as reported by the runtime.
     search_results_bytes: usize,
     /// Reads the allocator's counters of this thread, and adds to them.
@@ -64,6 +70,9 @@ impl CoreMemory {
             transfers: Transfers::default(),
             system_bytes,
             ledger,
+            brake: Brake::default(),
+            held: ByConsumer::default(),
+            entered: ByConsumer::default(),
             search_results_bytes: 0,
             figures,
             counter,
@@ -178,7 +187,7 @@ impl CoreMemory {
     /// Follows changed settings.
     pub(in crate::engine) fn configure(&mut self, config: &Config) {
         self.full_at_us = None;
-        self.work.configure(config);
+        self.work.configure(config, self.system_bytes);
     }
 
     /// This core's part of what counts, with what its keyspace retains.

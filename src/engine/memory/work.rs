@@ -2,7 +2,8 @@
 //!
 //! The work is measured: all allocated bytes, less those that count against `maxmemory`. It may take the budget, and the
 //! part of `maxmemory` that data leave free. With `auto` it may also take half of the room that the container or machine
-//! has (`available`). Small work always runs. Large work depends on the `pressure`.
+//! has (`available`). Without `maxmemory`, the advised one stands in for it. Small work always runs. Large work depends on the
+//! `pressure`.
 //!
 //! Requests that have waited would take all memory as soon as it is free. So while *jobs*, which are queries and long reads,
 //! wait too, the two kinds have the memory in turn.
@@ -15,13 +16,16 @@ use super::ledger::Ledger;
 use super::pressure::{Figures, Level, Pressure, Transit};
 use super::state::CoreMemory;
 use super::uploads::Uploads;
+use crate::base::allowances::data_limit_bytes;
 use crate::base::clock::Clock;
+use crate::base::consumers::Consumer;
 use crate::base::guards::{Guard, GuardCounts};
 use crate::config::{BytesOrPercent, Config};
 use crate::engine::call::Caller;
 use crate::engine::error::CommandError;
 use crate::engine::stalls::Stalls;
 use crate::engine::view::NodeView;
+use crate::keyspace::EvictionRule;
 
 /// Work from this size on may have to wait.
 pub const LARGE_WORK_BYTES: usize = 64 << 10;
@@ -42,12 +46,20 @@ const BYTES_MIN: u64 = 1 << 20;
 const AUTO_BUDGET: BytesOrPercent = BytesOrPercent::Percent(15);
 /// Jobs that find no memory twice within so long have waited in between.
 const JOB_POLL_US_MAX: u64 = 20_000;
+/// Less in transit is never a reason to return freed buffers at once.
+const LARGE_TRANSIT_BYTES_MIN: usize = 2 << 20;
+/// While nothing is held back, the work is measured again when the node's memory has changed by so much, and at each tick.
+const CALM_BYTES: u64 = 64 << 10;
 
 /// One core's view of the budget.
 #[derive(Default)]
 pub struct WorkBudget {
     /// 0 without a budget.
     budget_bytes: usize,
+    /// `maxmemory`, or the advised one.
+    data_limit_bytes: usize,
+    /// What the node had allocated at the last [`CoreMemory::update_budget`], if nothing was held back then.
+    calm_at_bytes: Option<i64>,
     /// The node's figures at the last [`CoreMemory::update_budget`].
     figures: Figures,
     share_bytes: usize,
@@ -55,6 +67,10 @@ pub struct WorkBudget {
     /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
     /// copy of a buffer that grows.
     is_system_short: bool,
+    /// Large requests and replies take so much of the container that their copies must not stay resident.
+    has_large_transit: bool,
+    /// What this core's clients have sent of large writes, also in transactions, that have not run.
+    incoming_bytes: usize,
     /// This core's part of the bytes in transit, and its replies since the last update.
     own_transit: Transit,
     new_reply_bytes: usize,
@@ -65,6 +81,10 @@ pub struct WorkBudget {
     waiter_id: Cell<Option<u64>>,
     wait_since_ms: u64,
     has_waiting_uploads: bool,
+    /// How often the journal and its readers copy the arguments of a write.
+    recorded_copies_count: usize,
+    /// Until this monotonic millisecond, each script on this core counts as a large request.
+    large_scripts_end_ms: u64,
     /// A job has had to wait since the last update.
     has_job_waited: Cell<bool>,
     /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
@@ -72,19 +92,26 @@ pub struct WorkBudget {
     has_refused_part: Cell<bool>,
 }
 
-/// The bytes that `maxmemory-work` stands for, and with `auto` the least. `None` if that or `maxmemory` is 0.
-pub fn budget_bytes(config: &Config) -> Option<u64> {
-    match (config.maxmemory.bytes, config.maxmemory_work.unwrap_or(AUTO_BUDGET)) {
-        (0, _) | (_, BytesOrPercent::Bytes(0) | BytesOrPercent::Percent(0)) => None,
-        (_, BytesOrPercent::Bytes(bytes)) => Some(bytes.max(BYTES_MIN)),
-        (bytes, BytesOrPercent::Percent(percent)) => Some((bytes / 100 * u64::from(percent)).max(SHARE_BYTES_MIN)),
+/// Whether these settings limit the work.
+pub fn has_budget(config: &Config) -> bool {
+    !matches!(config.maxmemory_work, Some(BytesOrPercent::Bytes(0) | BytesOrPercent::Percent(0)))
+}
+
+/// The bytes that `maxmemory-work` stands for, and with `auto` the least. 0 without a budget.
+fn budget_bytes(config: &Config, data_limit_bytes: u64) -> u64 {
+    match config.maxmemory_work.unwrap_or(AUTO_BUDGET) {
+        _ if !has_budget(config) => 0,
+        BytesOrPercent::Bytes(bytes) => bytes.max(BYTES_MIN),
+        BytesOrPercent::Percent(percent) => (data_limit_bytes / 100 * u64::from(percent)).max(SHARE_BYTES_MIN),
     }
 }
 
 impl WorkBudget {
-    /// Takes the budget from new settings. [`CoreMemory::update_budget`] must follow.
-    pub(super) fn configure(&mut self, config: &Config) {
-        self.budget_bytes = budget_bytes(config).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    /// Takes the budget from the settings and the size of the container. [`CoreMemory::update_budget`] must follow.
+    pub(in crate::engine) fn configure(&mut self, config: &Config, system_bytes: u64) {
+        let limit_bytes = data_limit_bytes(config.maxmemory.bytes, system_bytes);
+        self.data_limit_bytes = limit_bytes as usize;
+        self.budget_bytes = budget_bytes(config, limit_bytes) as usize;
     }
 
     /// Whether the node has a budget.
@@ -102,6 +129,11 @@ impl WorkBudget {
     /// The budget as users see it: the setting in bytes, or with `auto` what the room allows now. 0 without a budget.
     pub fn shown_bytes(&self) -> usize {
         if self.is_on() { self.budget_bytes.max(self.figures.auto_room_bytes / 2) } else { 0 }
+    }
+
+    /// The limit for a node that is full of data, and has no room.
+    pub(super) fn least_limit_bytes(&self) -> usize {
+        self.budget_bytes
     }
 
     /// The part of the limit that is free.
@@ -193,6 +225,33 @@ impl WorkBudget {
         self.pressure.screens_requests || self.is_on() && self.figures.base_bytes < cores_count * KEPT_BYTES_PER_CORE
     }
 
+    /// Whether large buffers must go back to the system as soon as they are free, or have been copied.
+    #[inline]
+    pub fn has_large_transit(&self) -> bool {
+        self.has_large_transit
+    }
+
+    /// How often a write copies its arguments when it runs: to its keys, and for files and other nodes.
+    pub(super) fn copies_count(&self) -> usize {
+        1 + self.recorded_copies_count
+    }
+
+    /// Takes the number of copies that the journal and its readers make of a write.
+    pub(in crate::engine) fn set_recorded_copies(&mut self, count: usize) {
+        self.recorded_copies_count = count;
+    }
+
+    /// Notes that a script runs for long. The next ones may take much memory, too.
+    pub(in crate::engine) fn note_long_script(&mut self, clock: &Clock) {
+        const LATELY_MS: u64 = 1000;
+        self.large_scripts_end_ms = clock.monotonic_us() / 1000 + LATELY_MS;
+    }
+
+    /// Whether such a script has lately run on this core.
+    pub(in crate::engine) fn has_long_scripts(&self, clock: &Clock) -> bool {
+        clock.monotonic_us() / 1000 < self.large_scripts_end_ms
+    }
+
     /// Notes that a job waits for its turn, or for the end of the congestion.
     pub fn note_job_wait(&self) {
         self.has_job_waited.set(true);
@@ -219,11 +278,19 @@ impl WorkBudget {
         self.waiter_id.get().is_some()
     }
 
-    /// Takes the runtime's count of this core's bytes in transit, which includes all replies so far.
+    /// Takes the runtime's count of this core's bytes in transit, which includes all replies so far. `incoming_bytes` are the
+    /// large writes that have not run.
     #[inline]
-    pub fn set_transit(&mut self, own: Transit, has_waiting_uploads: bool) {
+    pub fn set_transit(&mut self, own: Transit, incoming_bytes: usize, has_waiting_uploads: bool) {
         self.own_transit = own;
+        self.incoming_bytes = incoming_bytes;
         self.has_waiting_uploads = has_waiting_uploads;
+        self.end_turn();
+    }
+
+    /// Forgets the replies of this turn.
+    #[inline]
+    pub fn end_turn(&mut self) {
         self.new_reply_bytes = 0;
         self.client_bytes = 0;
     }
@@ -305,14 +372,57 @@ impl CoreMemory {
         }
     }
 
-    /// The most that a script may allocate in Lua before its first write. Redis has no such limit, so a script fails only for a
-    /// budget in bytes, or to save the process.
-    pub fn lua_limit_bytes(&self, view: &NodeView) -> usize {
-        let spare_bytes = self.system_bytes.saturating_sub(view.config.maxmemory.bytes) / 2;
+    /// Whether a script that has not written must end, because it has allocated so many bytes in Lua. Redis has no such limit, so
+    /// a script fails only for a budget in bytes, or to save the process. Its reservation must be up to date.
+    pub fn is_script_too_large(&self, view: &NodeView, grown_bytes: usize) -> bool {
         match view.config.maxmemory_work {
-            Some(BytesOrPercent::Bytes(_)) => self.hard_limit_bytes(view),
-            Some(BytesOrPercent::Percent(_)) | None => self.hard_limit_bytes(view).max(spare_bytes as usize),
+            Some(BytesOrPercent::Bytes(_)) => grown_bytes > self.hard_limit_bytes(view),
+            // Each core may run a script, and a table that grows is copied.
+            Some(BytesOrPercent::Percent(_)) | None => {
+                grown_bytes > self.hard_limit_bytes(view) / view.active_cores
+                    && grown_bytes / 2 > self.last_room_bytes(view)
+            }
         }
+    }
+
+    /// Whether the garbage of all Lua machines leaves no room for as much again.
+    pub fn must_collect_scripts(&self, view: &NodeView) -> bool {
+        self.work.is_on() && size(self.ledger.reserved_bytes(Consumer::Scripts)) > self.unshared_room_bytes(view)
+    }
+
+    /// Whether the last [`CoreMemory::update_budget`] still holds, so that a turn with small requests needs none.
+    #[inline]
+    pub fn is_calm(&self) -> bool {
+        let has_changed_little = |bytes: i64| self.ledger.settle(self.allocated_bytes()).abs_diff(bytes) < CALM_BYTES;
+        self.work.calm_at_bytes.is_some_and(has_changed_little)
+    }
+
+    /// Comes before a large request or a transaction runs. What it stores is data, so eviction must not expect it as well.
+    #[inline]
+    pub fn forget_incoming(&mut self) {
+        if std::mem::take(&mut self.work.incoming_bytes) != 0 {
+            self.ledger.enter_expected(0);
+        }
+    }
+
+    /// How much eviction must free before the incoming writes run. Their values are copied from their arguments, and no key is
+    /// evicted meanwhile. So this is 0 unless the container lacks the room for both.
+    fn expected_bytes(&self, view: &NodeView, data_bytes: usize) -> usize {
+        let (work, config) = (&self.work, &view.config);
+        if work.incoming_bytes == 0
+            || config.maxmemory.bytes == 0
+            || EvictionRule::of(config.maxmemory_policy).is_none()
+        {
+            return 0;
+        }
+        let room_bytes = self.unshared_room_beside(view, data_bytes.max(work.data_limit_bytes));
+        let lacking_bytes = |copies_count: usize, room_bytes: usize| {
+            let copies_bytes = copies_count * work.incoming_bytes;
+            (work.figures.used_bytes + copies_bytes).saturating_sub(room_bytes).min(copies_bytes)
+        };
+        // Keys make room for the journal only if nothing else can save the process.
+        let bytes = lacking_bytes(1, room_bytes / 2).max(lacking_bytes(work.copies_count(), room_bytes));
+        bytes.min(work.data_limit_bytes / 2)
     }
 
     /// Whether a request that has waited for memory may run now.
@@ -360,13 +470,14 @@ impl CoreMemory {
         let transit = self.ledger.settle_transit(work.own_transit);
         // A reply that another core has claimed is in transit before it is allocated.
         let used_bytes = size(allocated_bytes - counted_bytes - transit.unfilled_bytes).max(size(transit.bytes()));
-        let base_bytes =
-            work.budget_bytes.saturating_add((view.config.maxmemory.bytes as usize).saturating_sub(data_bytes));
+        let base_bytes = work.budget_bytes.saturating_add(work.data_limit_bytes.saturating_sub(data_bytes));
         work.figures = Figures { used_bytes, base_bytes, auto_room_bytes, unshared_room_bytes };
         work.share_bytes = base_bytes.max(work.spare_bytes() / (2 * view.active_cores));
         work.is_system_short = used_bytes > (self.system_bytes as usize).saturating_sub(data_bytes) / 2;
         work.pressure =
             if work.is_on() { Pressure::of(&work.figures, transit, view.active_cores) } else { Pressure::default() };
+        work.has_large_transit =
+            size(transit.bytes() + self.ledger.queued_bytes()) > (unshared_room_bytes / 8).max(LARGE_TRANSIT_BYTES_MIN);
         self.ledger.set_oldest_read(oldest_read);
         if work.has_job_waited.take() {
             jobs::handle_wait(work, &*self.ledger, clock.monotonic_us() / 1000);
@@ -382,6 +493,9 @@ impl CoreMemory {
         if has_changed || waiter_id.is_some() {
             self.ledger.enter_work_wait(waiter_id.map(|id| (work.wait_since_ms, id)));
         }
+        let is_busy = work.is_short() || work.has_large_transit || work.incoming_bytes > 0 || oldest_read != 0;
+        work.calm_at_bytes = (!is_busy && !work.has_waiters()).then_some(allocated_bytes);
+        self.ledger.enter_expected(self.expected_bytes(view, data_bytes) as i64);
     }
 }
 
@@ -392,16 +506,14 @@ mod tests {
     #[test]
     fn the_budget_is_bytes_or_a_share_of_maxmemory() {
         use BytesOrPercent::{Bytes, Percent};
-        for (maxmemory_bytes, maxmemory_work, expected) in [
-            (0, Bytes(1 << 30), None),
-            (1 << 30, Bytes(0), None),
-            (1 << 30, Bytes(5), Some(1 << 20)),
-            (1 << 20, Percent(25), Some(16 << 20)),
-            (400 << 20, Percent(25), Some(100 << 20)),
+        for (data_limit_bytes, maxmemory_work, expected) in [
+            (1 << 30, Bytes(0), 0),
+            (1 << 30, Bytes(5), 1 << 20),
+            (1 << 20, Percent(25), 16 << 20),
+            (400 << 20, Percent(25), 100 << 20),
         ] {
-            let mut config = Config { maxmemory_work: Some(maxmemory_work), ..Config::default() };
-            config.maxmemory.bytes = maxmemory_bytes;
-            assert_eq!(budget_bytes(&config), expected);
+            let config = Config { maxmemory_work: Some(maxmemory_work), ..Config::default() };
+            assert_eq!(budget_bytes(&config, data_limit_bytes), expected);
         }
     }
 

@@ -3,7 +3,6 @@
 //! Removed keys and documents that a snapshot or a search index still has are no data any more. The keyspace says how much
 //! of that it *retains*.
 
-use crate::base::allowances::Allowances;
 use crate::engine::core::Core;
 use crate::engine::loans;
 use crate::engine::memory::{LARGE_WORK_BYTES, size};
@@ -14,10 +13,11 @@ pub fn counted_bytes(core: &Core) -> i64 {
     core.memory.counted_bytes(|| publish(core))
 }
 
-/// Bytes above the limit; negative below it.
+/// Bytes above the limit; negative below it. They include what large writes are about to store, if the container is tight.
 #[inline]
 pub(super) fn excess_bytes(core: &Core) -> i64 {
-    counted_bytes(core).saturating_sub_unsigned(core.view.config.maxmemory.bytes)
+    (counted_bytes(core) + core.memory.ledger().expected_bytes())
+        .saturating_sub_unsigned(core.view.config.maxmemory.bytes)
 }
 
 /// Bytes above the limit that nothing but eviction will free.
@@ -48,7 +48,13 @@ pub fn reserve_for_idle_work(core: &mut Core) {
 /// Follows the last measured size of the container or machine, and `maxmemory`.
 pub fn follow_system(core: &mut Core) {
     core.memory.system_bytes = core.memory.ledger().system_bytes().unwrap_or(core.memory.system_bytes);
-    core.view.set_allowances(Allowances::new(core.view.config.maxmemory.bytes, core.memory.system_bytes));
+    core.memory.work.configure(&core.view.config, core.memory.system_bytes);
+    renew_allowances(core);
+}
+
+/// Gives the background consumers their parts of the room that the node has now.
+pub fn renew_allowances(core: &mut Core) {
+    core.view.set_allowances(core.memory.allowances(&core.view));
 }
 
 /// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
@@ -67,10 +73,16 @@ pub fn note_growth(core: &mut Core, bytes: isize) {
     }
 }
 
+/// How often the size of a large write is needed again for files and other nodes. A snapshot encodes the values that it replaces.
+pub(super) fn recorded_copies_count(core: &Core) -> usize {
+    core.log.journal.copies_count() + usize::from(core.keyspace.is_in_snapshot())
+}
+
 /// Measures the node's work, and sets this core's level.
 pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
     let oldest_read = core.running.long_reads.oldest_large_number();
+    core.memory.work.set_recorded_copies(recorded_copies_count(core));
     let Core { memory, view, time, stalls, stats, .. } = core;
     memory.update_budget(view, &time.clock, counted_bytes, oldest_read, stalls, &mut stats.guards);
 }

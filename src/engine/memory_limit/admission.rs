@@ -1,6 +1,7 @@
 //! Which requests are large, and may have to wait for memory (`memory::work`).
 //!
-//! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys.
+//! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys,
+//! and a script also by those that have just run.
 //! A wrong guess costs only time.
 
 use crate::engine::call::{Call, Caller};
@@ -23,6 +24,7 @@ pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> boo
     let spec = call.command.spec();
     match *handler_of(call.command) {
         _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
+        _ if spec.runs_script() && core.memory.work.has_long_scripts(&core.time.clock) => true,
         Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.key_users.is_borrowing()) => {
             // Scarcity can last, so small values are not read twice then.
             (core.memory.work.is_congested() || may_exceed(core, call.caller.db, [(spec, call.args)], 0))

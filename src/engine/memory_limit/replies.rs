@@ -16,14 +16,33 @@ use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Mark, Overrun, REPLY_TOO_LONG,
 /// The client is closed before it gets this, but every request needs a reply.
 const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds maxmemory-clients");
 
-/// How far the reply to a call may grow.
-#[inline]
-pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
-    let memory_bytes = match call.command.spec().run {
-        _ if !may_refuse(core, call) => usize::MAX,
+/// Gives `output` the allowance for the reply to a call. Returns false if it needs none.
+#[inline(always)]
+pub fn limit_reply(core: &Core, call: &Call<'_>, output: &mut ReplyBuffer) -> bool {
+    if core.observed.thresholds().limits_output | call.caller.bounds_replies {
+        output.allow(allowance_of(core, call));
+        return true;
+    }
+    let is_limited = may_refuse(core, call);
+    if is_limited {
+        output.allow(Allowance { memory_bytes: memory_bytes_max(core, call), ..Allowance::UNLIMITED });
+    }
+    is_limited
+}
+
+/// The memory that the reply to a read may take at first.
+#[inline(always)]
+fn memory_bytes_max(core: &Core, call: &Call<'_>) -> usize {
+    match call.command.spec().run {
         RunKind::OnKeys => core.memory.work.share_bytes(),
         _ => core.memory.work.request_bytes_max(),
-    };
+    }
+}
+
+/// How far the reply to a call may grow.
+#[inline]
+fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
+    let memory_bytes = if may_refuse(core, call) { memory_bytes_max(core, call) } else { usize::MAX };
     let mut length_bytes = output_bytes_max(core, &call.caller);
     if is_bounded(core, &call.caller, call.command) {
         length_bytes = length_bytes.min(BOUNDED_REPLY_BYTES);
@@ -164,7 +183,7 @@ fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.
-#[inline]
+#[inline(always)]
 fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
     call.command.spec().flags.has(Flags::READONLY)
         && core.memory.work.may_refuse(&call.caller)

@@ -13,7 +13,7 @@
 //! shows it: in removed values, and in shared parts that a write copies. A run with all keys keeps no old states.
 
 use super::run::log;
-use crate::base::allowances::Consumer;
+use crate::base::consumers::Consumer;
 use crate::config::Config;
 use crate::engine::attention;
 use crate::engine::core::{Core, Effect};
@@ -47,7 +47,7 @@ pub(super) fn duration_max_us(config: &Config) -> u64 {
 
 /// The most memory that the writes of an attempt may add.
 fn added_bytes_max(core: &Core) -> i64 {
-    let node_bytes = core.view.allowances().bytes_of(Consumer::ScriptAttempts).min(NODE_BYTES_MAX);
+    let node_bytes = core.view.allowances().bytes_of(Consumer::UndoLogs).min(NODE_BYTES_MAX);
     (node_bytes / core.view.owners.cores_count() as u64).max(CORE_BYTES_MIN).cast_signed()
 }
 

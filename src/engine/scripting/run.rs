@@ -2,6 +2,7 @@
 
 use super::attempt;
 use super::call::{self, Interruption, Run};
+use crate::base::consumers::Consumer;
 use crate::base::slot::Slot;
 use crate::base::user_data;
 use crate::engine::call::Caller;
@@ -93,6 +94,9 @@ pub(super) fn log(level: u8, line: &[u8]) {
     }
 }
 
+/// A machine of this size reports its memory after each script, and a smaller one at each tick.
+const LARGE_MACHINE_BYTES: usize = 1 << 20;
+
 /// How far a script has come.
 pub(super) enum Came {
     ToAnEnd(Outcome),
@@ -132,11 +136,34 @@ impl Script {
         came
     }
 
+    /// Enters the memory of a script that has enlarged its machine by so much. Returns false if that does not fit.
+    fn reserve(&self, core: &mut Core, grown_bytes: usize) -> bool {
+        core.memory.hold(Consumer::Scripts, (self.machine.engine.memory_bytes() + grown_bytes) as i64);
+        core.memory.hold(Consumer::UndoLogs, core.scripting.attempt.added_bytes().max(0));
+        core.memory.work.note_long_script(&core.time.clock);
+        !core.memory.is_script_too_large(&core.view, grown_bytes)
+    }
+
+    /// Enters the memory of a large machine whose script has ended. Collects its garbage at once if the container needs that.
+    #[cold]
+    fn release(&mut self, core: &mut Core, memory_bytes: usize) {
+        core.memory.hold(Consumer::Scripts, memory_bytes as i64);
+        if core.memory.must_collect_scripts(&core.view) {
+            self.machine.collect_if_grown();
+            core.memory.hold(Consumer::Scripts, self.machine.engine.memory_bytes() as i64);
+        }
+    }
+
     /// Does what the script demands.
     fn serve(&mut self, core: &mut Core, mut supply: Supply, until_us: Option<u64>) -> Came {
         loop {
             supply = match self.machine.engine.resume(supply) {
-                Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
+                Demand::Done { outcome, memory_bytes } => {
+                    if memory_bytes >= LARGE_MACHINE_BYTES {
+                        self.release(core, memory_bytes);
+                    }
+                    break Came::ToAnEnd(outcome);
+                }
                 Demand::Log { level, line } => {
                     match core.scripting.attempt.is_on() {
                         true => core.scripting.attempt.hold(core.effects.len(), Held::Log { level, line }),
@@ -148,9 +175,7 @@ impl Script {
                     core.scripting.attempt.fail();
                     Supply::Kill(UNDONE.to_vec())
                 }
-                Demand::Tick { grown_bytes }
-                    if grown_bytes > core.memory.lua_limit_bytes(&core.view) && self.run.may_be_refused() =>
-                {
+                Demand::Tick { grown_bytes } if !self.reserve(core, grown_bytes) && self.run.may_be_refused() => {
                     break self.kill_for_memory();
                 }
                 Demand::Tick { .. } => match until_us {

@@ -44,6 +44,16 @@ pub(in crate::engine) struct Machines {
     cycles_count: u8,
 }
 
+impl Interpreter {
+    /// Collects all garbage in one step, if the machine has grown much since its last complete collection.
+    pub(in crate::engine) fn collect_if_grown(&mut self) {
+        if self.engine.memory_bytes() >= self.settled_bytes + IDLE_GARBAGE_BYTES_MIN {
+            self.engine.resume(Supply::Start(Job::Collect));
+            self.settled_bytes = self.engine.memory_bytes();
+        }
+    }
+}
+
 impl Scripting {
     /// The machine, or `new` one when it is away or was never made. It is given back with [`Scripting::put_back`].
     ///

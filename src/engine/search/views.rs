@@ -3,7 +3,7 @@
 //! Whatever concerns keys at hand happens here. The driver carries the cuts, deliveries and receipts of other cores.
 
 use super::slot_view;
-use crate::base::allowances::Consumer;
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::config::ActiveCores;
@@ -20,8 +20,8 @@ const PINNED_BYTES_MIN: usize = 4 << 20;
 const UNLIMITED_PINNED_BYTES_MIN: usize = 256 << 20;
 /// With `active-cores auto`, up to so many cores index although they are not active.
 const RESTING_WORKERS_MAX: usize = 8;
-/// Each worker needs memory for a batch and a merge, so a node with little room for data has fewer.
-const DATA_PER_WORKER_BYTES: usize = 128 << 20;
+/// Each worker needs memory for a batch and a merge, so a small allowance is for fewer.
+const BYTES_PER_WORKER: usize = 16 << 20;
 /// One step of indexing in so many goes to the backlogs first. The others go to the deliveries first, which any query may wait for.
 const STEPS_PER_BACKLOG_STEP: u32 = 8;
 
@@ -52,10 +52,9 @@ pub fn follow(core: &mut Core, definitions: &Immutable<Definitions>) {
 pub fn configure_workers(core: &mut FirstCore<'_>) {
     let is_auto = core.view.config.active_cores == ActiveCores::Auto;
     let resting_count = if is_auto { core.view.facts.cores_count.min(RESTING_WORKERS_MAX) } else { 0 };
-    let allowances = core.view.allowances();
-    let fitting_count = allowances.data_limit_bytes() as usize / DATA_PER_WORKER_BYTES;
-    let cores_count = core.view.active_cores.max(resting_count).min(fitting_count);
-    let limit_bytes = (core.memory.work.limit_bytes() / 4).min(allowances.bytes_of(Consumer::IndexBacklogs) as usize);
+    let allowed_bytes = core.view.allowances().bytes_of(Consumer::Indexing) as usize;
+    let cores_count = core.view.active_cores.max(resting_count).min(allowed_bytes / BYTES_PER_WORKER);
+    let limit_bytes = (core.memory.work.limit_bytes() / 4).min(allowed_bytes);
     core.node_mut().search.indexes.configure_workers(cores_count, limit_bytes);
 }
 

@@ -138,6 +138,11 @@ impl Compressor {
         self.in_training = None;
     }
 
+    /// The bytes of the sample that is being taken.
+    pub fn sample_bytes(&self) -> usize {
+        self.sample.as_ref().map_or(0, Sample::bytes_count)
+    }
+
     /// Whether the first sample has not ended yet.
     pub fn is_waiting(&self) -> bool {
         self.encoder.is_none()

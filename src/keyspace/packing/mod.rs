@@ -195,6 +195,11 @@ impl Packing {
         }
     }
 
+    /// The bytes of the values that are kept to train a dictionary.
+    pub fn sample_bytes(&self) -> usize {
+        self.compressor.as_ref().map_or(0, |compressor| compressor.sample_bytes())
+    }
+
     #[inline]
     pub fn compresses(&self) -> bool {
         self.settings.mode >= PackMode::Compress

@@ -1,7 +1,8 @@
 //! How much memory the records on their way to the append-only files may take. `maxmemory` does not count that memory, so it
 //! must fit between `maxmemory` and the limit of the container.
 
-use crate::base::allowances::{Allowances, Consumer};
+use crate::base::allowances::Allowances;
+use crate::base::consumers::Consumer;
 use crate::config::Config;
 
 /// The largest budget of a node.
@@ -15,12 +16,12 @@ const TRANSIT_BYTES_MIN: usize = 1 << 20;
 const TRANSIT_BYTES_MAX: usize = 8 << 20;
 
 /// How many bytes may wait in each of `queues_count` queues between the cores, on their way to the files.
-pub fn transit_bytes_max(config: &Config, allowances: Allowances, queues_count: usize) -> usize {
+pub fn transit_bytes_max(config: &Config, allowances: &Allowances, queues_count: usize) -> usize {
     queue_bytes_max(config, allowances, queues_count).clamp(TRANSIT_BYTES_MIN, TRANSIT_BYTES_MAX)
 }
 
 /// The share of each of `queues_count` queues before the files, in bytes. There is no limit without files.
-pub fn queue_bytes_max(config: &Config, allowances: Allowances, queues_count: usize) -> usize {
+pub fn queue_bytes_max(config: &Config, allowances: &Allowances, queues_count: usize) -> usize {
     if !config.appendonly {
         return usize::MAX;
     }
@@ -35,7 +36,7 @@ pub struct Budget {
 
 impl Budget {
     /// The share of each of `writers_count` cores that write to a file.
-    pub fn new(allowances: Allowances, writers_count: usize) -> Budget {
+    pub fn new(allowances: &Allowances, writers_count: usize) -> Budget {
         let node_bytes = allowances.bytes_of(Consumer::WriteLog).min(NODE_BYTES_MAX);
         Budget { memory_bytes: (node_bytes / writers_count.max(1) as u64).max(CORE_BYTES_MIN) }
     }

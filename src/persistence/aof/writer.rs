@@ -173,7 +173,7 @@ impl<F> Default for Writer<F> {
             failure: None,
             tries_left: 0,
             lag: SyncLag::default(),
-            budget: Budget::new(Allowances::UNLIMITED, 1),
+            budget: Budget::new(&Allowances::UNLIMITED, 1),
             boundaries: Boundaries::default(),
             doubt: None,
             timestamps: Timestamps::default(),

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
+use crate::base::consumers::{ByConsumer, Consumer, ROWS};
 use crate::base::core_id::CoreId;
 use crate::engine::memory::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
 use crate::keyspace::modules::ModuleKinds;
@@ -25,6 +26,9 @@ pub struct NodeLedger {
     transit_bytes: [AtomicI64; 3],
     claimed_bytes: AtomicI64,
     queued_bytes: AtomicI64,
+    expected_bytes: AtomicI64,
+    reserved_bytes: ByConsumer<AtomicI64>,
+    uncounted_bytes: AtomicI64,
     resident_waste_bytes: AtomicU64,
     /// `u64::MAX` before the first measurement.
     capacity_bytes: AtomicU64,
@@ -134,6 +138,9 @@ impl NodeLedger {
             transit_bytes: Default::default(),
             claimed_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
+            expected_bytes: AtomicI64::new(0),
+            reserved_bytes: ByConsumer::default(),
+            uncounted_bytes: AtomicI64::new(0),
             resident_waste_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
             system_bytes: AtomicU64::new(0),
@@ -159,6 +166,7 @@ pub struct CoreLedger {
     transit: [Entered; 3],
     claimed: Entered,
     queued: Entered,
+    expected: Entered,
     clients: Entered,
     excess_trend: ExcessTrend,
 }
@@ -173,6 +181,7 @@ impl CoreLedger {
             transit: Default::default(),
             claimed: Entered::default(),
             queued: Entered::default(),
+            expected: Entered::default(),
             clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
         }
@@ -229,6 +238,31 @@ impl Ledger for CoreLedger {
 
     fn settle_claimed(&self, own_bytes: i64) -> i64 {
         self.claimed.settle(&self.node.claimed_bytes, own_bytes, 1)
+    }
+
+    fn add_reserved(&self, consumer: Consumer, bytes: i64) {
+        self.node.reserved_bytes[consumer].fetch_add(bytes, Ordering::Relaxed);
+        if !ROWS[consumer as usize].is_counted {
+            self.node.uncounted_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    fn reserved_bytes(&self, consumer: Consumer) -> i64 {
+        self.node.reserved_bytes[consumer].load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn uncounted_bytes(&self) -> i64 {
+        self.node.uncounted_bytes.load(Ordering::Relaxed)
+    }
+
+    fn enter_expected(&self, own_bytes: i64) {
+        self.expected.settle(&self.node.expected_bytes, own_bytes, 1);
+    }
+
+    #[inline]
+    fn expected_bytes(&self) -> i64 {
+        self.node.expected_bytes.load(Ordering::Relaxed)
     }
 
     fn enter_uploads(&self, own: Uploads) {

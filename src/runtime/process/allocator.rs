@@ -225,6 +225,14 @@ unsafe impl GlobalAlloc for CountingAllocator {
                     }
                     smaller
                 }
+                _ if new_size > layout.size() && pages::must_move_in_steps(layout.size()) => {
+                    let larger = allocate(new, account);
+                    if !larger.is_null() {
+                        pages::move_in_steps(pointer, larger.cast(), layout.size());
+                        mi_free(pointer.cast());
+                    }
+                    larger
+                }
                 (..=PLAIN_ALIGN, Account::Work) => mi_realloc(pointer.cast(), new.size()),
                 (..=PLAIN_ALIGN, Account::Data) => mi_heap_realloc(heap_of(account), pointer.cast(), new.size()),
                 (align, Account::Work) => mi_realloc_aligned(pointer.cast(), new.size(), align),

@@ -33,6 +33,8 @@ const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
 const SPARSE_PERCENT: usize = 90;
 /// Addresses belong to the windows of defragmentation in stripes of this size, which is eight times the largest shared page.
 const WINDOW_STRIPE_BYTES: u64 = 4 << 20;
+/// [`move_in_steps`] has so many bytes twice.
+const MOVED_STEP_BYTES: usize = 1 << 20;
 /// [`EagerRelease`] goes on for so long after its cause has ended.
 const LINGER_US: u64 = 2_000_000;
 
@@ -95,6 +97,28 @@ pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
     if bytes >= BYTES_MIN && IS_DISCARDING.load(Relaxed) {
         // SAFETY: as above.
         unsafe { discard(block, bytes) }
+    }
+}
+
+/// Whether a block of this size that grows must not be resident twice ([`move_in_steps`]).
+#[inline]
+pub(super) fn must_move_in_steps(bytes: usize) -> bool {
+    bytes >= MOVED_STEP_BYTES && IS_DISCARDING.load(Relaxed)
+}
+
+/// Copies a block, and returns each part of the original to the system as soon as it is copied.
+///
+/// # Safety
+/// The caller owns so many bytes at both places, which do not overlap. It is about to free those at `from`.
+#[cold]
+pub(super) unsafe fn move_in_steps(from: *mut u8, to: *mut u8, bytes: usize) {
+    for start in (0..bytes).step_by(MOVED_STEP_BYTES) {
+        let length = MOVED_STEP_BYTES.min(bytes - start);
+        // SAFETY: the part lies within both blocks.
+        unsafe {
+            to.add(start).copy_from_nonoverlapping(from.add(start), length);
+            discard(from.add(start), length);
+        }
     }
 }
 
@@ -311,6 +335,17 @@ unsafe fn is_sparse(block: *const u8, heap: *mut mi_heap_t, used_percent: usize)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_block_that_moves_in_steps_arrives_whole() {
+        let original: Vec<u8> = (0..3 * MOVED_STEP_BYTES + 77).map(|index| (index % 251 + 1) as u8).collect();
+        let mut from = original.clone();
+        let mut to = vec![0; original.len()];
+        // SAFETY: both vectors have so many bytes.
+        unsafe { move_in_steps(from.as_mut_ptr(), to.as_mut_ptr(), original.len()) };
+        assert!(to == original);
+        assert_eq!(from[MOVED_STEP_BYTES / 2], 0, "the original has gone back to the system");
+    }
 
     #[test]
     fn blocks_are_discarded_only_during_much_work_and_a_moment_longer() {

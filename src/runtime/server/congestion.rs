@@ -86,6 +86,7 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
 #[inline]
 pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
     core.memory.work.has_waiters()
+        || core.stalls.has(Guard::FullContainer)
         || waits.has_lines()
             && [Until::WorkHasRoom, Until::UploadHasRoom, Until::KeysAreListed]
                 .into_iter()
@@ -109,7 +110,7 @@ pub fn transit_of(client: &Client, connection: &Connection, now: MonotonicMillis
         earlier.unwrap_or(TransitAge { since: now, until_sent_bytes: sent_bytes + bytes.unsigned_abs() })
     });
     let slow_bytes = if age.is_some_and(|age| now.since(age.since) >= SLOW_MS) { bytes } else { 0 };
-    let unfilled_bytes = connection.input.parser.unfilled_bytes() as i64;
+    let unfilled_bytes = connection.input.unfilled_bytes() as i64;
     (Transit { moving_bytes: bytes - slow_bytes, slow_bytes, unfilled_bytes }, age)
 }
 
@@ -125,7 +126,7 @@ fn transit_bytes(client: &Client, connection: &Connection) -> usize {
     };
     let is_uploading = uploads::has_upload(connection) && !connection.is_waiting;
     (if is_sending { output_bytes() } else { 0 })
-        + if is_uploading { connection.input.parser.collected_bytes() } else { 0 }
+        + if is_uploading { connection.input.parser.arrived_bytes() } else { 0 }
 }
 
 /// What a client of this core must wait for after a run of its requests.

@@ -3,8 +3,8 @@
 use std::os::fd::RawFd;
 
 use super::unread_pipelines;
-use crate::base::allowances::Consumer;
 use crate::base::client_ref::ClientRef;
+use crate::base::consumers::Consumer;
 use crate::base::index_set::IndexSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;

@@ -179,9 +179,32 @@ impl CoreServer {
             return;
         }
         input.append(chunk);
-        let (buffer, start) = input.lend();
+        if input.has_huge_request() && !self.run_huge_request(run) {
+            return;
+        }
+        let (buffer, start) = self.connections.at(index).input.lend();
         let unused = self.run_requests(run, &buffer[start..]);
         self.connections.at(index).input.give_back(buffer, start + unused.start..start + unused.end);
+    }
+
+    /// Runs the huge request in the client's buffer if it is complete. Returns false if the client must then wait or is closed.
+    #[cold]
+    fn run_huge_request(&mut self, run: InputRun) -> bool {
+        let index = run.client.index;
+        let limits = self.request_limits(index);
+        let Some(request) = self.connections.at(index).input.take_huge_request(&limits) else { return true };
+        gate::note_large_request(&mut self.core, run.client, &request.as_args());
+        self.connections.at(index).input.parsed.push_back(request);
+        self.core.memory.forget_incoming();
+        while self.run_parsed(run) {}
+        self.connections.may_run(&self.core, index)
+    }
+
+    #[inline(always)]
+    fn request_limits(&self, index: u32) -> RequestLimits {
+        let client = &self.core.clients[index as usize];
+        let bulk_bytes_max = request_limit(client, self.core.view.config.proto_max_bulk_len);
+        RequestLimits { bulk_bytes_max, authenticated: client.authenticated }
     }
 
     /// Runs the complete requests in `data` until the client must wait or is closed. Returns the bytes that must be
@@ -190,14 +213,9 @@ impl CoreServer {
         let (index, mut at) = (run.client.index, 0);
         let mut ahead = self.ahead.take().unwrap_or_default();
         let end = loop {
-            let client = &self.core.clients[index as usize];
-            let authenticated = client.authenticated;
+            let limits = self.request_limits(index);
             // The limits for requests depend on AUTH. Before it, requests are parsed one at a time.
-            let count = if authenticated { LOOKAHEAD_MAX } else { 1 };
-            let limits = RequestLimits {
-                bulk_bytes_max: request_limit(client, self.core.view.config.proto_max_bulk_len),
-                authenticated,
-            };
+            let count = if limits.authenticated { LOOKAHEAD_MAX } else { 1 };
             let batch_start = at;
             let stopped = ahead.fill(&mut self.connections.at(index).input.parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
@@ -239,6 +257,7 @@ impl CoreServer {
         let index = run.client.index;
         let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
         let args = parser.args(data);
+        self.core.memory.forget_incoming();
         if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
             self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
         }

@@ -5,7 +5,8 @@ use super::message::Message;
 use super::tick::report;
 use super::uploads::{self, Uploaders};
 use super::waits::Until;
-use super::{CoreServer, congestion};
+use super::work::Work;
+use super::{CoreServer, congestion, reservations};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
 use crate::base::simulated;
@@ -16,12 +17,11 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::memory::{self, Charge, LARGE_WORK_BYTES, Transit};
 use crate::engine::memory_limit;
 use crate::resp::SHARED_BYTES_MIN;
-use crate::runtime::process::pages::EagerRelease;
+use crate::runtime::features::defragmentation;
+use crate::runtime::process::pages::{self, EagerRelease};
 
 /// The available memory is measured so often, and at each tick while the work takes much of it.
 const MEASURE_EVERY_MS: u64 = 1000;
-/// The resident size of a tight container is also measured when an upload has grown by so much.
-const WASTE_STEP_BYTES: usize = 1 << 20;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -55,7 +55,13 @@ impl Limits {
         self.is_evicting
             || core.memory.work.has_waiters()
             || core.stalls.has(Guard::Compression)
+            || core.stalls.has(Guard::FullContainer)
             || self.is_charging && !connections.dirty.is_empty()
+    }
+
+    /// What this core's clients took when they were last charged.
+    pub fn clients_bytes(&self) -> i64 {
+        self.charged.limited_bytes
     }
 
     /// Brings the charge of one client up to date.
@@ -127,11 +133,13 @@ impl Limits {
         // The buffers of a primary and of replicas are those of the log, which has its own limits.
         if !(client.is_upstream || client.is_replica || client.is_gone()) {
             let (transit, transit_age) = congestion::transit_of(client, connection, core.time.clock.monotonic());
+            let queued_bytes = memory_limit::queued_bytes(&core.memory.work, client) as i64;
             charge = Charge {
                 limited_bytes: client.memory_bytes() as i64,
                 transit,
                 transit_age,
-                queued_bytes: memory_limit::queued_bytes(&core.memory.work, client) as i64,
+                queued_bytes,
+                stored_bytes: client.transaction.as_ref().map_or(0, |own| queued_bytes.min(own.stored_bytes as i64)),
             };
         }
         let old = std::mem::replace(&mut client.charge, charge);
@@ -147,6 +155,7 @@ impl Limits {
     fn replace(&mut self, core: &Core, old: Charge, new: Charge) {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
         self.charged.transit = self.charged.transit + new.transit - old.transit;
+        self.charged.stored_bytes += new.stored_bytes - old.stored_bytes;
         if new.queued_bytes != old.queued_bytes {
             self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
             core.memory.ledger().enter_queued(self.charged.queued_bytes);
@@ -184,7 +193,12 @@ impl CoreServer {
         if self.limits.is_charging {
             self.core.memory.forget_replies();
             self.evict_clients();
-            measure_work(self);
+            if self.is_work_calm() {
+                self.core.memory.work.end_turn();
+            } else {
+                measure_work(self);
+                reservations::renew(self);
+            }
             if self.core.memory.work.is_short()
                 && let Some(client) =
                     congestion::victim(&mut self.core, &self.connections, self.connections.dirty.iter().copied())
@@ -192,12 +206,19 @@ impl CoreServer {
                 evict_client(self, client);
             }
         }
-        let releases_pages = self.core.memory.work.releases_pages(self.core.view.active_cores);
+        if self.core.memory.is_brake_due(self.core.time.clock.monotonic_us() / 1000) {
+            self.follow_brake();
+        }
+        let work = &self.core.memory.work;
+        let is_full = work.has_large_transit() || self.core.stalls.has(Guard::FullContainer);
         self.limits.release.follow(
-            releases_pages,
-            self.core.memory.work.is_short(),
+            is_full || work.releases_pages(self.core.view.active_cores),
+            is_full || work.is_short(),
             self.core.time.clock.monotonic_us(),
         );
+        if is_full {
+            self.core.log.journal.free_large_chunks();
+        }
         self.core.note_guard(Guard::LargeAllocation, self.core.memory.take_refused_count());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Guard::Compression, false);
@@ -213,6 +234,35 @@ impl CoreServer {
         if has_awaited_packing {
             self.core.update_stalls();
         }
+    }
+
+    /// Holds or releases the writes of this core's clients, by the resident size of the process.
+    #[cold]
+    fn follow_brake(&mut self) {
+        let core = &mut self.core;
+        let allocated_bytes = core.memory.ledger().settle(core.memory.allocated_bytes());
+        let anonymous_bytes = || match simulated::must_repeat() {
+            // Simulated nodes share one process, whose size tells nothing about them.
+            true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(allocated_bytes)),
+            false => system_memory::anonymous_bytes(),
+        };
+        let is_on = core.memory.follow_brake(&core.view, core.time.clock.monotonic_us() / 1000, anonymous_bytes);
+        if core.stalls.set(Guard::FullContainer, is_on) {
+            core.update_stalls();
+            if is_on {
+                pages::release_work();
+                defragmentation::expect_waste(self);
+            }
+        }
+    }
+
+    /// Charges the clients of this turn, and returns true if the budget for work need not be measured for them.
+    #[inline]
+    fn is_work_calm(&mut self) -> bool {
+        let CoreServer { core, connections, limits, .. } = self;
+        let before = limits.charged.transit;
+        connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
+        limits.charged.transit == before && limits.uploaders.is_empty() && core.memory.is_calm()
     }
 
     /// Closes the largest clients of the node until all together take less than `maxmemory-clients`: those of this core here,
@@ -242,7 +292,7 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     if !server.limits.concerns(&server.core, &server.connections, index) {
         return;
     }
-    if uploads::has_upload(server.connections.at(index)) {
+    if uploads::competes(&server.core, client, server.connections.at(index)) {
         note_upload(server, client);
     }
     if let Some(until) = congestion::wait_after_run(&server.core, &server.connections, client) {
@@ -257,27 +307,31 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     }
 }
 
-/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in. Slows the
-/// upload down while waste fills the container.
+/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in.
 fn note_upload(server: &mut CoreServer, client: ClientRef) {
     let own = &server.core.clients[client.index as usize];
     if server.limits.has_budget && congestion::may_wait(own) {
         server.limits.uploaders.add(client);
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
-        let arrived_bytes = server.connections.at(client.index).input.parser.collected_bytes();
-        // A large value that replaces small ones cannot use their pages, so the waste can grow much faster than ticks come.
-        if charged_bytes > 0 && arrived_bytes / WASTE_STEP_BYTES > charged_bytes / WASTE_STEP_BYTES {
-            if !simulated::must_repeat() {
-                server.core.memory.measure_waste(&server.core.view, system_memory::anonymous_bytes);
-            }
-            if server.core.memory.is_full_of_waste(&server.core.view) {
-                server.waiting().begin(client, Until::WasteHasShrunk);
-            }
-        }
+        let arrived_bytes = server.connections.at(client.index).input.parser.arrived_bytes();
         if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
             measure_work(server);
         }
     }
+}
+
+/// Whether work that could run now is a script that must wait for the brake. Scripts that have passed the gate together would
+/// otherwise run before the first one's memory is seen.
+#[cold]
+pub fn brakes_script(server: &mut CoreServer, work: &Work) -> bool {
+    let may_wait =
+        !(server.core.running.is_at_barrier() || server.core.is_under_script() || work.caller().must_not_wait);
+    if !(may_wait && work.may_write() && work.commands().any(|(spec, _)| spec.runs_script())) {
+        return false;
+    }
+    reservations::renew(server);
+    server.follow_brake();
+    server.core.stalls.has(Guard::FullContainer)
 }
 
 /// Closes a client of any core for a limit of memory, and frees the output whose send has not begun.
@@ -316,8 +370,9 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
 pub fn measure_work(server: &mut CoreServer) {
     let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
     let mut has_waiting_uploads = false;
+    let mut uploaded_bytes = 0;
     if !limits.uploaders.is_empty() {
-        limits.uploaders.publish(core, connections, waits);
+        uploaded_bytes = limits.uploaders.publish(core, connections, waits);
         for wait in waits.line(Until::UploadHasRoom).take(2) {
             core.memory.work.note_waiter(wait.client.id);
             has_waiting_uploads = true;
@@ -327,7 +382,8 @@ pub fn measure_work(server: &mut CoreServer) {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
         core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
-        core.memory.work.set_transit(transit, has_waiting_uploads);
+        let incoming_bytes = uploaded_bytes + limits.charged.stored_bytes.unsigned_abs() as usize;
+        core.memory.work.set_transit(transit, incoming_bytes, has_waiting_uploads);
         memory_limit::update_budget(core);
     }
 }

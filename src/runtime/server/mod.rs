@@ -57,6 +57,7 @@ mod precautions;
 mod pushes;
 mod replies;
 mod reruns;
+mod reservations;
 mod resting;
 mod resuming;
 mod routing;

@@ -297,6 +297,7 @@ impl Request<'_> {
         let work = &core.memory.work;
         work.screens_requests()
             || self.place == RunsOn::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
+            || self.place == RunsOn::Transaction && work.has_large_transit()
     }
 
     fn may_be_undone(&self, core: &Core) -> bool {

@@ -2,7 +2,7 @@
 
 use super::client_walk::{self, Visited};
 use super::waits::Until;
-use super::{CoreServer, congestion, guards, limits, maintenance, resting, unread_pipelines};
+use super::{CoreServer, congestion, guards, limits, maintenance, reservations, resting, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
@@ -23,6 +23,8 @@ impl CoreServer {
             self.census.note_first_tick(now_ms);
         }
         memory_limit::follow_system(&mut self.core);
+        limits::measure_work(self);
+        reservations::renew(self);
         self.core.scripting.review_garbage();
         let own_bytes = self.core.memory.allocated_bytes();
         self.core.memory.ledger().note_peak(own_bytes);
@@ -39,7 +41,7 @@ impl CoreServer {
         self.offers.catch_up(&mut self.core.clients.subscriptions);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.key_users.blocked.resume_put_off();
-        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved | Until::WasteHasShrunk));
+        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
         if self.core.view.debug.paused_tick {
             return;
         }

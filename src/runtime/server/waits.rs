@@ -52,7 +52,7 @@ pub enum Until {
     IndexHasRoom(IndexTag),
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
-    /// The disk or compression has caught up and it is this client's turn, or the state of the node changes.
+    /// The disk, compression or defragmentation has caught up and it is this client's turn, or the state of the node changes.
     WritesHaveRoom,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
@@ -62,10 +62,8 @@ pub enum Until {
     WorkHasRoom,
     /// The same, and no other client of this core lists all keys.
     KeysAreListed,
-    /// The client's large argument fits into the budget for work, or is the largest of the node.
+    /// The client's large request fits into the budget for work, or is the largest of the node. The container is not full.
     UploadHasRoom,
-    /// The next tick, so that defragmentation can return waste before more of a large argument arrives.
-    WasteHasShrunk,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,

@@ -5,7 +5,7 @@
 
 use super::message::Departure;
 use super::waits::Until;
-use super::{CoreServer, congestion};
+use super::{CoreServer, congestion, limits};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -65,7 +65,7 @@ impl Work {
         Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer: None }
     }
 
-    fn caller(&self) -> &Caller {
+    pub(super) fn caller(&self) -> &Caller {
         match self {
             Work::Call { call, .. } | Work::Share { call, .. } => &call.caller,
             Work::Exec { exec, .. } => &exec.caller,
@@ -367,6 +367,7 @@ impl CoreServer {
             || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
             || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
             || self.core.memory.work.screens_requests() && spec.run.is_for_owner()
+            || spec.runs_script() && self.core.memory.watches_scripts(&self.core.time.clock)
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, call.caller.client.id, || call.args.wire_bytes())
                 && spec.run.is_for_owner()
@@ -428,6 +429,12 @@ impl CoreServer {
             && congestion::holds(&mut self.core, &self.waits, &work)
         {
             return self.replies().hold(work, Until::WorkHasRoom);
+        }
+        if self.core.memory.watches_scripts(&self.core.time.clock)
+            && verdict.is_ok()
+            && limits::brakes_script(self, &work)
+        {
+            return self.replies().hold(work, Until::WritesHaveRoom);
         }
         let may_defer =
             !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier() && !self.core.key_users.is_borrowing();

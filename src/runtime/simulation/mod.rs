@@ -346,7 +346,7 @@ impl Node {
 
     /// Lets the node act as if so many bytes were resident although they are not allocated.
     pub fn set_resident_waste_bytes(&mut self, bytes: usize) {
-        self.cores[0].worker.server.core.memory.ledger().enter_resident_waste(bytes);
+        crate::base::simulated::set_waste_bytes(bytes);
     }
 
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.

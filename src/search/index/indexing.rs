@@ -32,6 +32,11 @@ impl Indexes {
         }
     }
 
+    /// About the memory of the changes that the indexes have not applied.
+    pub fn backlogs_bytes(&self) -> usize {
+        self.workers.backlogs_cost()
+    }
+
     /// Whether [`Indexes::route_some`] or [`Indexes::index_some`] may have work, or a cut can end.
     #[inline]
     pub fn has_work(&self) -> bool {

@@ -118,6 +118,11 @@ impl Workers {
         stuck
     }
 
+    /// The sum of the costs of all backlogs.
+    pub fn backlogs_cost(&self) -> usize {
+        self.backlogs_cost
+    }
+
     pub fn batch_cost_max(&self) -> usize {
         self.batch_cost_max
     }

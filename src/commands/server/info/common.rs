@@ -1,5 +1,6 @@
 //! The figures of INFO that are the same on all cores, so that one core can give them.
 
+use crate::base::consumers::ByConsumer;
 use crate::base::guards::GuardSet;
 use crate::engine::core::Core;
 use crate::engine::relocation::Layout;
@@ -24,6 +25,8 @@ pub struct CommonFigures {
     /// What `maxmemory-work` allows now, and what the container or machine has room for.
     pub work_budget_bytes: usize,
     pub room_bytes: usize,
+    /// What each consumer of work holds.
+    pub reservations: ByConsumer<u64>,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
@@ -50,6 +53,7 @@ impl CommonFigures {
             present_stalls: core.stalls.present(&core.view, &core.time.clock, &core.keyspace),
             work_budget_bytes: core.memory.work.shown_bytes(),
             room_bytes: core.memory.room_bytes(&core.view),
+            reservations: core.memory.reservations(),
             layout: Layout::present(&core.view),
             active_cores_reason: core.view.active_cores_reason,
             certificates: certificates.collect(),

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use crate::base::consumers;
 use crate::base::guards::Guard;
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::cluster::machine::SyncProgress;
@@ -315,6 +316,12 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "lazyfreed_objects", |f, n| n.format(f.keyspace.lazyfreed_objects)),
     integer(Memory, "used_memory_data", |f, n| n.format(f.data_bytes())),
     integer(Memory, "used_memory_work", |f, n| n.format(f.work_bytes())),
+    lines(Memory, "mem_work", |f| {
+        consumers::ROWS
+            .iter()
+            .map(|row| format!("mem_work_{}:{}", row.name, f.common.reservations[row.consumer]))
+            .collect()
+    }),
     integer(Memory, "maxmemory_work", |f, n| n.format(f.common.work_budget_bytes)),
     integer(Memory, "available_memory", |f, n| n.format(f.common.room_bytes)),
     integer(Memory, "packing_in_progress", |f, n| n.format(u8::from(f.packing.has_work))),

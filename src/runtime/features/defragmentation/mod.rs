@@ -5,6 +5,7 @@ mod releaser;
 use releaser::Releaser;
 
 use crate::base::core_id::CoreId;
+use crate::base::guards::Guard;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
 use crate::engine::scheduler::{TimeSlice, Urgency};
@@ -145,7 +146,7 @@ impl Feature for DefragDriver {
     }
 }
 
-/// Tells core 0 that this core has just moved many values to smaller blocks.
+/// Tells core 0 that this core has just moved many values to smaller blocks, or that its writes wait for waste to return.
 pub fn expect_waste(host: &mut impl Host) {
     DefragDriver::send(host, CoreId::FIRST, DefragMessage::ExpectWaste);
 }
@@ -155,7 +156,10 @@ pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
     let idle_percent = host.core().view.config.active_defrag_cycle_max;
     // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
-    (!host.core().keyspace.is_snapshot_awaited()).then_some(Urgency::Configured { busy_percent, idle_percent })
+    (!host.core().keyspace.is_snapshot_awaited()).then_some(match host.core().stalls.has(Guard::FullContainer) {
+        true => Urgency::Urgent,
+        false => Urgency::Configured { busy_percent, idle_percent },
+    })
 }
 
 pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {

@@ -32,6 +32,7 @@ use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Announcements, Pending};
 use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::base::user_data;
@@ -494,11 +495,13 @@ fn begin(host: &mut impl FirstHost, (reading, parts): Started, purpose: LoadFor<
     note_progress(host);
 }
 
-/// Brings INFO and the supervisor up to date, and tells the reader what CONFIG SET has changed.
+/// Brings INFO and the supervisor up to date, and tells the reader of its allowance and of what CONFIG SET has changed.
 fn note_progress(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
     reading.shared.key_delay_us.store(core.view.config.key_load_delay, Ordering::Relaxed);
+    reading.shared.allowed_bytes.store(core.view.allowances().bytes_of(Consumer::Loading), Ordering::Relaxed);
+    core.memory.hold(Consumer::Loading, reading.shared.held_bytes.load(Ordering::Relaxed).cast_signed());
     let now = core.time.clock.unix();
     let loading = &mut core.node_mut().persistence.loading;
     let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
@@ -531,6 +534,7 @@ fn finish_if_due(host: &mut impl FirstHost) {
 /// All cores are done. In cluster mode, these slots have keys.
 fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
     let Some(reading) = state_mut(host).reading.take() else { return };
+    host.core_mut().memory.hold(Consumer::Loading, 0);
     let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
     let failure = shared.failure.get().cloned();
     let mut notes = std::mem::take(&mut *shared.notes());

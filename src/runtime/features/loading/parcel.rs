@@ -5,8 +5,8 @@
 //! it has handed out is done.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ use crate::search::catalog::Update;
 const PARCELS_MAX: usize = 16;
 /// Buffers that have grown beyond this for one large value are not used again.
 const KEPT_BYTES_MAX: usize = 4 * CHUNK_BYTES;
+/// The allowance for chunks until core 0 has told the reader the real one.
+const FIRST_ALLOWED_BYTES: u64 = (PARCELS_MAX * CHUNK_BYTES) as u64;
 /// Longest that the reader waits for a core before it looks again.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
@@ -44,6 +46,9 @@ pub struct Shared {
     pub keys: KeyCounts,
     /// `key-load-delay`, as it is now.
     pub key_delay_us: AtomicI32,
+    /// The memory of the chunks that the cores have, and the pool's allowance for that. One chunk may always be out.
+    pub held_bytes: AtomicU64,
+    pub allowed_bytes: AtomicU64,
     /// The first thing that is wrong with a value: the reader need not go on.
     pub failure: OnceLock<String>,
     notes: Mutex<Notes>,
@@ -82,7 +87,12 @@ pub struct KeyCounts {
 
 impl Shared {
     pub fn new(total_bytes: u64, key_delay_us: i32) -> Shared {
-        Shared { total_bytes, key_delay_us: key_delay_us.into(), ..Shared::default() }
+        Shared {
+            total_bytes,
+            key_delay_us: key_delay_us.into(),
+            allowed_bytes: FIRST_ALLOWED_BYTES.into(),
+            ..Shared::default()
+        }
     }
 
     /// A core has met damage.
@@ -220,6 +230,8 @@ pub struct Dealer {
     spare_buffers: Vec<Vec<u8>>,
     /// By core, what it has not given back.
     under_way: Vec<usize>,
+    /// The chunks that the cores may still have, each with its memory.
+    chunks: Vec<(Weak<Chunk>, u64)>,
 }
 
 /// The ends of the queues of one loading.
@@ -239,6 +251,7 @@ pub fn connect(cores_count: usize, shared: &Arc<Shared>, wakers: Wakers) -> (Dea
         shared: shared.clone(),
         spare_buffers: Vec::new(),
         under_way: vec![0; cores_count],
+        chunks: Vec::new(),
     };
     (dealer, inboxes)
 }
@@ -264,7 +277,12 @@ impl Dealer {
     /// # Errors
     /// When the node ends.
     pub fn hand_out(&mut self, chunk: Chunk, parcels: Vec<Parcel>) -> Result<(), Failure> {
+        let chunk_bytes = chunk.bytes.capacity() as u64;
+        while !self.has_room_for(chunk_bytes) {
+            self.wait()?;
+        }
         let chunk = Arc::new(chunk);
+        self.chunks.push((Arc::downgrade(&chunk), chunk_bytes));
         for (index, parcel) in parcels.into_iter().enumerate().filter(|(_, parcel)| !parcel.is_empty()) {
             self.push(index, Parcel { chunk: chunk.clone(), ..parcel })?;
         }
@@ -294,6 +312,15 @@ impl Dealer {
             self.push(index, Parcel { is_end: true, ..Parcel::default() })?;
         }
         self.settle()
+    }
+
+    /// Whether the allowance has room for one more chunk of this size. The cores can always work on one while the next is read.
+    fn has_room_for(&mut self, chunk_bytes: u64) -> bool {
+        self.take_back();
+        self.chunks.retain(|(chunk, _)| chunk.strong_count() > 0);
+        let held_bytes = self.chunks.iter().map(|(_, bytes)| bytes).sum::<u64>() + chunk_bytes;
+        self.shared.held_bytes.store(held_bytes, Ordering::Relaxed);
+        self.chunks.is_empty() || held_bytes <= self.shared.allowed_bytes.load(Ordering::Relaxed)
     }
 
     fn push(&mut self, index: usize, mut parcel: Parcel) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::base::allowances::Consumer;
+use crate::base::consumers::Consumer;
 use crate::base::spill::{Extent, SpillFile};
 use crate::engine::view::NodeView;
 use crate::runtime::features::disk::reason;

@@ -31,6 +31,7 @@ use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Clients, Cores, Pending};
 use super::replies::error_reply;
 use super::{Driver, Feature, FirstHost, Host, disk, retired};
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
@@ -266,6 +267,8 @@ pub fn is_walk_under_way(host: &impl Host) -> bool {
 }
 
 fn send_chunks(host: &mut impl Host, chunks: Vec<Chunk<Uncounted>>) {
+    let held_bytes = state(host).walk.memory_bytes();
+    host.core_mut().memory.hold(Consumer::SnapshotBuffers, held_bytes as i64);
     for chunk in chunks {
         SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
     }

@@ -6,7 +6,7 @@
 use std::mem::take;
 
 use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
-use crate::base::allowances::Consumer;
+use crate::base::consumers::Consumer;
 use crate::engine::core::Core;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
@@ -48,7 +48,7 @@ impl CoreWalk {
         assert!(!self.is_under_way, "one snapshot at a time");
         let begun_us = core.time.clock.monotonic_us();
         let is_hurried = cut.plan.is_hurried;
-        let node_bytes = core.view.allowances().bytes_of(Consumer::SnapshotWindows) as usize;
+        let node_bytes = core.view.allowances().bytes_of(Consumer::SnapshotBuffers) as usize;
         let window_bytes = (node_bytes / core.view.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES);
         *self = CoreWalk {
             number: cut.number,
@@ -76,6 +76,11 @@ impl CoreWalk {
             () if self.is_delayed || self.unwritten_bytes >= self.window_bytes => None,
             () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::High }),
         }
+    }
+
+    /// The memory of the encoded keys that are not written yet, and of the buffers for the next ones.
+    pub fn memory_bytes(&self) -> usize {
+        if self.is_under_way { self.unwritten_bytes + self.spare.len() * self.chunk_bytes } else { 0 }
     }
 
     /// From now on somebody waits for the end.

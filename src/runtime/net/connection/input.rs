@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::resp::{ArgsBuf, RequestParser};
+use bytes::Bytes;
+
+use crate::resp::{ArgsBuf, Parse, RequestLimits, RequestParser};
 
 /// `shrink` keeps buffers up to this size.
 const KEPT_BYTES: usize = 4 * 1024;
@@ -85,6 +87,44 @@ impl Input {
     pub fn memory_bytes(&self) -> usize {
         let parsed_bytes: usize = self.parsed.iter().flat_map(ArgsBuf::allocations).sum();
         self.buffer.capacity() + self.parser.memory_bytes() + parsed_bytes
+    }
+
+    /// Bytes that are allocated for the rest of a large request, and are not resident.
+    pub fn unfilled_bytes(&self) -> usize {
+        let is_growing = self.buffer.len() > DOUBLED_BYTES_MAX.max(self.peak_bytes.saturating_sub(1));
+        self.parser.unfilled_bytes() + if is_growing { self.buffer.capacity() - self.buffer.len() } else { 0 }
+    }
+
+    /// The command's name in the request that is being parsed, if that has arrived.
+    pub fn arriving_name(&self) -> Option<&[u8]> {
+        let parsed = self.buffer[self.start..].get(..self.parser.parsed_bytes())?;
+        self.parser.args(parsed).get(0)
+    }
+
+    /// Whether the buffer has so much of one request that this must not be copied.
+    #[inline]
+    pub fn has_huge_request(&self) -> bool {
+        self.parser.parsed_bytes() > DOUBLED_BYTES_MAX
+    }
+
+    /// Parses more of such a request. Once it is complete, it takes the buffer with it. So it is not copied when it waits or goes
+    /// to another core, and its memory is free as soon as it has run. Returns `None` until then, and after an error.
+    pub fn take_huge_request(&mut self, limits: &RequestLimits) -> Option<ArgsBuf> {
+        let bytes = match self.parser.parse(&self.buffer[self.start..], limits) {
+            Parse::Request { bytes } => bytes,
+            Parse::Incomplete { keep } => {
+                self.buffer.truncate(self.start + keep);
+                return None;
+            }
+            Parse::Error(_) => return None,
+        };
+        let start = std::mem::take(&mut self.start);
+        let rest = self.buffer[start + bytes..].to_vec();
+        let request = Bytes::from(std::mem::replace(&mut self.buffer, rest));
+        let args = ArgsBuf::sharing(&self.parser.args(&request[start..]), &request);
+        self.parser.next();
+        self.peak_bytes = 0;
+        Some(args)
     }
 
     /// Frees an empty buffer if it is far larger than the requests since the last call have needed.

@@ -5,6 +5,7 @@ mod budget;
 mod foreign_blocks;
 pub mod peak;
 mod pipelines;
+mod pool;
 mod room;
 mod slow_clients;
 mod sweep;

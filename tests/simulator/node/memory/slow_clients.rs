@@ -109,14 +109,16 @@ fn an_upload_is_slowed_down_only_while_waste_fills_the_container() {
         let client = cache.connect(1)[0];
         cache.must("CONFIG SET activedefrag yes");
         cache.node.set_system_bytes(128 << 20);
+        cache.must("CONFIG SET maxmemory 64mb");
         cache.node.set_resident_waste_bytes(50 << 20);
         cache.node.send_bytes(client, &upload(4 * MIB));
         assert_eq!(cache.read(&[client], 1)[0].integer(), 0);
-        assert_silent(Guard::LargeUpload, &cache.guards());
-        cache.node.set_resident_waste_bytes(115 << 20);
+        assert_silent(Guard::FullContainer, &cache.guards());
+        cache.node.set_resident_waste_bytes(121 << 20);
+        cache.node.advance(Duration::from_millis(100));
         cache.node.send_bytes(client, &upload(4 * MIB));
         assert_eq!(cache.read(&[client], 1)[0].integer(), 0);
-        assert_acted(Guard::LargeUpload, &cache.guards());
+        assert_acted(Guard::FullContainer, &cache.guards());
     }
 }
 
@@ -129,7 +131,7 @@ fn no_stall_stays_when_the_limit_ends_while_an_upload_waits() {
     cache.node.send_bytes(waiting, &upload(12 * MIB)[..1000]);
     cache.node.advance(Duration::from_millis(100));
     assert!(cache.must("INFO clients").text().contains("write_stalls:work_memory"));
-    cache.must("CONFIG SET maxmemory 0");
+    cache.must("CONFIG SET maxmemory-work 0");
     cache.node.advance(Duration::from_millis(100));
     assert!(cache.must("INFO clients").text().contains("write_stalls:none"));
 }

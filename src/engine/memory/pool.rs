@@ -1,0 +1,40 @@
+//! What each consumer holds on this core, and the allowances that follow for the node (`base::allowances`).
+
+use super::available::size;
+use super::state::CoreMemory;
+use crate::base::allowances::{Allowances, data_limit_bytes};
+use crate::base::consumers::{ByConsumer, Consumer};
+use crate::engine::view::NodeView;
+
+/// The other cores learn of a reservation that has changed by so much. So small requests touch no shared counter.
+const BATCH_BYTES: i64 = 64 << 10;
+
+impl CoreMemory {
+    /// Sets the reservation of a consumer on this core. It can be negative, if the core has taken over what another has reserved.
+    #[inline]
+    pub fn hold(&mut self, consumer: Consumer, bytes: i64) {
+        self.held[consumer] = bytes;
+        let change_bytes = bytes - self.entered[consumer];
+        if change_bytes.abs() >= BATCH_BYTES || bytes == 0 && change_bytes != 0 {
+            self.entered[consumer] = bytes;
+            self.ledger.add_reserved(consumer, change_bytes);
+        }
+    }
+
+    /// The reservations of the whole node, without the small changes of other cores.
+    pub fn reservations(&self) -> ByConsumer<u64> {
+        let unentered_bytes = |consumer| self.held[consumer] - self.entered[consumer];
+        ByConsumer::from_rows(|row| {
+            size(self.ledger.reserved_bytes(row.consumer) + unentered_bytes(row.consumer)) as u64
+        })
+    }
+
+    /// Divides the room that the node has now.
+    pub(in crate::engine) fn allowances(&self, view: &NodeView) -> Allowances {
+        let limit_bytes = data_limit_bytes(view.config.maxmemory.bytes, self.system_bytes).min(self.system_bytes);
+        // Other processes may leave nothing. The node then assumes the room that its settings call for.
+        let assumed_bytes = self.unshared_room_bytes(view).min(self.work.least_limit_bytes());
+        let free_bytes = if self.work.is_on() { self.room_bytes(view).max(assumed_bytes) as u64 } else { u64::MAX };
+        Allowances::new(limit_bytes, &self.reservations(), free_bytes)
+    }
+}

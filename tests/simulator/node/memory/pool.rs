@@ -1,0 +1,195 @@
+//! One pool bounds all work, with and without `maxmemory`, and a full container slows writes down before the kernel ends the node.
+
+use std::time::Duration;
+
+use super::{Cache, MIB};
+use crate::guards::{Guard, assert_acted, assert_silent};
+use crate::node::script::encode;
+
+/// A node with default limits in a container of this size.
+fn node_in(cores_count: usize, container_mib: u64) -> Cache {
+    let mut cache = Cache::new(cores_count, "maxmemory-work auto\nsearch-timeout 0");
+    cache.node.set_system_bytes(container_mib << 20);
+    cache.rest();
+    cache
+}
+
+/// A cache with 40 MB of values that has reached `maxmemory`.
+fn full_cache_in(cores_count: usize, container_mib: u64) -> Cache {
+    let mut cache = node_in(cores_count, container_mib);
+    cache.must("DEBUG POPULATE 10000 old 4000");
+    cache.rest();
+    let limit_bytes = cache.info("used_memory");
+    cache.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    (cache.limit_bytes, cache.peak_bytes) = (limit_bytes, 0);
+    cache
+}
+
+/// An MSET of so many new values of 4000 bytes.
+fn mset(count: usize) -> Vec<u8> {
+    let pairs = (0..count).flat_map(|number| [format!("new{number}"), format!("{number:04000}")]);
+    encode(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>())
+}
+
+/// The same as a transaction, which has `count + 2` replies.
+fn transaction(count: usize) -> Vec<u8> {
+    let writes = (0..count).map(|number| encode(&["SET", &format!("new{number}"), &format!("{number:04000}")]));
+    [encode(&["MULTI"])].into_iter().chain(writes).chain([encode(&["EXEC"])]).flatten().collect()
+}
+
+#[test]
+fn a_node_without_maxmemory_refuses_only_a_reply_that_its_container_cannot_hold() {
+    for (container_mib, directive, is_served) in [(64, "auto", false), (256, "auto", true), (64, "0", true)] {
+        let mut cache = node_in(1, container_mib);
+        cache.must(&format!("CONFIG SET maxmemory-work {directive}"));
+        cache.must(&format!("SADD set {}", "x".repeat(10_000)));
+        let reply = cache.last_reply("SRANDMEMBER set -7000");
+        assert_eq!(reply.contains("xxxx"), is_served, "{container_mib} MiB, {directive}: {reply}");
+    }
+}
+
+#[test]
+fn a_full_cache_stores_a_large_write_without_room_for_two_copies() {
+    const COUNT: usize = 5000;
+    for cores_count in [1, 3] {
+        for (request, replies_count) in [(mset(COUNT), 1), (transaction(COUNT), COUNT + 2)] {
+            let mut cache = full_cache_in(cores_count, 88);
+            let client = cache.connect(1)[0];
+            cache.node.send_bytes(client, &request);
+            assert!(!cache.read(&[client], replies_count)[0].is_error());
+            assert_eq!(cache.must("GET new4999").text(), format!("{:04000}", 4999));
+            // The request has 19 MiB, and its buffer grows by half.
+            let excess_bytes = cache.peak_bytes - cache.limit_bytes;
+            assert!(excess_bytes < 32 * MIB, "{cores_count} cores, {replies_count} replies: {excess_bytes}");
+        }
+    }
+}
+
+#[test]
+fn a_large_write_that_has_not_run_evicts_nothing_while_there_is_room() {
+    for (container_mib, evicts) in [(1024, false), (88, true)] {
+        let mut cache = full_cache_in(1, container_mib);
+        let client = cache.connect(1)[0];
+        let request = mset(5000);
+        cache.node.send_bytes(client, &request[..request.len() - 1]);
+        cache.rest();
+        assert_eq!(cache.info("evicted_keys") > 1000, evicts, "{container_mib} MiB");
+        cache.node.break_connection(client);
+        cache.rest();
+        let evicted_count = cache.info("evicted_keys");
+        cache.must("DEBUG POPULATE 10 later 4000");
+        cache.rest();
+        assert!(!evicts || cache.info("evicted_keys") == evicted_count, "the room is free for other keys again");
+    }
+}
+
+#[test]
+fn no_write_is_refused_for_one_that_has_not_arrived() {
+    for policy in ["noeviction", "volatile-lru"] {
+        let mut cache = full_cache_in(1, 88);
+        cache.must(&format!("CONFIG SET maxmemory-policy {policy} maxmemory {}", cache.limit_bytes + MIB));
+        let client = cache.connect(1)[0];
+        cache.node.send_bytes(client, &mset(5000)[..19_000_000]);
+        cache.rest();
+        cache.must("SET small 1");
+    }
+}
+
+#[test]
+fn a_huge_request_keeps_its_place_in_a_pipeline_and_none_of_its_memory() {
+    for cores_count in [1, 3] {
+        let mut cache = node_in(cores_count, 1024);
+        let client = cache.connect(1)[0];
+        cache.must("CLIENT PAUSE 200 WRITE");
+        let large = "l".repeat(100_000);
+        let mut words = vec!["RPUSH", "list"];
+        let page = "p".repeat(20_000);
+        (0..100).for_each(|_| words.extend(["", "short", &page, &large]));
+        let pipeline = [encode(&["LLEN", "list"]), encode(&words), encode(&["LLEN", "list"])].concat();
+        cache.node.send_bytes(client, &pipeline);
+        cache.rest();
+        assert_eq!(cache.node.frames(client), [":0", ":400", ":400"]);
+        let last: Vec<String> = cache.must("LRANGE list -4 -1").items().iter().map(|item| item.text()).collect();
+        assert_eq!(last, ["", "short", &page, &large]);
+        cache.rest();
+        assert!(cache.info("used_memory_work") < MIB);
+        cache.node.send_bytes(client, &[&mset(1000)[..1], b"9999", &mset(1000)[5..], b"?\r\n"].concat());
+        assert!(cache.read(&[client], 1)[0].to_string().contains("Protocol error: expected '$'"));
+    }
+}
+
+#[test]
+fn writes_wait_while_waste_fills_the_container_and_reads_go_on() {
+    let mut cache = full_cache_in(1, 128);
+    cache.must("CONFIG SET activedefrag yes");
+    let writer = cache.connect(1)[0];
+    cache.node.set_resident_waste_bytes(30 << 20);
+    cache.rest();
+    cache.node.expect(writer, "SET a 1", &["+OK"]);
+    assert_silent(Guard::FullContainer, &cache.guards());
+    cache.node.set_resident_waste_bytes(90 << 20);
+    cache.node.advance(Duration::from_millis(100));
+    cache.must("PING");
+    cache.node.send(writer, "SET a 2");
+    cache.node.advance(Duration::from_millis(100));
+    assert_eq!((cache.node.frames(writer).len(), cache.must("GET a").text().as_str()), (0, "1"));
+    cache.node.set_resident_waste_bytes(10 << 20);
+    cache.node.advance(Duration::from_millis(10));
+    assert_eq!(cache.node.frames(writer), ["+OK"]);
+    assert_acted(Guard::FullContainer, &cache.guards());
+}
+
+#[test]
+fn waste_that_never_returns_holds_writes_for_half_a_second_once() {
+    let mut cache = full_cache_in(1, 128);
+    cache.must("CONFIG SET activedefrag yes");
+    let writer = cache.connect(1)[0];
+    cache.node.set_resident_waste_bytes(90 << 20);
+    cache.node.advance(Duration::from_millis(800));
+    for _ in 0..20 {
+        cache.node.send(writer, "SET a 1");
+        cache.node.settle();
+        assert_eq!(cache.node.frames(writer), ["+OK"]);
+        cache.node.advance(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn info_and_the_doctor_name_who_holds_the_work() {
+    let mut cache = node_in(3, 1024);
+    assert!(cache.info("mem_work_clients") < MIB && cache.info("mem_work_queries") == 0);
+    cache.must("DEBUG POPULATE 2000 old 4000");
+    assert!(!cache.must("MEMORY DOCTOR").text().contains("beside the data"));
+    let client = cache.connect(2)[1];
+    let request = transaction(2000);
+    cache.node.send_bytes(client, &request[..request.len() - 1]);
+    cache.rest();
+    assert!((7 * MIB..10 * MIB).contains(&cache.info("mem_work_clients")));
+    let report = cache.must("MEMORY DOCTOR").text();
+    assert!(report.contains(" * clients: ") && !report.contains(" * queries"), "{report}");
+    cache.node.break_connection(client);
+    cache.rest();
+    assert!(cache.info("mem_work_clients") < MIB);
+}
+
+#[test]
+fn a_query_stops_at_the_output_limit() {
+    for cores_count in [1, 3] {
+        let mut cache = node_in(cores_count, 1024);
+        cache.must("FT.CREATE i SCHEMA n NUMERIC SORTABLE");
+        cache.run_code("none", "each(function(i, m) redis.call('HSET', 'd' .. i, 'n', i, 'text', m:rep(40)) end)");
+        cache.must("CONFIG SET client-output-buffer-limit \"normal 1mb 0 0\"");
+        cache.rest();
+        for request in ["FT.SEARCH i * LIMIT 0 2000", "FT.AGGREGATE i * LOAD 1 @text WITHCURSOR COUNT 1000"] {
+            let before_bytes = cache.node.allocated_bytes();
+            cache.peak_bytes = 0;
+            assert!(cache.last_reply(request).contains("would exceed client-output-buffer-limit"), "{request}");
+            assert!(cache.peak_bytes - before_bytes < 5 * MIB, "{request}: {}", cache.peak_bytes - before_bytes);
+        }
+        cache.run_code("none", "each(function(i, m) redis.call('SET', m:rep(20), 1) end)");
+        assert!(cache.last_reply("KEYS *").contains("would exceed client-output-buffer-limit"));
+        assert_eq!(cache.must("KEYS d*").items().len(), 2000);
+        assert_eq!(cache.must("FT.SEARCH i * LIMIT 0 90").items().len(), 181);
+        assert_eq!(cache.must("FT.SEARCH i * LIMIT 0 2000 RETURN 1 n").items().len(), 4001);
+    }
+}

@@ -7,6 +7,7 @@ use std::ops::{Index, IndexMut};
 pub enum Consumer {
     Clients,
     Queries,
+    LongReads,
     TrackedKeys,
     Scripts,
     Backlog,
@@ -61,10 +62,13 @@ const fn uncounted(row: Row) -> Row {
     Row { is_counted: false, ..row }
 }
 
+const COUNT: usize = 15;
+
 /// All consumers.
-pub const ROWS: [Row; 14] = [
+pub const ROWS: [Row; COUNT] = [
     on_demand(Consumer::Clients, "clients", "requests, replies, transactions and subscriptions"),
-    on_demand(Consumer::Queries, "queries", "the rows of queries, cursors and long reads"),
+    on_demand(Consumer::Queries, "queries", "the rows of queries and cursors"),
+    on_demand(Consumer::LongReads, "long_reads", "the results of reads that run in slices"),
     on_demand(Consumer::TrackedKeys, "tracked_keys", "the keys that clients cache"),
     uncounted(on_demand(Consumer::Scripts, "scripts", "the objects and the garbage of Lua")),
     on_demand(Consumer::Backlog, "backlog", "the replication backlog, and what replicas have not received"),
@@ -89,7 +93,7 @@ const _: () = {
 
 /// One value for each consumer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ByConsumer<T>(pub [T; ROWS.len()]);
+pub struct ByConsumer<T>(pub [T; COUNT]);
 
 impl<T> ByConsumer<T> {
     /// Computes each value from its consumer's row.

@@ -28,7 +28,7 @@ pub use account::{
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
 pub(super) use queues::is_write_too_large;
-pub use queues::{is_queue_full, queued_bytes};
+pub use queues::{is_queue_full, keeps_large_arguments, queued_bytes};
 pub(super) use replies::note_cut_reply;
 pub use replies::{charge_reply, handle_overrun, limit_reply, output_bytes_max, read_again, reply_bytes_max};
 
@@ -167,9 +167,12 @@ fn relieve(core: &mut Core) -> Pressure {
         return Pressure::None;
     }
     let begun_ns = core.time.nanos.now_ns();
+    let is_ahead = core.memory.ledger().expected_bytes() > 0;
     let pressure = match ease(core, begun_ns) {
         // No write is refused for one that has not arrived.
-        Pressure::Full if (1..=core.memory.ledger().expected_bytes()).contains(&excess_bytes(core)) => Pressure::None,
+        Pressure::Full if is_ahead && counted_bytes(core).unsigned_abs() <= core.view.config.maxmemory.bytes => {
+            Pressure::None
+        }
         pressure => pressure,
     };
     note_exceeded(core, pressure);

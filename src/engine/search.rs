@@ -22,6 +22,7 @@ use super::scheduler::TimeSlice;
 use super::series_task::SeriesTask;
 use super::{loans, memory_limit, routing};
 use crate::base::client_ref::ClientRef;
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::cluster::view::Open;
@@ -56,7 +57,7 @@ impl SearchFigures {
     /// Visits all segments of the node's indexes.
     pub fn of(core: &Core) -> SearchFigures {
         let mut figures =
-            SearchFigures { results_bytes: core.memory.search_results_bytes(), ..SearchFigures::default() };
+            SearchFigures { results_bytes: core.memory.held_bytes(Consumer::Queries), ..SearchFigures::default() };
         if let Some(node) = &core.node {
             figures.indexes_count = node.search.catalog.definitions().count();
             figures.cursors_count = node.search.cursors.count(None);

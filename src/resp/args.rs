@@ -90,7 +90,7 @@ impl<'a> Args<'a> {
     pub fn shared(&self, index: usize) -> Option<Bytes> {
         let span = self.spans.get(index)?;
         let buffer = (span.start == Span::LARGE).then(|| &self.large[span.length as usize])?;
-        // A shorter one would keep its whole request allocated (`ArgsBuf::sharing`).
+        // A shorter one would keep its whole request allocated (`ArgsBuf::into_shared`).
         (buffer.len() >= LARGE_BYTES_MIN).then(|| buffer.clone())
     }
 
@@ -174,21 +174,33 @@ impl ArgsBuf {
         ArgsBuf { data: Vec::with_capacity(bytes), spans: Vec::with_capacity(count), large: Vec::new() }
     }
 
-    /// The arguments of a huge request that lies in `request`. All but the shortest stay there, also in further copies.
-    ///
-    /// # Panics
-    /// The request lies elsewhere.
-    pub fn sharing(args: &Args<'_>, request: &Bytes) -> ArgsBuf {
+    /// Arguments whose spans name parts of `data`, or of the `large` ones.
+    pub(super) fn from_parts(data: Vec<u8>, spans: Vec<Span>, large: Vec<Bytes>) -> ArgsBuf {
+        ArgsBuf { data, spans, large }
+    }
+
+    /// Makes further copies of a huge request cheap: they share its longer arguments. It stays as it is unless those are most of
+    /// its bytes, because one of them would keep all bytes allocated beside the copies of the shorter ones.
+    #[must_use]
+    pub fn into_shared(self) -> ArgsBuf {
         /// A handle would save little of a shorter argument.
-        const SHARED_BYTES_MIN: usize = 128;
-        let mut own = ArgsBuf::with_room(args.len(), 0);
-        for (index, bytes) in args.iter().enumerate() {
-            match args.shared(index).or_else(|| (bytes.len() >= SHARED_BYTES_MIN).then(|| request.slice_ref(bytes))) {
-                Some(buffer) => {
-                    own.spans.push(Span::large(own.large.len()));
-                    own.large.push(buffer);
-                }
-                None => own.push(bytes),
+        const SHARED_BYTES_MIN: u32 = 256;
+        let is_short = |span: &Span| span.start != Span::LARGE && span.length < SHARED_BYTES_MIN;
+        let bytes_of = |is_wanted: &dyn Fn(&Span) -> bool| -> usize {
+            self.spans.iter().filter(|span| is_wanted(span)).map(|span| span.length as usize).sum()
+        };
+        if bytes_of(&|span| span.start != Span::LARGE && !is_short(span)) < self.data.len() - self.data.len() / 8 {
+            return self;
+        }
+        let mut own = ArgsBuf::with_room(self.spans.len(), bytes_of(&is_short));
+        let request = Bytes::from(self.data);
+        let args = Args::from_parts(&request, &self.spans, &self.large);
+        for (index, (span, bytes)) in self.spans.iter().zip(args.iter()).enumerate() {
+            if is_short(span) {
+                own.push(bytes);
+            } else {
+                own.spans.push(Span::large(own.large.len()));
+                own.large.push(args.shared(index).unwrap_or_else(|| request.slice_ref(bytes)));
             }
         }
         own
@@ -257,6 +269,19 @@ pub fn wire_bytes(count: usize, lengths: impl Iterator<Item = usize>) -> usize {
 mod tests {
     use super::*;
     use crate::resp::write_request;
+
+    #[test]
+    fn a_request_is_shared_only_if_few_of_its_bytes_must_be_copied() {
+        for (short_count, long_count, is_shared) in [(100, 100, true), (100, 1, false), (100, 0, false)] {
+            let words = [vec![vec![b's'; 100]; short_count], vec![vec![b'l'; 4000]; long_count]].concat();
+            let request = words.iter().collect::<ArgsBuf>().into_shared();
+            let copy = ArgsBuf::from(&request.as_args());
+            assert!(copy.as_args().iter().eq(words.iter().map(Vec::as_slice)));
+            let last = words.len() - 1;
+            assert_eq!(std::ptr::eq(&copy.as_args()[last], &request.as_args()[last]), is_shared);
+            assert!(copy.as_args().shared(last).is_none(), "no value may keep the whole request allocated");
+        }
+    }
 
     #[test]
     fn wire_bytes_are_those_of_the_request_written_out() {

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use memchr::memchr2;
 
-use super::args::{Args, Span};
+use super::args::{Args, ArgsBuf, Span};
 use crate::base::number::parse_i64;
 use crate::base::words::split_words_into;
 
@@ -155,6 +155,14 @@ impl RequestParser {
     #[inline]
     pub fn args<'a>(&'a self, data: &'a [u8]) -> Args<'a> {
         Args::from_parts(if self.is_inline { &self.inline } else { data }, &self.spans, &self.large)
+    }
+
+    /// Like [`RequestParser::args`] and then [`RequestParser::next`], but the arguments take `data` with them.
+    pub fn take_args(&mut self, data: Vec<u8>) -> ArgsBuf {
+        let data = if self.is_inline { std::mem::take(&mut self.inline) } else { data };
+        let args = ArgsBuf::from_parts(data, std::mem::take(&mut self.spans), std::mem::take(&mut self.large));
+        self.next();
+        args
     }
 
     /// The spans of the request just found, when all its arguments lie in the data itself.

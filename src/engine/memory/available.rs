@@ -3,7 +3,7 @@
 //! Core 0 measures what is available from time to time, so the memory of other processes counts. That and the node's own
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
-use super::brake::Gauge;
+use super::brake::{Braked, Gauge};
 use super::state::CoreMemory;
 use crate::base::clock::Clock;
 use crate::base::consumers::Consumer;
@@ -53,7 +53,7 @@ impl CoreMemory {
     /// What the capacity leaves beside so many allocated bytes.
     #[inline]
     fn room_beside(&self, view: &NodeView, allocated_bytes: usize) -> usize {
-        let taken_bytes = KERNEL_BYTES + allocated_bytes + size(self.ledger.uncounted_bytes());
+        let taken_bytes = allocated_bytes.saturating_add(KERNEL_BYTES + size(self.ledger.uncounted_bytes()));
         let measured_bytes = self.ledger.capacity_bytes().map_or(usize::MAX, |bytes| bytes.saturating_sub(taken_bytes));
         // The waste is measured more often than the capacity.
         measured_bytes.min(self.unshared_room_beside(view, allocated_bytes))
@@ -64,7 +64,7 @@ impl CoreMemory {
     pub(super) fn unshared_room_beside(&self, view: &NodeView, allocated_bytes: usize) -> usize {
         let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
         let unseen_bytes = size(self.ledger.uncounted_bytes()) + self.ledger.resident_waste_bytes();
-        (self.system_bytes as usize).saturating_sub(kernel_bytes + allocated_bytes + unseen_bytes)
+        (self.system_bytes as usize).saturating_sub(allocated_bytes.saturating_add(kernel_bytes + unseen_bytes))
     }
 
     /// What the node could allocate before the kernel kills it, if no other process used the container or the machine.
@@ -81,33 +81,35 @@ impl CoreMemory {
         self.brake.is_due(now_ms)
     }
 
-    /// Whether the `brake` needs a measurement before each script, because one alone may write much.
+    /// Whom the `brake` of this core holds.
     #[inline]
-    pub fn watches_scripts(&self, clock: &Clock) -> bool {
-        self.brake.is_watching() && self.work.has_long_scripts(clock)
+    pub fn braked(&self) -> Braked {
+        self.brake.braked()
     }
 
-    /// Measures the resident size for the `brake`, and returns true if writes must wait.
-    pub fn follow_brake(
-        &mut self,
-        view: &NodeView,
-        now_ms: u64,
-        anonymous_bytes: impl FnOnce() -> Option<u64>,
-    ) -> bool {
+    /// Whether the kernel is about to kill the node, and the `brake` cannot prevent that.
+    pub fn is_container_exhausted(&self) -> bool {
+        self.brake.is_hopeless()
+    }
+
+    /// Measures the resident size for the `brake`.
+    pub fn follow_brake(&mut self, view: &NodeView, clock: &Clock, anonymous_bytes: impl FnOnce() -> Option<u64>) {
+        let now_ms = clock.monotonic_us() / 1000;
         let Some(resident_bytes) = self.measure_waste(view, anonymous_bytes) else {
-            self.brake.rest(now_ms + BRAKE_REST_MS);
-            return false;
+            return self.brake.rest(now_ms + BRAKE_REST_MS);
         };
         let buffers = [Consumer::WriteLog, Consumer::WriteQueues, Consumer::Scripts];
         let buffers_bytes: usize = buffers.map(|consumer| size(self.ledger.reserved_bytes(consumer))).iter().sum();
         let waste_bytes = if view.config.activedefrag { self.ledger.resident_waste_bytes() } else { 0 };
-        let incoming_bytes =
-            self.ledger.uploads().arrived_bytes.max(self.ledger.queued_bytes().unsigned_abs()) as usize;
         let kernel_bytes = KERNEL_BYTES - RECLAIMABLE_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
-        let taken_bytes = kernel_bytes + resident_bytes + incoming_bytes * self.work.copies_count();
-        let free_bytes = (self.system_bytes as usize).saturating_sub(taken_bytes);
-        self.brake.follow(Gauge { now_ms, resident_bytes, free_bytes, returnable_bytes: waste_bytes + buffers_bytes });
-        self.brake.is_on()
+        self.brake.follow(Gauge {
+            now_ms,
+            resident_bytes,
+            free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
+            needed_bytes: self.incoming_copies_bytes(),
+            has_long_scripts: self.has_long_scripts(clock),
+            returnable_bytes: waste_bytes + buffers_bytes,
+        });
     }
 
     /// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).

@@ -13,8 +13,10 @@ const PROGRESS_BYTES: usize = 512 << 10;
 const PATIENCE_MS: u64 = 500;
 /// Writes can make so many bytes resident in a millisecond.
 const GROWTH_BYTES_PER_MS: usize = 2 << 20;
-/// The largest step of the resident size is remembered for so long.
+/// The largest step of the resident size is remembered for so long. Measurements that are further apart show no step.
 const STEP_KEPT_MS: u64 = 2000;
+/// What a fruitless wait has left is tolerated for at least so long, even if it seems to be gone for a moment.
+const STUCK_KEPT_MS: u64 = 10_000;
 
 /// One measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,35 +24,62 @@ pub(super) struct Gauge {
     /// Monotonic milliseconds.
     pub now_ms: u64,
     pub resident_bytes: usize,
-    /// What the container has left, less what the large requests that are arriving will need when they run.
+    /// What the container has left, and what the copies of the large requests that are arriving will need of it.
     pub free_bytes: usize,
+    pub needed_bytes: usize,
+    /// Long scripts run. What they write cannot be known before.
+    pub has_long_scripts: bool,
     /// Waste, and buffers that empty without any further request.
     pub returnable_bytes: usize,
+}
+
+/// Whom the brake holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Braked {
+    #[default]
+    Nobody,
+    /// Long scripts, and large requests that are arriving. Only they lack room.
+    LargeWrites,
+    /// These, and all writes.
+    Writes,
+}
+
+/// A size, and the monotonic millisecond at which it was found.
+#[derive(Clone, Copy, Debug, Default)]
+struct Finding {
+    bytes: usize,
+    at_ms: u64,
 }
 
 /// One core's brake.
 #[derive(Debug, Default)]
 pub(super) struct Brake {
-    /// While writes wait: the gauge at the last progress.
-    progress: Option<Gauge>,
+    braked: Braked,
+    last: Option<Gauge>,
+    /// While somebody waits: the resident size at the last progress.
+    progress: Finding,
     /// The returnable bytes that a wait has not returned.
-    stuck_bytes: usize,
-    last_resident_bytes: usize,
-    /// The largest recent growth between two measurements, and its time. The next write may take as much.
-    step: (usize, u64),
+    stuck: Finding,
+    /// The largest recent growth between two measurements. The next long script may take as much.
+    step: Finding,
     due_ms: u64,
 }
 
 impl Brake {
     #[inline]
-    pub fn is_on(&self) -> bool {
-        self.progress.is_some()
+    pub fn braked(&self) -> Braked {
+        self.braked
     }
 
     /// Whether the node is large enough for its container to be measured.
     #[inline]
     pub fn is_watching(&self) -> bool {
-        self.last_resident_bytes != 0
+        self.last.is_some()
+    }
+
+    /// Whether the container is full, and no wait will change that.
+    pub fn is_hopeless(&self) -> bool {
+        self.braked == Braked::Nobody && self.last.is_some_and(|gauge| gauge.free_bytes == 0)
     }
 
     /// Whether writes could have filled the container since the last measurement.
@@ -66,24 +95,37 @@ impl Brake {
 
     /// Takes a measurement.
     pub fn follow(&mut self, gauge: Gauge) {
-        let last_bytes = std::mem::replace(&mut self.last_resident_bytes, gauge.resident_bytes);
-        let step_bytes = if last_bytes == 0 { 0 } else { gauge.resident_bytes.saturating_sub(last_bytes) };
-        if step_bytes >= self.step.0 || gauge.now_ms >= self.step.1 + STEP_KEPT_MS {
-            self.step = (step_bytes, gauge.now_ms);
+        let Gauge { now_ms, resident_bytes, returnable_bytes, .. } = gauge;
+        self.note_step(gauge);
+        let script_bytes = if gauge.has_long_scripts { self.step.bytes } else { 0 };
+        let spare_bytes = gauge.free_bytes.saturating_sub(gauge.needed_bytes + script_bytes);
+        self.due_ms = now_ms + (spare_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
+        if now_ms >= self.stuck.at_ms + STUCK_KEPT_MS {
+            self.stuck.bytes = self.stuck.bytes.min(returnable_bytes);
         }
-        let free_bytes = gauge.free_bytes.saturating_sub(self.step.0);
-        self.due_ms = gauge.now_ms + (free_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
-        self.stuck_bytes = self.stuck_bytes.min(gauge.returnable_bytes);
-        let may_help = gauge.returnable_bytes >= RETURNABLE_BYTES_MIN.max(self.stuck_bytes + TOLERANCE_BYTES);
-        self.progress = match self.progress {
-            _ if free_bytes > 0 || !may_help => None,
-            Some(last) if gauge.resident_bytes + PROGRESS_BYTES > last.resident_bytes => {
-                let is_fruitless = gauge.now_ms >= last.now_ms + PATIENCE_MS;
-                self.stuck_bytes = if is_fruitless { gauge.returnable_bytes } else { self.stuck_bytes };
-                (!is_fruitless).then_some(last)
+        if self.braked == Braked::Nobody || resident_bytes + PROGRESS_BYTES <= self.progress.bytes {
+            self.progress = Finding { bytes: resident_bytes, at_ms: now_ms };
+        } else if now_ms >= self.progress.at_ms + PATIENCE_MS {
+            self.stuck = Finding { bytes: returnable_bytes, at_ms: now_ms };
+        }
+        self.braked = match () {
+            () if spare_bytes > 0
+                || returnable_bytes < RETURNABLE_BYTES_MIN.max(self.stuck.bytes + TOLERANCE_BYTES) =>
+            {
+                Braked::Nobody
             }
-            Some(_) | None => Some(gauge),
+            () if gauge.free_bytes > 0 => Braked::LargeWrites,
+            () => Braked::Writes,
         };
+    }
+
+    /// Notes how much the process has grown since the last measurement.
+    fn note_step(&mut self, gauge: Gauge) {
+        let last = self.last.replace(gauge).filter(|last| gauge.now_ms < last.now_ms + STEP_KEPT_MS).unwrap_or(gauge);
+        let bytes = gauge.resident_bytes.saturating_sub(last.resident_bytes);
+        if bytes >= self.step.bytes || gauge.now_ms >= self.step.at_ms + STEP_KEPT_MS {
+            self.step = Finding { bytes, at_ms: gauge.now_ms };
+        }
     }
 }
 
@@ -91,19 +133,35 @@ impl Brake {
 mod tests {
     use super::*;
 
-    /// Whether the brake is on after each gauge. A gauge is its time, and its resident and returnable MiB in a container of 100.
+    /// A gauge in a container of 100 MiB. Its sizes are in MiB.
+    fn gauge(now_ms: u64, resident: usize, returnable: usize) -> Gauge {
+        let free_bytes = 100_usize.saturating_sub(resident) << 20;
+        Gauge {
+            now_ms,
+            resident_bytes: resident << 20,
+            free_bytes,
+            returnable_bytes: returnable << 20,
+            ..Gauge::default()
+        }
+    }
+
+    /// Whether writes wait after each of these gauges.
     fn states<const N: usize>(gauges: [(u64, usize, usize); N]) -> [bool; N] {
         let mut brake = Brake::default();
         gauges.map(|(now_ms, resident, returnable)| {
-            let free_bytes = 100_usize.saturating_sub(resident) << 20;
-            brake.follow(Gauge {
-                now_ms,
-                resident_bytes: resident << 20,
-                free_bytes,
-                returnable_bytes: returnable << 20,
-            });
-            brake.is_on()
+            brake.follow(gauge(now_ms, resident, returnable));
+            brake.braked() == Braked::Writes
         })
+    }
+
+    #[test]
+    fn a_large_request_that_lacks_room_holds_no_other_write() {
+        let mut brake = Brake::default();
+        let braked = [(0, 0), (30, 0), (30, 30)].map(|(arrived, needed)| {
+            brake.follow(Gauge { needed_bytes: needed << 20, ..gauge(0, 50 + arrived, 6) });
+            brake.braked()
+        });
+        assert_eq!(braked, [Braked::Nobody, Braked::Nobody, Braked::LargeWrites]);
     }
 
     #[test]
@@ -119,12 +177,20 @@ mod tests {
 
     #[test]
     fn waste_that_stays_holds_writes_once() {
-        let gauges = [(0, 100, 20), (499, 100, 20), (500, 100, 20), (9000, 101, 21), (9001, 102, 22)];
-        assert_eq!(states(gauges), [true, true, false, false, true]);
+        let gauges = [(0, 100, 20), (499, 100, 20), (500, 100, 20), (600, 100, 0), (9000, 101, 21), (9001, 102, 22)];
+        assert_eq!(states(gauges), [true, true, false, false, false, true]);
     }
 
     #[test]
-    fn there_must_be_room_for_one_more_step_like_the_last_large_one() {
-        assert_eq!(states([(0, 80, 10), (1, 91, 21), (2, 88, 18), (2500, 91, 21)]), [false, true, false, false]);
+    fn a_long_script_needs_room_for_one_more_step_like_the_last_large_one() {
+        for (has_long_scripts, after_step) in [(true, Braked::LargeWrites), (false, Braked::Nobody)] {
+            let mut brake = Brake::default();
+            let braked =
+                [(0, 80, 10), (1, 91, 21), (2, 88, 18), (2500, 91, 21)].map(|(now_ms, resident, returnable)| {
+                    brake.follow(Gauge { has_long_scripts, ..gauge(now_ms, resident, returnable) });
+                    brake.braked()
+                });
+            assert_eq!(braked, [Braked::Nobody, after_step, Braked::Nobody, Braked::Nobody]);
+        }
     }
 }

@@ -49,10 +49,12 @@ pub trait Ledger {
     /// The sum of all reservations that the allocator's figures leave out.
     fn uncounted_bytes(&self) -> i64;
 
-    /// Enters how much eviction must free ahead for the large writes of this core's clients (`work`).
-    fn enter_expected(&self, own_bytes: i64);
+    /// As `settle`, for the bytes of large writes that are arriving (`work`).
+    fn settle_incoming(&self, own_bytes: i64) -> i64;
 
-    /// The sum of that for all cores.
+    /// Enters how much eviction must free ahead for all of them.
+    fn enter_expected(&self, bytes: i64);
+
     fn expected_bytes(&self) -> i64;
 
     /// Enters the large arguments that this core's clients are sending.

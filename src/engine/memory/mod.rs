@@ -5,6 +5,7 @@
 mod available;
 mod brake;
 mod clients;
+mod forecast;
 mod jobs;
 mod ledger;
 mod pool;
@@ -16,6 +17,7 @@ mod uploads;
 mod work;
 
 pub(super) use available::size;
+pub use brake::Braked;
 pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TransitAge, clients_limit_bytes, limits_clients};
 pub use jobs::may_job_grow;
 pub use ledger::{CutContents, Ledger};

@@ -9,23 +9,36 @@ use crate::engine::view::NodeView;
 /// The other cores learn of a reservation that has changed by so much. So small requests touch no shared counter.
 const BATCH_BYTES: i64 = 64 << 10;
 
+/// What one consumer holds on one core, and what the ledger has of that.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reservation {
+    bytes: i64,
+    entered_bytes: i64,
+}
+
 impl CoreMemory {
     /// Sets the reservation of a consumer on this core. It can be negative, if the core has taken over what another has reserved.
     #[inline]
     pub fn hold(&mut self, consumer: Consumer, bytes: i64) {
-        self.held[consumer] = bytes;
-        let change_bytes = bytes - self.entered[consumer];
+        let own = &mut self.own_reservations[consumer];
+        own.bytes = bytes;
+        let change_bytes = bytes - own.entered_bytes;
         if change_bytes.abs() >= BATCH_BYTES || bytes == 0 && change_bytes != 0 {
-            self.entered[consumer] = bytes;
+            own.entered_bytes = bytes;
             self.ledger.add_reserved(consumer, change_bytes);
         }
     }
 
+    /// The reservation of a consumer on this core.
+    pub fn held_bytes(&self, consumer: Consumer) -> usize {
+        size(self.own_reservations[consumer].bytes)
+    }
+
     /// The reservations of the whole node, without the small changes of other cores.
     pub fn reservations(&self) -> ByConsumer<u64> {
-        let unentered_bytes = |consumer| self.held[consumer] - self.entered[consumer];
         ByConsumer::from_rows(|row| {
-            size(self.ledger.reserved_bytes(row.consumer) + unentered_bytes(row.consumer)) as u64
+            let own = self.own_reservations[row.consumer];
+            size(self.ledger.reserved_bytes(row.consumer) + own.bytes - own.entered_bytes) as u64
         })
     }
 

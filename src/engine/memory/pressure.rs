@@ -133,6 +133,11 @@ pub(super) struct Pressure {
     pub is_scarce: bool,
     /// The node is congested, or memory is scarce.
     pub screens_requests: bool,
+    /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
+    /// copy of a buffer that grows.
+    pub is_system_short: bool,
+    /// Large requests and replies take so much of the container that their copies must not stay resident.
+    pub has_large_transit: bool,
 }
 
 impl Pressure {
@@ -155,7 +160,7 @@ impl Pressure {
         };
         let free_bytes = (pool_bytes - pool_bytes / 8).saturating_sub(used_bytes);
         let screens_requests = is_scarce || level == Level::Congested;
-        Pressure { paced_bytes, free_bytes, level, is_scarce, screens_requests }
+        Pressure { paced_bytes, free_bytes, level, is_scarce, screens_requests, ..Pressure::default() }
     }
 }
 

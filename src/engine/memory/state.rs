@@ -5,6 +5,7 @@ use std::cell::Cell;
 use super::brake::Brake;
 use super::clients::TurnReplies;
 use super::ledger::Ledger;
+use super::pool::Reservation;
 use super::shares::{ExcessTrend, tolerance_bytes};
 use super::work::WorkBudget;
 use crate::base::account;
@@ -34,11 +35,7 @@ pub struct CoreMemory {
     /// What all cores know about the node's memory.
     pub(super) ledger: Box<dyn Ledger>,
     pub(super) brake: Brake,
-    /// The reservations of this core, and what the ledger has of them (`pool`).
-    pub(super) held: ByConsumer<i64>,
-    pub(super) entered: ByConsumer<i64>,
-    /// What the results of queries and cursors take, as reported by the runtime.
-    search_results_bytes: usize,
+    pub(super) own_reservations: ByConsumer<Reservation>,
     /// Reads the allocator's counters of this thread, and adds to them.
     figures: fn() -> MemoryFigures,
     counter: Counter,
@@ -71,9 +68,7 @@ impl CoreMemory {
             system_bytes,
             ledger,
             brake: Brake::default(),
-            held: ByConsumer::default(),
-            entered: ByConsumer::default(),
-            search_results_bytes: 0,
+            own_reservations: ByConsumer::default(),
             figures,
             counter,
             startup_bytes: 0,
@@ -255,15 +250,5 @@ impl CoreMemory {
     /// Notes that it has woken one.
     pub(in crate::engine) fn note_packer_woken(&mut self, now_us: u64) {
         self.wake_packers_at_us = now_us + WAKE_INTERVAL_US;
-    }
-
-    /// What the results of queries and cursors take on this core.
-    pub fn search_results_bytes(&self) -> usize {
-        self.search_results_bytes
-    }
-
-    /// Reports that. Only the driver of search knows it.
-    pub fn set_search_results_bytes(&mut self, bytes: usize) {
-        self.search_results_bytes = bytes;
     }
 }

@@ -11,6 +11,7 @@
 use std::cell::Cell;
 
 use super::available::size;
+use super::forecast::Forecast;
 use super::jobs;
 use super::ledger::Ledger;
 use super::pressure::{Figures, Level, Pressure, Transit};
@@ -18,14 +19,12 @@ use super::state::CoreMemory;
 use super::uploads::Uploads;
 use crate::base::allowances::data_limit_bytes;
 use crate::base::clock::Clock;
-use crate::base::consumers::Consumer;
 use crate::base::guards::{Guard, GuardCounts};
 use crate::config::{BytesOrPercent, Config};
 use crate::engine::call::Caller;
 use crate::engine::error::CommandError;
 use crate::engine::stalls::Stalls;
 use crate::engine::view::NodeView;
-use crate::keyspace::EvictionRule;
 
 /// Work from this size on may have to wait.
 pub const LARGE_WORK_BYTES: usize = 64 << 10;
@@ -64,32 +63,29 @@ pub struct WorkBudget {
     figures: Figures,
     share_bytes: usize,
     pressure: Pressure,
-    /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
-    /// copy of a buffer that grows.
-    is_system_short: bool,
-    /// Large requests and replies take so much of the container that their copies must not stay resident.
-    has_large_transit: bool,
-    /// What this core's clients have sent of large writes, also in transactions, that have not run.
-    incoming_bytes: usize,
-    /// This core's part of the bytes in transit, and its replies since the last update.
+    pub(super) forecast: Forecast,
+    /// This core's part of the bytes in transit.
     own_transit: Transit,
-    new_reply_bytes: usize,
-    /// The client of the last reply that was noted, and the sum of its consecutive replies in this turn.
-    client_id: u64,
-    client_bytes: usize,
+    replies: NewReplies,
     /// Whose work has had to wait on this core in this congestion, and since when, in monotonic milliseconds.
     waiter_id: Cell<Option<u64>>,
     wait_since_ms: u64,
     has_waiting_uploads: bool,
-    /// How often the journal and its readers copy the arguments of a write.
-    recorded_copies_count: usize,
-    /// Until this monotonic millisecond, each script on this core counts as a large request.
-    large_scripts_end_ms: u64,
     /// A job has had to wait since the last update.
     has_job_waited: Cell<bool>,
     /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
     may_refuse_part: bool,
     has_refused_part: Cell<bool>,
+}
+
+/// The replies that one core has made in this turn.
+#[derive(Default)]
+struct NewReplies {
+    /// Their memory since the last update.
+    bytes: usize,
+    /// The client of the last one, and the sum of its consecutive replies.
+    client_id: u64,
+    client_bytes: usize,
 }
 
 /// Whether these settings limit the work.
@@ -165,6 +161,12 @@ impl WorkBudget {
         if self.is_on() { self.share_bytes } else { usize::MAX }
     }
 
+    /// Whether that is more than the largest argument of a request by default.
+    #[inline]
+    pub fn is_ample(&self) -> bool {
+        self.share_bytes > 512 << 20
+    }
+
     /// Whether work that has grown to so many bytes must end.
     #[inline]
     pub fn is_exceeded_by(&self, bytes: usize) -> bool {
@@ -228,28 +230,7 @@ impl WorkBudget {
     /// Whether large buffers must go back to the system as soon as they are free, or have been copied.
     #[inline]
     pub fn has_large_transit(&self) -> bool {
-        self.has_large_transit
-    }
-
-    /// How often a write copies its arguments when it runs: to its keys, and for files and other nodes.
-    pub(super) fn copies_count(&self) -> usize {
-        1 + self.recorded_copies_count
-    }
-
-    /// Takes the number of copies that the journal and its readers make of a write.
-    pub(in crate::engine) fn set_recorded_copies(&mut self, count: usize) {
-        self.recorded_copies_count = count;
-    }
-
-    /// Notes that a script runs for long. The next ones may take much memory, too.
-    pub(in crate::engine) fn note_long_script(&mut self, clock: &Clock) {
-        const LATELY_MS: u64 = 1000;
-        self.large_scripts_end_ms = clock.monotonic_us() / 1000 + LATELY_MS;
-    }
-
-    /// Whether such a script has lately run on this core.
-    pub(in crate::engine) fn has_long_scripts(&self, clock: &Clock) -> bool {
-        clock.monotonic_us() / 1000 < self.large_scripts_end_ms
+        self.pressure.has_large_transit
     }
 
     /// Notes that a job waits for its turn, or for the end of the congestion.
@@ -283,7 +264,7 @@ impl WorkBudget {
     #[inline]
     pub fn set_transit(&mut self, own: Transit, incoming_bytes: usize, has_waiting_uploads: bool) {
         self.own_transit = own;
-        self.incoming_bytes = incoming_bytes;
+        self.forecast.incoming_bytes = incoming_bytes;
         self.has_waiting_uploads = has_waiting_uploads;
         self.end_turn();
     }
@@ -291,23 +272,23 @@ impl WorkBudget {
     /// Forgets the replies of this turn.
     #[inline]
     pub fn end_turn(&mut self) {
-        self.new_reply_bytes = 0;
-        self.client_bytes = 0;
+        self.replies.bytes = 0;
+        self.replies.client_bytes = 0;
     }
 
     /// Notes the memory of a reply that this core has made. Returns true if [`CoreMemory::update_budget`] is due.
     #[inline]
     pub(in crate::engine) fn note_reply(&mut self, client_id: u64, bytes: usize) -> bool {
-        self.client_bytes = self.recent_bytes_of(client_id) + bytes;
-        self.client_id = client_id;
-        self.new_reply_bytes += bytes;
-        self.new_reply_bytes >= LARGE_WORK_BYTES
+        self.replies.client_bytes = self.recent_bytes_of(client_id) + bytes;
+        self.replies.client_id = client_id;
+        self.replies.bytes += bytes;
+        self.replies.bytes >= LARGE_WORK_BYTES
     }
 
     /// The memory of the last consecutive replies of this turn, if they were for this client.
     #[inline]
     pub fn recent_bytes_of(&self, client_id: u64) -> usize {
-        if self.client_id == client_id { self.client_bytes } else { 0 }
+        if self.replies.client_id == client_id { self.replies.client_bytes } else { 0 }
     }
 
     /// Comes before each command of a transaction or a script.
@@ -366,28 +347,10 @@ impl CoreMemory {
     /// cores. Redis serves both, so they fail only for a budget in bytes, or to save the process.
     pub fn pipeline_limit_bytes(&self, view: &NodeView) -> usize {
         match view.config.maxmemory_work {
-            _ if self.work.is_system_short => self.work.limit_bytes(),
+            _ if self.work.pressure.is_system_short => self.work.limit_bytes(),
             Some(BytesOrPercent::Bytes(_)) => self.hard_limit_bytes(view),
             Some(BytesOrPercent::Percent(_)) | None => usize::MAX,
         }
-    }
-
-    /// Whether a script that has not written must end, because it has allocated so many bytes in Lua. Redis has no such limit, so
-    /// a script fails only for a budget in bytes, or to save the process. Its reservation must be up to date.
-    pub fn is_script_too_large(&self, view: &NodeView, grown_bytes: usize) -> bool {
-        match view.config.maxmemory_work {
-            Some(BytesOrPercent::Bytes(_)) => grown_bytes > self.hard_limit_bytes(view),
-            // Each core may run a script, and a table that grows is copied.
-            Some(BytesOrPercent::Percent(_)) | None => {
-                grown_bytes > self.hard_limit_bytes(view) / view.active_cores
-                    && grown_bytes / 2 > self.last_room_bytes(view)
-            }
-        }
-    }
-
-    /// Whether the garbage of all Lua machines leaves no room for as much again.
-    pub fn must_collect_scripts(&self, view: &NodeView) -> bool {
-        self.work.is_on() && size(self.ledger.reserved_bytes(Consumer::Scripts)) > self.unshared_room_bytes(view)
     }
 
     /// Whether the last [`CoreMemory::update_budget`] still holds, so that a turn with small requests needs none.
@@ -395,34 +358,6 @@ impl CoreMemory {
     pub fn is_calm(&self) -> bool {
         let has_changed_little = |bytes: i64| self.ledger.settle(self.allocated_bytes()).abs_diff(bytes) < CALM_BYTES;
         self.work.calm_at_bytes.is_some_and(has_changed_little)
-    }
-
-    /// Comes before a large request or a transaction runs. What it stores is data, so eviction must not expect it as well.
-    #[inline]
-    pub fn forget_incoming(&mut self) {
-        if std::mem::take(&mut self.work.incoming_bytes) != 0 {
-            self.ledger.enter_expected(0);
-        }
-    }
-
-    /// How much eviction must free before the incoming writes run. Their values are copied from their arguments, and no key is
-    /// evicted meanwhile. So this is 0 unless the container lacks the room for both.
-    fn expected_bytes(&self, view: &NodeView, data_bytes: usize) -> usize {
-        let (work, config) = (&self.work, &view.config);
-        if work.incoming_bytes == 0
-            || config.maxmemory.bytes == 0
-            || EvictionRule::of(config.maxmemory_policy).is_none()
-        {
-            return 0;
-        }
-        let room_bytes = self.unshared_room_beside(view, data_bytes.max(work.data_limit_bytes));
-        let lacking_bytes = |copies_count: usize, room_bytes: usize| {
-            let copies_bytes = copies_count * work.incoming_bytes;
-            (work.figures.used_bytes + copies_bytes).saturating_sub(room_bytes).min(copies_bytes)
-        };
-        // Keys make room for the journal only if nothing else can save the process.
-        let bytes = lacking_bytes(1, room_bytes / 2).max(lacking_bytes(work.copies_count(), room_bytes));
-        bytes.min(work.data_limit_bytes / 2)
     }
 
     /// Whether a request that has waited for memory may run now.
@@ -466,17 +401,17 @@ impl CoreMemory {
             if view.config.maxmemory_work.is_none() { self.room_for_work_bytes(view, data_bytes) } else { 0 };
         let unshared_room_bytes = self.unshared_room_beside(view, data_bytes);
         let work = &mut self.work;
-        work.own_transit.moving_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
+        work.own_transit.moving_bytes += std::mem::take(&mut work.replies.bytes) as i64;
         let transit = self.ledger.settle_transit(work.own_transit);
         // A reply that another core has claimed is in transit before it is allocated.
         let used_bytes = size(allocated_bytes - counted_bytes - transit.unfilled_bytes).max(size(transit.bytes()));
         let base_bytes = work.budget_bytes.saturating_add(work.data_limit_bytes.saturating_sub(data_bytes));
         work.figures = Figures { used_bytes, base_bytes, auto_room_bytes, unshared_room_bytes };
         work.share_bytes = base_bytes.max(work.spare_bytes() / (2 * view.active_cores));
-        work.is_system_short = used_bytes > (self.system_bytes as usize).saturating_sub(data_bytes) / 2;
         work.pressure =
             if work.is_on() { Pressure::of(&work.figures, transit, view.active_cores) } else { Pressure::default() };
-        work.has_large_transit =
+        work.pressure.is_system_short = used_bytes > (self.system_bytes as usize).saturating_sub(data_bytes) / 2;
+        work.pressure.has_large_transit =
             size(transit.bytes() + self.ledger.queued_bytes()) > (unshared_room_bytes / 8).max(LARGE_TRANSIT_BYTES_MIN);
         self.ledger.set_oldest_read(oldest_read);
         if work.has_job_waited.take() {
@@ -493,9 +428,9 @@ impl CoreMemory {
         if has_changed || waiter_id.is_some() {
             self.ledger.enter_work_wait(waiter_id.map(|id| (work.wait_since_ms, id)));
         }
-        let is_busy = work.is_short() || work.has_large_transit || work.incoming_bytes > 0 || oldest_read != 0;
+        let is_busy = work.is_short() || work.has_large_transit() || work.forecast.has_incoming() || oldest_read != 0;
         work.calm_at_bytes = (!is_busy && !work.has_waiters()).then_some(allocated_bytes);
-        self.ledger.enter_expected(self.expected_bytes(view, data_bytes) as i64);
+        self.ledger.enter_expected(self.expected_bytes(view, data_bytes, used_bytes) as i64);
     }
 }
 

@@ -82,7 +82,7 @@ pub(super) fn recorded_copies_count(core: &Core) -> usize {
 pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
     let oldest_read = core.running.long_reads.oldest_large_number();
-    core.memory.work.set_recorded_copies(recorded_copies_count(core));
+    core.memory.set_recorded_copies(recorded_copies_count(core));
     let Core { memory, view, time, stalls, stats, .. } = core;
     memory.update_budget(view, &time.clock, counted_bytes, oldest_read, stalls, &mut stats.guards);
 }

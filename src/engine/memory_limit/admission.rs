@@ -24,7 +24,7 @@ pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> boo
     let spec = call.command.spec();
     match *handler_of(call.command) {
         _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
-        _ if spec.runs_script() && core.memory.work.has_long_scripts(&core.time.clock) => true,
+        _ if spec.runs_script() && core.memory.has_long_scripts(&core.time.clock) => true,
         Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.key_users.is_borrowing()) => {
             // Scarcity can last, so small values are not read twice then.
             (core.memory.work.is_congested() || may_exceed(core, call.caller.db, [(spec, call.args)], 0))

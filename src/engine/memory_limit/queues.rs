@@ -5,12 +5,20 @@
 //! that finds no room fails instead. Small ones never do.
 
 use super::account::recorded_copies_count;
+use crate::base::core_id::CoreId;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget};
+use crate::engine::keys;
+use crate::engine::memory::{LARGE_WORK_BYTES, WorkBudget};
 use crate::engine::rules::Asked;
-use crate::engine::spec::Flags;
+use crate::engine::spec::{CommandSpec, Flags, Group};
+use crate::keyspace::{Key, stored_bytes};
 use crate::resp::{Args, LARGE_BYTES_MIN};
+
+/// A smaller write fits into the margin for the kernel, and is never refused for its copies.
+const HUGE_WRITE_BYTES: usize = 2 << 20;
+/// A request without large arguments needs more than so many to be that huge.
+const MANY_ARGUMENTS_COUNT: usize = HUGE_WRITE_BYTES / LARGE_BYTES_MIN;
 
 /// A client's part in the sum of all queues. One request may have any size, and must not take all room from the others.
 pub fn queued_bytes(work: &WorkBudget, client: &Client) -> usize {
@@ -34,31 +42,56 @@ pub fn is_queue_full(core: &Core, client: &Client, args: &Args<'_>) -> bool {
     is_large && work.spare_bytes() == 0
 }
 
-/// Whether the container has no room for the copies that files and other nodes need of a huge write or transaction. The
-/// kernel would kill the node, as it would kill Redis.
+/// Whether the container has no room for the copies of a huge write or transaction. The kernel would kill the node.
 #[inline]
 pub(in crate::engine) fn is_write_too_large(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
     let is_huge = match &client.transaction {
-        Some(own) => own.stored_bytes >= LARGE_REQUEST_BYTES && !asked.queue.is_empty(),
-        None => !asked.args.shared_buffers().is_empty(),
+        Some(own) => own.stored_bytes >= HUGE_WRITE_BYTES && !asked.queue.is_empty(),
+        None => asked.args.len() > MANY_ARGUMENTS_COUNT || !asked.args.shared_buffers().is_empty(),
     };
-    is_huge && lacks_room_for_copies(core, client, asked)
+    is_huge && core.memory.work.is_on() && !client.is_node() && lacks_room_for_copies(core, client, asked)
+}
+
+/// Whether the keys of this write take its large arguments as they are, without a copy.
+pub fn keeps_large_arguments(spec: &CommandSpec) -> bool {
+    matches!(spec.group, Group::String | Group::List)
 }
 
 #[cold]
 fn lacks_room_for_copies(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
-    let copied_bytes: usize = match &client.transaction {
-        Some(own) => own.stored_bytes,
-        None if !asked.spec.flags.has(Flags::DENYOOM) => 0,
-        // The journal shares the large arguments.
-        None => asked.args.iter().map(<[u8]>::len).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum(),
+    let Asked { spec, args, .. } = asked;
+    // What files and other nodes copy, and what the keys do. The journal shares the large arguments.
+    let (recorded_bytes, kept_bytes) = match &client.transaction {
+        // A transaction frees its arguments as it stores them.
+        Some(own) => (own.stored_bytes, 0),
+        None if !spec.flags.has(Flags::DENYOOM) => return false,
+        None => {
+            let small_bytes: usize = args.iter().map(<[u8]>::len).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
+            (small_bytes, if keeps_large_arguments(spec) { small_bytes } else { args.total_bytes() })
+        }
     };
-    // A value can use the memory of the one that it replaces, or of an evicted one, unless another core has allocated that.
-    // A transaction frees its arguments as it goes.
-    let needs_new_pages = client.transaction.is_none() && core.view.are_slots_spread();
-    let copies_count = recorded_copies_count(core) + usize::from(needs_new_pages);
-    core.memory.work.is_on()
-        && !client.is_node()
-        && copied_bytes >= LARGE_REQUEST_BYTES
-        && copied_bytes * copies_count > core.memory.last_room_bytes(&core.view)
+    if recorded_bytes.max(kept_bytes) < HUGE_WRITE_BYTES {
+        return false;
+    }
+    let is_copied_to_core =
+        client.transaction.is_none() && core.view.are_slots_spread() && args.shared_buffers().is_empty();
+    let buffers_bytes = recorded_bytes * (recorded_copies_count(core) + usize::from(is_copied_to_core));
+    let Some(left_bytes) = core.memory.last_room_bytes(&core.view).checked_sub(buffers_bytes) else { return true };
+    kept_bytes > left_bytes && kept_bytes - left_bytes > reusable_bytes(core, client, asked)
+}
+
+/// About how much memory the values of a write can take over from those that they replace, and from evicted ones.
+fn reusable_bytes(core: &Core, client: &Client, asked: Asked<'_>) -> usize {
+    if core.view.are_slots_spread() {
+        // Other cores have allocated most of that.
+        return 0;
+    }
+    if core.view.id != CoreId::FIRST {
+        // This core cannot see the keys.
+        return usize::MAX;
+    }
+    let keys = keys::named(asked.spec, asked.args);
+    let replaced_bytes: usize = keys.map(|key| stored_bytes(&core.keyspace, client.db.into(), Key::new(key))).sum();
+    // A free block is of use only to a value of its size.
+    replaced_bytes + core.memory.ledger().resident_waste_bytes() / 2
 }

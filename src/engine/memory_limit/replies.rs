@@ -16,14 +16,16 @@ use crate::resp::{Allowance, BOUNDED_REPLY_BYTES, Mark, Overrun, REPLY_TOO_LONG,
 /// The client is closed before it gets this, but every request needs a reply.
 const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds maxmemory-clients");
 
-/// Gives `output` the allowance for the reply to a call. Returns false if it needs none.
+/// Gives `output` the allowance for the reply to a call. Returns false if it needs none. A fast command with so few
+/// arguments returns about one element, which any large machine has room for.
 #[inline(always)]
 pub fn limit_reply(core: &Core, call: &Call<'_>, output: &mut ReplyBuffer) -> bool {
     if core.observed.thresholds().limits_output | call.caller.bounds_replies {
         output.allow(allowance_of(core, call));
         return true;
     }
-    let is_limited = may_refuse(core, call);
+    let is_harmless = call.command.spec().flags.has(Flags::FAST) && call.args.len() <= 3 && core.memory.work.is_ample();
+    let is_limited = !is_harmless && may_refuse(core, call);
     if is_limited {
         output.allow(Allowance { memory_bytes: memory_bytes_max(core, call), ..Allowance::UNLIMITED });
     }

@@ -140,7 +140,7 @@ impl Script {
     fn reserve(&self, core: &mut Core, grown_bytes: usize) -> bool {
         core.memory.hold(Consumer::Scripts, (self.machine.engine.memory_bytes() + grown_bytes) as i64);
         core.memory.hold(Consumer::UndoLogs, core.scripting.attempt.added_bytes().max(0));
-        core.memory.work.note_long_script(&core.time.clock);
+        core.memory.note_long_script(&core.time.clock);
         !core.memory.is_script_too_large(&core.view, grown_bytes)
     }
 

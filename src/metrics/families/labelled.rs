@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Source::Computed;
 use super::{Family, computed, counter, gauge, histogram, info_text};
+use crate::base::consumers;
 use crate::base::guards::{Effect, Guard};
 use crate::base::verdict::Question::{self, Promotion, Reads, Writes};
 use crate::commands::server::info::{CoreFigures, DatabaseFigures};
@@ -54,6 +55,7 @@ pub(super) const FAMILIES: &[Family] = &[
         Computed(&["maxmemory_policy"], memory_policy),
         "Always 1. The label is maxmemory-policy.",
     ),
+    gauge("memory_held_bytes", Computed(&["mem_work"], reservations), "Memory beside the data, by consumer."),
     gauge(
         "tls_certificate_expiry_timestamp_seconds",
         Computed(&["certificates"], certificates),
@@ -215,6 +217,12 @@ fn memory_policy(scrape: &Scrape<'_>, out: &mut Samples) {
 fn certificates(scrape: &Scrape<'_>, out: &mut Samples) {
     for (purpose, facts) in &scrape.figures.common.certificates {
         out.add(&[("certificate", purpose)], facts.not_after_s as f64);
+    }
+}
+
+fn reservations(scrape: &Scrape<'_>, out: &mut Samples) {
+    for row in &consumers::ROWS {
+        out.add(&[("consumer", row.name)], scrape.figures.common.work.reservations[row.consumer] as f64);
     }
 }
 

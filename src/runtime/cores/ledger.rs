@@ -26,9 +26,7 @@ pub struct NodeLedger {
     transit_bytes: [AtomicI64; 3],
     claimed_bytes: AtomicI64,
     queued_bytes: AtomicI64,
-    expected_bytes: AtomicI64,
-    reserved_bytes: ByConsumer<AtomicI64>,
-    uncounted_bytes: AtomicI64,
+    pool: PoolSums,
     resident_waste_bytes: AtomicU64,
     /// `u64::MAX` before the first measurement.
     capacity_bytes: AtomicU64,
@@ -37,6 +35,16 @@ pub struct NodeLedger {
     jobs: JobNumbers,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
+}
+
+/// The sums of the pool. Only large work changes them, so they share no cache line with the allocated bytes.
+#[derive(Default)]
+#[repr(align(128))]
+struct PoolSums {
+    incoming_bytes: AtomicI64,
+    expected_bytes: AtomicI64,
+    uncounted_bytes: AtomicI64,
+    reserved_bytes: ByConsumer<AtomicI64>,
 }
 
 /// The order of queries and long reads.
@@ -138,9 +146,7 @@ impl NodeLedger {
             transit_bytes: Default::default(),
             claimed_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
-            expected_bytes: AtomicI64::new(0),
-            reserved_bytes: ByConsumer::default(),
-            uncounted_bytes: AtomicI64::new(0),
+            pool: PoolSums::default(),
             resident_waste_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
             system_bytes: AtomicU64::new(0),
@@ -166,7 +172,7 @@ pub struct CoreLedger {
     transit: [Entered; 3],
     claimed: Entered,
     queued: Entered,
-    expected: Entered,
+    incoming: Entered,
     clients: Entered,
     excess_trend: ExcessTrend,
 }
@@ -181,7 +187,7 @@ impl CoreLedger {
             transit: Default::default(),
             claimed: Entered::default(),
             queued: Entered::default(),
-            expected: Entered::default(),
+            incoming: Entered::default(),
             clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
         }
@@ -241,28 +247,34 @@ impl Ledger for CoreLedger {
     }
 
     fn add_reserved(&self, consumer: Consumer, bytes: i64) {
-        self.node.reserved_bytes[consumer].fetch_add(bytes, Ordering::Relaxed);
+        self.node.pool.reserved_bytes[consumer].fetch_add(bytes, Ordering::Relaxed);
         if !ROWS[consumer as usize].is_counted {
-            self.node.uncounted_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.node.pool.uncounted_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
     fn reserved_bytes(&self, consumer: Consumer) -> i64 {
-        self.node.reserved_bytes[consumer].load(Ordering::Relaxed)
+        self.node.pool.reserved_bytes[consumer].load(Ordering::Relaxed)
     }
 
     #[inline]
     fn uncounted_bytes(&self) -> i64 {
-        self.node.uncounted_bytes.load(Ordering::Relaxed)
+        self.node.pool.uncounted_bytes.load(Ordering::Relaxed)
     }
 
-    fn enter_expected(&self, own_bytes: i64) {
-        self.expected.settle(&self.node.expected_bytes, own_bytes, 1);
+    fn settle_incoming(&self, own_bytes: i64) -> i64 {
+        self.incoming.settle(&self.node.pool.incoming_bytes, own_bytes, 1)
+    }
+
+    fn enter_expected(&self, bytes: i64) {
+        if self.expected_bytes() != bytes {
+            self.node.pool.expected_bytes.store(bytes, Ordering::Relaxed);
+        }
     }
 
     #[inline]
     fn expected_bytes(&self) -> i64 {
-        self.node.expected_bytes.load(Ordering::Relaxed)
+        self.node.pool.expected_bytes.load(Ordering::Relaxed)
     }
 
     fn enter_uploads(&self, own: Uploads) {

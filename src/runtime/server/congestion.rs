@@ -13,7 +13,7 @@ use crate::base::number::parse_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Transit, TransitAge, WorkBudget};
+use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Transit, TransitAge, WorkBudget};
 use crate::engine::memory_limit;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
@@ -26,6 +26,8 @@ const PATIENCE_MS: u64 = 1000;
 const SILENCE_MS: i64 = 5000;
 /// After so long, one that is only slow is closed too.
 const WAIT_MS_MAX: u64 = 15_000;
+/// A request of which so much has arrived is given up when the container is exhausted.
+const FATAL_UPLOAD_BYTES_MIN: usize = 8 << 20;
 const MANY_KEYS_COUNT: i64 = 1000;
 
 /// Whether work that could run now must wait for memory. Call it only while requests are screened.
@@ -56,7 +58,7 @@ pub fn has_room(core: &Core, waits: &Waits) -> bool {
     if work.is_congested() {
         waits.line(Until::WorkHasRoom).take(2).for_each(|wait| work.note_waiter(wait.client.id));
     }
-    core.memory.admit_waiting_request(&core.view, &core.time.clock)
+    core.memory.braked() == Braked::Nobody && core.memory.admit_waiting_request(&core.view, &core.time.clock)
 }
 
 /// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.
@@ -86,7 +88,7 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
 #[inline]
 pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
     core.memory.work.has_waiters()
-        || core.stalls.has(Guard::FullContainer)
+        || core.memory.braked() != Braked::Nobody
         || waits.has_lines()
             && [Until::WorkHasRoom, Until::UploadHasRoom, Until::KeysAreListed]
                 .into_iter()
@@ -157,8 +159,8 @@ pub fn end_waits_for_reading(core: &Core, connections: &Connections, waits: &mut
     clients.into_iter().for_each(|client| waits.end(client.id));
 }
 
-/// The largest of these clients that must be closed now: it keeps others waiting, or it grows although it cannot be made
-/// to wait. Counts it, and logs the reason.
+/// The largest of these clients that must be closed now: it keeps others waiting, it grows although it cannot be made
+/// to wait, or its request does not fit into the container. Counts it, and logs the reason.
 pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
     let work = &core.memory.work;
     let half_bytes = work.limit_bytes() / 2;
@@ -196,9 +198,13 @@ pub fn victim(core: &mut Core, connections: &Connections, indexes: impl Iterator
             || has_too_many_names(work, client)
             || has_stopped_reading(client, connection) && is_too_much()
     };
+    let is_fatal = |connection: &Connection| {
+        core.memory.is_container_exhausted() && connection.input.parser.arrived_bytes() >= FATAL_UPLOAD_BYTES_MIN
+    };
     let clients = indexes.filter_map(|index| core.clients.get(index as usize).zip(connections.get(index)));
     let closable = clients.filter(|(client, _)| !(client.no_evict || client.is_node() || client.is_gone()));
-    let due = closable.filter(|(client, own)| is_in_the_way(client, own) || is_overrun && hoards(client, own));
+    let due = closable
+        .filter(|(client, own)| is_in_the_way(client, own) || is_fatal(own) || is_overrun && hoards(client, own));
     let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit.bytes()))?;
     tracing::warn!("Client id={} addr={} takes too much of 'maxmemory-work'", client.id, client.peer);
     let client = ClientRef { core: core.view.id, index: client.index, id: client.id };

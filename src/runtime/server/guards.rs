@@ -3,6 +3,7 @@
 use super::waits::Until;
 use crate::base::guards::{Effect, Guard, Row};
 use crate::engine::core::Core;
+use crate::engine::memory::Braked;
 use crate::runtime::cores::census::Census;
 
 /// The log names each guard at most so often.
@@ -22,7 +23,8 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
         Until::WritesAreAllowed if core.stalls.has(Guard::SyncThrottle) => Some(Guard::SyncThrottle),
         Until::WritesAreAllowed => Some(Guard::Replica),
         Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),
-        Until::WritesHaveRoom | Until::UploadHasRoom if core.stalls.has(Guard::FullContainer) => {
+        Until::WritesHaveRoom if core.stalls.has(Guard::FullContainer) => Some(Guard::FullContainer),
+        Until::UploadHasRoom | Until::WorkHasRoom if core.memory.braked() != Braked::Nobody => {
             Some(Guard::FullContainer)
         }
         Until::WritesHaveRoom => core.stalls.lacks_room().then_some(Guard::Compression),

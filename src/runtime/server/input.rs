@@ -10,6 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason, WaitState};
 use crate::engine::core::Core;
 use crate::engine::gate;
+use crate::engine::memory::LARGE_WORK_BYTES;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -146,7 +147,8 @@ impl CoreServer {
         }
         self.connections.mark_dirty(index);
         self.carry_out_effects();
-        if self.limits.is_charging {
+        let is_large = input_bytes + self.connections.at(index).output_bytes() >= LARGE_WORK_BYTES;
+        if self.limits.is_charging && (is_large || !self.limits.is_idle()) {
             limits::after_run(self, client);
         }
     }

@@ -14,7 +14,7 @@ use crate::base::system_memory::{self, AvailableMemory};
 use crate::engine::attention;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory::{self, Charge, LARGE_WORK_BYTES, Transit};
+use crate::engine::memory::{self, Braked, Charge, LARGE_WORK_BYTES, Transit};
 use crate::engine::memory_limit;
 use crate::resp::SHARED_BYTES_MIN;
 use crate::runtime::features::defragmentation;
@@ -35,6 +35,8 @@ pub struct Limits {
     has_budget: bool,
     /// The sum of this core's clients.
     charged: Charge,
+    /// Some of them has a large request, reply or transaction, or had at the last [`measure_work`].
+    has_large_clients: bool,
     /// No client of this core that may be closed takes more. Other cores compare their clients with it.
     largest_bytes: u64,
     /// The most that one of them has taken in this round of `client_walk`.
@@ -55,13 +57,20 @@ impl Limits {
         self.is_evicting
             || core.memory.work.has_waiters()
             || core.stalls.has(Guard::Compression)
-            || core.stalls.has(Guard::FullContainer)
+            || core.memory.braked() != Braked::Nobody
             || self.is_charging && !connections.dirty.is_empty()
     }
 
     /// What this core's clients took when they were last charged.
     pub fn clients_bytes(&self) -> i64 {
         self.charged.limited_bytes
+    }
+
+    /// Whether no client of this core counts for any limit. Then only one with large buffers needs attention, and such
+    /// buffers show in the allocated bytes.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        !self.has_large_clients && self.clients_limit_bytes.is_none()
     }
 
     /// Brings the charge of one client up to date.
@@ -155,6 +164,7 @@ impl Limits {
     fn replace(&mut self, core: &Core, old: Charge, new: Charge) {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
         self.charged.transit = self.charged.transit + new.transit - old.transit;
+        self.has_large_clients |= new.transit != Transit::default() || new.queued_bytes != 0;
         self.charged.stored_bytes += new.stored_bytes - old.stored_bytes;
         if new.queued_bytes != old.queued_bytes {
             self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
@@ -190,27 +200,16 @@ impl CoreServer {
     /// Frees memory while the node has more than it may, for as long as the settings allow at a time. Clients go before keys.
     pub fn keep_limits(&mut self) {
         self.limits.follow_settings(&mut self.core, &self.connections);
-        if self.limits.is_charging {
-            self.core.memory.forget_replies();
-            self.evict_clients();
-            if self.is_work_calm() {
-                self.core.memory.work.end_turn();
-            } else {
-                measure_work(self);
-                reservations::renew(self);
-            }
-            if self.core.memory.work.is_short()
-                && let Some(client) =
-                    congestion::victim(&mut self.core, &self.connections, self.connections.dirty.iter().copied())
-            {
-                evict_client(self, client);
-            }
+        if self.limits.is_idle() && self.core.memory.is_calm() {
+            self.core.memory.work.end_turn();
+        } else if self.limits.is_charging {
+            self.limit_clients();
         }
         if self.core.memory.is_brake_due(self.core.time.clock.monotonic_us() / 1000) {
             self.follow_brake();
         }
         let work = &self.core.memory.work;
-        let is_full = work.has_large_transit() || self.core.stalls.has(Guard::FullContainer);
+        let is_full = work.has_large_transit() || self.core.memory.braked() != Braked::Nobody;
         self.limits.release.follow(
             is_full || work.releases_pages(self.core.view.active_cores),
             is_full || work.is_short(),
@@ -246,23 +245,30 @@ impl CoreServer {
             true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(allocated_bytes)),
             false => system_memory::anonymous_bytes(),
         };
-        let is_on = core.memory.follow_brake(&core.view, core.time.clock.monotonic_us() / 1000, anonymous_bytes);
-        if core.stalls.set(Guard::FullContainer, is_on) {
+        let was_off = core.memory.braked() == Braked::Nobody;
+        core.memory.follow_brake(&core.view, &core.time.clock, anonymous_bytes);
+        if core.stalls.set(Guard::FullContainer, core.memory.braked() == Braked::Writes) {
             core.update_stalls();
-            if is_on {
-                pages::release_work();
-                defragmentation::expect_waste(self);
-            }
+        }
+        if was_off && core.memory.braked() != Braked::Nobody {
+            pages::release_work();
+            defragmentation::expect_waste(self);
         }
     }
 
-    /// Charges the clients of this turn, and returns true if the budget for work need not be measured for them.
-    #[inline]
-    fn is_work_calm(&mut self) -> bool {
-        let CoreServer { core, connections, limits, .. } = self;
-        let before = limits.charged.transit;
-        connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
-        limits.charged.transit == before && limits.uploaders.is_empty() && core.memory.is_calm()
+    /// Charges the clients of this turn, measures the work, and closes those that take too much.
+    #[inline(never)]
+    fn limit_clients(&mut self) {
+        self.core.memory.forget_replies();
+        self.evict_clients();
+        measure_work(self);
+        reservations::renew(self);
+        if self.core.memory.work.is_short()
+            && let Some(client) =
+                congestion::victim(&mut self.core, &self.connections, self.connections.dirty.iter().copied())
+        {
+            evict_client(self, client);
+        }
     }
 
     /// Closes the largest clients of the node until all together take less than `maxmemory-clients`: those of this core here,
@@ -286,7 +292,7 @@ impl CoreServer {
 
 /// Charges a client for a run of its requests, and lets it wait if it takes too much. Closes clients if that cannot wait for
 /// the end of the turn.
-#[inline]
+#[inline(never)]
 pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     let index = client.index;
     if !server.limits.concerns(&server.core, &server.connections, index) {
@@ -311,7 +317,8 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
 fn note_upload(server: &mut CoreServer, client: ClientRef) {
     let own = &server.core.clients[client.index as usize];
     if server.limits.has_budget && congestion::may_wait(own) {
-        server.limits.uploaders.add(client);
+        server.limits.has_large_clients = true;
+        server.limits.uploaders.add(client, server.core.time.clock.monotonic());
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
         let arrived_bytes = server.connections.at(client.index).input.parser.arrived_bytes();
         if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
@@ -331,7 +338,7 @@ pub fn brakes_script(server: &mut CoreServer, work: &Work) -> bool {
     }
     reservations::renew(server);
     server.follow_brake();
-    server.core.stalls.has(Guard::FullContainer)
+    server.core.memory.braked() != Braked::Nobody
 }
 
 /// Closes a client of any core for a limit of memory, and frees the output whose send has not begun.
@@ -380,6 +387,9 @@ pub fn measure_work(server: &mut CoreServer) {
     }
     if limits.has_budget {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
+        limits.has_large_clients = limits.charged.transit != Transit::default()
+            || limits.charged.queued_bytes != 0
+            || !limits.uploaders.is_empty();
         core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
         let incoming_bytes = uploaded_bytes + limits.charged.stored_bytes.unsigned_abs() as usize;

@@ -1,6 +1,6 @@
 //! Tells the pool what the consumers of one core hold, and takes their new allowances (`base::consumers`).
 //!
-//! Each consumer counts its own bytes, and this reads those counts, so no reservation can leak. A snapshot, a load and a running
+//! Each consumer counts its own bytes, and this reads those counts, so no reservation can leak. Search, a snapshot, a load and a running
 //! script call `CoreMemory::hold` themselves, because only they know their figures.
 
 use super::CoreServer;
@@ -11,6 +11,7 @@ use crate::engine::{memory_limit, tracking};
 pub fn renew(CoreServer { core, mesh, limits, merging, .. }: &mut CoreServer) {
     let node = core.node.as_ref();
     let held = [
+        (Consumer::LongReads, core.running.long_reads.memory_bytes() as u64),
         (Consumer::TrackedKeys, tracking::memory_bytes(core) as u64),
         (Consumer::Backlog, node.map_or(0, |node| node.replication.log.memory_bytes() as u64)),
         (Consumer::SnapshotCopies, core.keyspace.kept_for_snapshot_bytes()),
@@ -20,8 +21,6 @@ pub fn renew(CoreServer { core, mesh, limits, merging, .. }: &mut CoreServer) {
         (Consumer::Compression, core.keyspace.packing.sample_bytes() as u64),
     ];
     held.into_iter().for_each(|(consumer, bytes)| core.memory.hold(consumer, bytes.cast_signed()));
-    let queries_bytes = core.memory.search_results_bytes() + core.running.long_reads.memory_bytes();
-    core.memory.hold(Consumer::Queries, queries_bytes as i64);
     core.memory.hold(Consumer::Clients, limits.clients_bytes());
     core.memory.hold(Consumer::WriteQueues, mesh.transit_bytes() + merging.messages.len_bytes() as i64);
     // A script that stands still has entered its own figures.

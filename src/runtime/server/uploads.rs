@@ -7,28 +7,56 @@
 use super::connections::Connections;
 use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
-use crate::base::guards::Guard;
+use crate::base::clock::MonotonicMillis;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory::{LARGE_REQUEST_BYTES, Uploads};
+use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, Uploads};
+use crate::engine::memory_limit;
 use crate::engine::spec::Flags;
-use crate::engine::table::table;
+use crate::engine::table::{CommandId, table};
 use crate::runtime::net::connection::Connection;
 
-/// Nobody waits for a transaction whose client has sent nothing for so long.
-const SILENCE_MS: i64 = 1000;
+/// Nobody waits for a transaction that has needed more than this time to grow by [`LARGE_REQUEST_BYTES`], until it has made so
+/// many faster steps. Its client may be waiting for something else, even for a reply on another connection.
+const STEP_MS_MAX: i64 = 100;
+const FAST_STEPS_COUNT: u32 = 4;
 
 /// The clients of one core that have an upload.
 #[derive(Default)]
 pub struct Uploaders {
-    clients: Vec<ClientRef>,
+    clients: Vec<Uploader>,
+}
+
+struct Uploader {
+    client: ClientRef,
+    /// The size of its transaction after the last step, and when that was.
+    queue_bytes: usize,
+    stepped_at: MonotonicMillis,
+    /// The fast steps that it must make before others wait for it again.
+    owed_steps_count: u32,
+}
+
+impl Uploader {
+    /// Notes the present size of the client's transaction. A client that the node makes wait is not slow for that.
+    fn follow_queue(&mut self, queue_bytes: usize, is_waiting: bool, now: MonotonicMillis) {
+        let has_stepped = queue_bytes.abs_diff(self.queue_bytes) >= LARGE_REQUEST_BYTES;
+        if has_stepped {
+            self.queue_bytes = queue_bytes;
+            self.owed_steps_count = self.owed_steps_count.saturating_sub(1);
+        }
+        if has_stepped || is_waiting {
+            self.stepped_at = now;
+        } else if now.since(self.stepped_at) > STEP_MS_MAX {
+            self.owed_steps_count = FAST_STEPS_COUNT;
+        }
+    }
 }
 
 impl Uploaders {
     /// Comes after each run of a client that has an upload.
-    pub fn add(&mut self, client: ClientRef) {
-        if !self.clients.contains(&client) {
-            self.clients.push(client);
+    pub fn add(&mut self, client: ClientRef, now: MonotonicMillis) {
+        if !self.clients.iter().any(|known| known.client == client) {
+            self.clients.push(Uploader { client, queue_bytes: 0, stepped_at: now, owed_steps_count: 0 });
         }
     }
 
@@ -37,30 +65,30 @@ impl Uploaders {
         self.clients.is_empty()
     }
 
-    /// Forgets the uploads that have ended, and tells the other cores of the rest. Returns what has arrived of requests that
-    /// may add data.
+    /// Forgets the uploads that have ended, and tells the other cores of the rest. Returns the bytes that the requests among them
+    /// will copy to keys.
     pub fn publish(&mut self, core: &Core, connections: &Connections, waits: &Waits) -> usize {
         let mut own = Uploads::default();
-        let mut requests_bytes = 0;
-        self.clients.retain(|client| {
+        let mut copied_bytes = 0;
+        self.clients.retain_mut(|uploader| {
+            let client = uploader.client;
             let found = core.clients.get(client.index as usize).filter(|it| it.id == client.id && !it.is_gone());
-            let connection = connections.get(client.index).filter(|connection| competes(core, *client, connection));
+            let connection = connections.get(client.index).filter(|connection| competes(core, client, connection));
             let Some((found, connection)) = found.zip(connection) else { return false };
-            requests_bytes += if may_add_data(connection) { connection.input.parser.arrived_bytes() } else { 0 };
-            // Nobody waits for a client that cannot be closed, that waits for something else, or that has left its transaction open.
-            let is_active = match waits.get(client.id) {
-                Some(wait) => wait.until == Until::UploadHasRoom,
-                None => {
-                    has_upload(connection) || core.time.clock.monotonic().since(found.last_interaction) < SILENCE_MS
-                }
-            };
-            if is_active && !found.no_evict {
-                own = own.and(upload_of(core, found, connection));
+            copied_bytes += stored_copy_bytes(connection);
+            let wait = waits.get(client.id);
+            uploader.follow_queue(queue_bytes(core, found), wait.is_some(), core.time.clock.monotonic());
+            // Nobody waits for a client that cannot be closed, or that waits for something else.
+            let is_awaited = !found.no_evict && wait.is_none_or(|wait| wait.until == Until::UploadHasRoom);
+            if is_awaited {
+                let upload = upload_of(core, found, connection);
+                let is_slow = uploader.owed_steps_count > 0 && !has_upload(connection);
+                own = own.and(if is_slow { Uploads { highest_rank: 0, ..upload } } else { upload });
             }
             true
         });
         core.memory.ledger().enter_uploads(own);
-        requests_bytes
+        copied_bytes
     }
 }
 
@@ -82,7 +110,7 @@ pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> b
     connections.get(client.index).filter(|connection| competes(core, client, connection)).is_none_or(|connection| {
         let own = &core.clients[client.index as usize];
         let total_bytes = request_bytes(connection) + queue_bytes(core, own);
-        !core.stalls.has(Guard::FullContainer)
+        core.memory.braked() == Braked::Nobody
             && core.memory.work.admits_upload(core.memory.ledger(), upload_of(core, own, connection), total_bytes)
     })
 }
@@ -109,10 +137,15 @@ fn upload_of(core: &Core, client: &Client, connection: &Connection) -> Uploads {
     )
 }
 
-/// Whether the request that is arriving is a write that may add data.
-fn may_add_data(connection: &Connection) -> bool {
-    let command = connection.input.arriving_name().and_then(|name| table().find(name));
-    command.is_some_and(|command| command.spec().flags.has(Flags::DENYOOM))
+/// What has arrived of a request, and will be copied to its keys.
+fn stored_copy_bytes(connection: &Connection) -> usize {
+    let parser = &connection.input.parser;
+    match connection.input.arriving_name().and_then(|name| table().find(name)).map(CommandId::spec) {
+        Some(spec) if !spec.flags.has(Flags::DENYOOM) => 0,
+        Some(spec) if memory_limit::keeps_large_arguments(spec) => parser.parsed_bytes(),
+        Some(_) => parser.arrived_bytes(),
+        None => 0,
+    }
 }
 
 /// About what the request that is arriving will take.

@@ -434,7 +434,7 @@ impl CoreServer {
             && verdict.is_ok()
             && limits::brakes_script(self, &work)
         {
-            return self.replies().hold(work, Until::WritesHaveRoom);
+            return self.replies().hold(work, Until::WorkHasRoom);
         }
         let may_defer =
             !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier() && !self.core.key_users.is_borrowing();

@@ -22,17 +22,23 @@ pub struct CommonFigures {
     pub stalls: Stalls,
     /// The stalls of this core, and after the merge those of all cores.
     pub present_stalls: GuardSet,
-    /// What `maxmemory-work` allows now, and what the container or machine has room for.
-    pub work_budget_bytes: usize,
-    pub room_bytes: usize,
-    /// What each consumer of work holds.
-    pub reservations: ByConsumer<u64>,
+    pub work: WorkFigures,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
     pub certificates: Vec<(&'static str, CertificateFacts)>,
     /// Slots of this node, or of its primary, by the core that owns them. Empty until [`CommonFigures::count_slots`].
     pub slots_by_core: Vec<u32>,
+}
+
+/// The memory beside the data.
+#[derive(Clone, Debug)]
+pub struct WorkFigures {
+    /// What `maxmemory-work` allows now, and what the container or machine has room for.
+    pub budget_bytes: usize,
+    pub room_bytes: usize,
+    /// What each consumer holds.
+    pub reservations: ByConsumer<u64>,
 }
 
 impl CommonFigures {
@@ -51,9 +57,11 @@ impl CommonFigures {
             tracking_prefixes_count: core.clients.caching.prefixes.prefixes_count(),
             stalls: core.stalls,
             present_stalls: core.stalls.present(&core.view, &core.time.clock, &core.keyspace),
-            work_budget_bytes: core.memory.work.shown_bytes(),
-            room_bytes: core.memory.room_bytes(&core.view),
-            reservations: core.memory.reservations(),
+            work: WorkFigures {
+                budget_bytes: core.memory.work.shown_bytes(),
+                room_bytes: core.memory.room_bytes(&core.view),
+                reservations: core.memory.reservations(),
+            },
             layout: Layout::present(&core.view),
             active_cores_reason: core.view.active_cores_reason,
             certificates: certificates.collect(),

@@ -319,11 +319,11 @@ pub const FIELDS: &[Field] = &[
     lines(Memory, "mem_work", |f| {
         consumers::ROWS
             .iter()
-            .map(|row| format!("mem_work_{}:{}", row.name, f.common.reservations[row.consumer]))
+            .map(|row| format!("mem_work_{}:{}", row.name, f.common.work.reservations[row.consumer]))
             .collect()
     }),
-    integer(Memory, "maxmemory_work", |f, n| n.format(f.common.work_budget_bytes)),
-    integer(Memory, "available_memory", |f, n| n.format(f.common.room_bytes)),
+    integer(Memory, "maxmemory_work", |f, n| n.format(f.common.work.budget_bytes)),
+    integer(Memory, "available_memory", |f, n| n.format(f.common.work.room_bytes)),
     integer(Memory, "packing_in_progress", |f, n| n.format(u8::from(f.packing.has_work))),
     integer(Memory, "value_compression", |f, n| n.format(u8::from(f.config.compresses()))),
     integer(Memory, "compressed_values", |f, n| n.format(f.packing.compressed_count)),

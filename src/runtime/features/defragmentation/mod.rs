@@ -5,9 +5,10 @@ mod releaser;
 use releaser::Releaser;
 
 use crate::base::core_id::CoreId;
-use crate::base::guards::Guard;
 use crate::base::{simulated, system_memory};
+use crate::engine::core::Core;
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
+use crate::engine::memory::Braked;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
@@ -156,7 +157,7 @@ pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
     let idle_percent = host.core().view.config.active_defrag_cycle_max;
     // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
-    (!host.core().keyspace.is_snapshot_awaited()).then_some(match host.core().stalls.has(Guard::FullContainer) {
+    (!host.core().keyspace.is_snapshot_awaited()).then_some(match is_braked(host.core()) {
         true => Urgency::Urgent,
         false => Urgency::Configured { busy_percent, idle_percent },
     })
@@ -219,12 +220,17 @@ fn watch(host: &mut impl Host) {
         _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),
     }
     let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.memory.ledger().changes());
-    if changes_count != read_changes_count || now_ms >= read_ms + QUIET_READING_MS {
+    if changes_count != read_changes_count || is_braked(core) || now_ms >= read_ms + QUIET_READING_MS {
         own.last_reading = (now_ms, changes_count);
         let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
         let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.view.config));
         give(host, order);
     }
+}
+
+/// Whether writes or a load wait for waste to return.
+fn is_braked(core: &Core) -> bool {
+    core.memory.braked() != Braked::Nobody
 }
 
 /// `None` if the node must not defragment now.
@@ -237,7 +243,8 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         changes_count: core.memory.ledger().changes(),
         ..Reading::default()
     };
-    if !core.view.config.activedefrag || core.view.disk.loading {
+    // Append-only files leave as much waste as their writes did, so a full container cannot wait for the end of a load.
+    if !core.view.config.activedefrag || core.view.disk.loading && !is_braked(core) {
         return None;
     }
     if simulated::must_repeat() {

@@ -43,6 +43,7 @@ use crate::engine::attention;
 use crate::engine::compression;
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
+use crate::engine::memory::Braked;
 use crate::engine::scripting::libraries;
 use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
@@ -500,7 +501,9 @@ fn note_progress(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
     reading.shared.key_delay_us.store(core.view.config.key_load_delay, Ordering::Relaxed);
-    reading.shared.allowed_bytes.store(core.view.allowances().bytes_of(Consumer::Loading), Ordering::Relaxed);
+    let is_braked = core.memory.braked() == Braked::Writes;
+    let allowed_bytes = if is_braked { 0 } else { core.view.allowances().bytes_of(Consumer::Loading).max(1) };
+    reading.shared.allowed_bytes.store(allowed_bytes, Ordering::Relaxed);
     core.memory.hold(Consumer::Loading, reading.shared.held_bytes.load(Ordering::Relaxed).cast_signed());
     let now = core.time.clock.unix();
     let loading = &mut core.node_mut().persistence.loading;

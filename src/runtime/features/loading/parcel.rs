@@ -46,7 +46,8 @@ pub struct Shared {
     pub keys: KeyCounts,
     /// `key-load-delay`, as it is now.
     pub key_delay_us: AtomicI32,
-    /// The memory of the chunks that the cores have, and the pool's allowance for that. One chunk may always be out.
+    /// The memory of the chunks that the cores have, and the pool's allowance for that. One chunk may always be out, unless the
+    /// allowance is 0: the container is full then, and the load waits for defragmentation.
     pub held_bytes: AtomicU64,
     pub allowed_bytes: AtomicU64,
     /// The first thing that is wrong with a value: the reader need not go on.
@@ -314,13 +315,14 @@ impl Dealer {
         self.settle()
     }
 
-    /// Whether the allowance has room for one more chunk of this size. The cores can always work on one while the next is read.
+    /// Whether the allowance has room for one more chunk of this size.
     fn has_room_for(&mut self, chunk_bytes: u64) -> bool {
         self.take_back();
         self.chunks.retain(|(chunk, _)| chunk.strong_count() > 0);
         let held_bytes = self.chunks.iter().map(|(_, bytes)| bytes).sum::<u64>() + chunk_bytes;
         self.shared.held_bytes.store(held_bytes, Ordering::Relaxed);
-        self.chunks.is_empty() || held_bytes <= self.shared.allowed_bytes.load(Ordering::Relaxed)
+        let allowed_bytes = self.shared.allowed_bytes.load(Ordering::Relaxed);
+        held_bytes <= allowed_bytes || self.chunks.is_empty() && allowed_bytes > 0
     }
 
     fn push(&mut self, index: usize, mut parcel: Parcel) -> Result<(), Failure> {

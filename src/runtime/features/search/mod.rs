@@ -25,6 +25,7 @@ use worker::Worker;
 use super::host::{FirstHost, Host};
 use super::{Driver, Feature};
 use crate::base::client_ref::ClientRef;
+use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::base::immutable::Immutable;
@@ -222,7 +223,7 @@ fn poll_used(host: &mut impl Host) -> bool {
     }
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
     let rows_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + own.local.memory_bytes();
-    core.memory.set_search_results_bytes(rows_bytes + cursors_bytes);
+    core.memory.hold(Consumer::Queries, (rows_bytes + cursors_bytes) as i64);
     has_worked
 }
 

@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use crate::resp::{ArgsBuf, Parse, RequestLimits, RequestParser};
 
 /// `shrink` keeps buffers up to this size.
@@ -107,8 +105,8 @@ impl Input {
         self.parser.parsed_bytes() > DOUBLED_BYTES_MAX
     }
 
-    /// Parses more of such a request. Once it is complete, it takes the buffer with it. So it is not copied when it waits or goes
-    /// to another core, and its memory is free as soon as it has run. Returns `None` until then, and after an error.
+    /// Parses more of such a request. Once it is complete, it takes the buffer with it. So it is not copied when it waits, and its
+    /// memory is free as soon as it has run. Returns `None` until then, and after an error.
     pub fn take_huge_request(&mut self, limits: &RequestLimits) -> Option<ArgsBuf> {
         let bytes = match self.parser.parse(&self.buffer[self.start..], limits) {
             Parse::Request { bytes } => bytes,
@@ -120,11 +118,12 @@ impl Input {
         };
         let start = std::mem::take(&mut self.start);
         let rest = self.buffer[start + bytes..].to_vec();
-        let request = Bytes::from(std::mem::replace(&mut self.buffer, rest));
-        let args = ArgsBuf::sharing(&self.parser.args(&request[start..]), &request);
-        self.parser.next();
+        let mut request = std::mem::replace(&mut self.buffer, rest);
+        request.truncate(start + bytes);
+        request.drain(..start);
+        request.shrink_to_fit();
         self.peak_bytes = 0;
-        Some(args)
+        Some(self.parser.take_args(request).into_shared())
     }
 
     /// Frees an empty buffer if it is far larger than the requests since the last call have needed.

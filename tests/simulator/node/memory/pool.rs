@@ -67,7 +67,7 @@ fn a_full_cache_stores_a_large_write_without_room_for_two_copies() {
 
 #[test]
 fn a_large_write_that_has_not_run_evicts_nothing_while_there_is_room() {
-    for (container_mib, evicts) in [(1024, false), (88, true)] {
+    for (container_mib, evicts) in [(1024, false), (128, false), (88, true)] {
         let mut cache = full_cache_in(1, container_mib);
         let client = cache.connect(1)[0];
         let request = mset(5000);
@@ -81,6 +81,88 @@ fn a_large_write_that_has_not_run_evicts_nothing_while_there_is_room() {
         cache.rest();
         assert!(!evicts || cache.info("evicted_keys") == evicted_count, "the room is free for other keys again");
     }
+}
+
+#[test]
+fn a_huge_write_is_refused_only_if_its_values_need_memory_that_the_container_lacks() {
+    let mut cache = node_in(1, 128);
+    let send = |cache: &mut Cache| {
+        cache.node.send_bytes(cache.control, &mset(9000));
+        cache.read(&[cache.control], 1)[0].to_string()
+    };
+    assert_eq!(send(&mut cache), "+OK");
+    cache.must("DEBUG POPULATE 7000 old 4000");
+    assert_eq!(send(&mut cache), "+OK", "the values replace others");
+    cache.must("FLUSHALL SYNC");
+    cache.must("DEBUG POPULATE 16000 old 4000");
+    assert!(send(&mut cache).contains("'maxmemory-work'"));
+    assert_eq!(cache.must("DBSIZE").integer(), 16000);
+}
+
+#[test]
+fn a_request_that_is_larger_than_the_container_closes_its_client() {
+    for (value_mib, is_closed) in [(50, false), (70, true)] {
+        let mut cache = node_in(1, 64);
+        cache.node.set_resident_waste_bytes(0);
+        let client = cache.connect(1)[0];
+        for part in encode(&["SET", "large", &"v".repeat(value_mib << 20)]).chunks(1 << 20) {
+            cache.node.send_bytes(client, part);
+            cache.node.advance(Duration::from_millis(2));
+        }
+        assert_eq!((cache.node.is_closed(client), cache.must("DBSIZE").integer()), (is_closed, i64::from(!is_closed)));
+    }
+}
+
+#[test]
+fn copies_of_large_arguments_and_of_short_ones_need_room_too() {
+    let mut cache = node_in(3, 64);
+    cache.must("DEBUG POPULATE 5000 old 4000");
+    let value = "v".repeat(24 << 20);
+    let pairs = (0..80_000).flat_map(|number| [format!("new{number}"), "v".repeat(200)]);
+    let short_values: Vec<String> = ["MSET".to_owned()].into_iter().chain(pairs).collect();
+    for (request, is_refused) in [
+        (encode(&["HSET", "hash", "field", &value]), true),
+        (encode(&short_values), true),
+        (encode(&["SET", "string", &value]), false),
+    ] {
+        cache.node.send_bytes(cache.control, &request);
+        assert_eq!(cache.read(&[cache.control], 1)[0].to_string().contains("'maxmemory-work'"), is_refused);
+    }
+}
+
+#[test]
+fn transactions_that_have_paused_take_turns_again() {
+    let mut cache = full_cache_in(1, 88);
+    let (clients, request) = (cache.connect(5), transaction(3000));
+    let (first, rest) = request.split_at(2 << 20);
+    clients.iter().for_each(|client| cache.node.send_bytes(*client, first));
+    cache.node.advance(Duration::from_millis(500));
+    clients.iter().for_each(|client| cache.node.send_bytes(*client, rest));
+    assert!(!cache.read(&clients, 3002).iter().any(|reply| reply.is_error()));
+    assert_acted(Guard::LargeUpload, &cache.guards());
+}
+
+#[test]
+fn nobody_waits_long_for_a_transaction_that_stays_open() {
+    let mut cache = full_cache_in(1, 88);
+    let [holder, other] = cache.connect(2)[..] else { unreachable!() };
+    let request = transaction(4000);
+    cache.node.send_bytes(holder, &request[..request.len() - encode(&["EXEC"]).len()]);
+    cache.read(&[holder], 4001);
+    cache.node.send_bytes(other, &encode(&["SET", "large", &"v".repeat(2 << 20)]));
+    for _ in 0..8 {
+        cache.node.expect(holder, "PING", &["+QUEUED"]);
+        cache.node.advance(Duration::from_millis(50));
+    }
+    assert_eq!(cache.node.frames(other), ["+OK"]);
+}
+
+#[test]
+fn the_largest_maxmemory_overflows_nothing() {
+    let mut cache = node_in(1, 1024);
+    cache.must(&format!("CONFIG SET maxmemory {}", u64::MAX));
+    cache.node.send_bytes(cache.control, &mset(500));
+    assert!(!cache.read(&[cache.control], 1)[0].is_error());
 }
 
 #[test]

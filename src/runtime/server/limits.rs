@@ -108,7 +108,7 @@ impl Limits {
     /// Comes when each client has been charged since the last call. The largest one may have shrunk or gone.
     pub fn end_round(&mut self, core: &Core) {
         let bytes = std::mem::take(&mut self.round_largest_bytes);
-        if self.clients_limit_bytes.is_some() {
+        if self.is_charging {
             self.offer_largest(core, bytes);
             core.memory.ledger().settle_clients(self.charged.limited_bytes);
         }
@@ -152,10 +152,11 @@ impl Limits {
             };
         }
         let old = std::mem::replace(&mut client.charge, charge);
-        // Before the sum of the node grows. Otherwise another core would close a smaller client for this one.
+        // Before the sum of the node grows. Otherwise another core would close a smaller client for this one, also
+        // when it is the first to learn of a new `maxmemory-clients`.
         let closable_bytes = if client.no_evict { 0 } else { charge.limited_bytes.unsigned_abs() };
         self.round_largest_bytes = self.round_largest_bytes.max(closable_bytes);
-        if self.clients_limit_bytes.is_some() && closable_bytes > self.largest_bytes {
+        if closable_bytes > self.largest_bytes {
             self.offer_largest(core, closable_bytes);
         }
         self.replace(core, old, charge);

@@ -143,8 +143,8 @@ const LONE_FIGURES: &[(&str, &str, &str, u64)] = &[
     ("no", "GET key:#", "strings::get", 5_330),
     ("yes", "GET key:#", "strings::get", 5_440),
     // With the start of a write to the file. On a busy machine, the requests are so far apart that each turn starts one.
-    // The checksum shows the copy to the tail, whose own functions the compiler may inline.
-    ("yes", "SET key:# vvvvvvvvvvvvvvvv", "Checksum::update", 10_000),
+    // The checksum shows the copy to the tail, whose own functions the compiler may inline. It inlines none of that crate.
+    ("yes", "SET key:# vvvvvvvvvvvvvvvv", "crc_fast::arch::", 10_000),
 ];
 /// On a busy machine, each turn of a round may also conclude an earlier write to the file. So up to so many rounds are sent.
 const LONE_ROUNDS_MAX: usize = 20;

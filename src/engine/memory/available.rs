@@ -44,7 +44,7 @@ impl CoreMemory {
     }
 
     /// The bytes that all work together could take now, with what it has. Data keep their room up to `maxmemory`, because small
-    /// writes never wait.
+    /// writes do not wait for work.
     #[inline]
     pub(in crate::engine) fn room_for_work_bytes(&self, view: &NodeView, data_bytes: usize) -> usize {
         self.room_beside(view, data_bytes.max(view.config.maxmemory.bytes as usize))

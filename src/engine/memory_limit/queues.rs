@@ -1,8 +1,10 @@
-//! Huge writes, and the queues of transactions in the budget for work: each must fit the limit, and all together the hard limit.
-//! With `maxmemory-work auto`, they may exceed both while the container or machine has room, as they would in Redis.
+//! Which transactions and huge writes are refused for lack of memory. Small ones never are.
 //!
-//! A queue is freed only when it is complete, so queues that waited for each other's memory would wait for ever. The one
-//! that finds no room fails instead. Small ones never do.
+//! The queue of a transaction must fit the limit for work, and all queues together the hard limit. With `maxmemory-work auto`,
+//! they may exceed both while the container or machine has room. A queue is freed only when it is complete, so the one that
+//! finds no room fails.
+//!
+//! A huge write is refused before it runs if an estimate of its copies exceeds what the container has left.
 
 use super::account::recorded_copies_count;
 use crate::base::core_id::CoreId;
@@ -87,7 +89,7 @@ fn reusable_bytes(core: &Core, client: &Client, asked: Asked<'_>) -> usize {
         return 0;
     }
     if core.view.id != CoreId::FIRST {
-        // This core cannot see the keys.
+        // This core cannot see the keys. The write may only replace values, so it is not refused.
         return usize::MAX;
     }
     let keys = keys::named(asked.spec, asked.args);

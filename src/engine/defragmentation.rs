@@ -41,6 +41,8 @@ pub struct Reading {
     pub spare_bytes: Option<u64>,
     /// How many changes of keys there have been.
     pub changes_count: u64,
+    /// A load changes keys without counting that.
+    pub is_loading: bool,
 }
 
 /// What one core, or all, have done in a round.
@@ -204,9 +206,10 @@ impl Defragmenter {
         let (goal_bytes, few_count) = (threshold_bytes(now, config) / GOAL_DIVISOR, counts.misses / FEW_DIVISOR);
         let sparse_count = counts.hits + deferred_count;
         self.has_moved |= sparse_count > few_count;
-        // Writes, or a large value that was freed, may have wasted as much as the round has gained.
+        // Writes, a load, a growing index or a large value that was freed may have wasted as much as the round has gained.
         let has_changed = now.changes_count.saturating_sub(before.changes_count) > sparse_count / FEW_DIVISOR
-            || now.used_bytes + goal_bytes < before.used_bytes;
+            || before.is_loading
+            || now.used_bytes.abs_diff(before.used_bytes) > goal_bytes;
         let has_gained = now.waste_bytes + goal_bytes < before.waste_bytes || sparse_count > few_count && has_changed;
         self.fruitless_count = if has_gained { 0 } else { self.fruitless_count + 1 };
         if self.fruitless_count >= if deferred_count > few_count { FOREIGN_WINDOWS_COUNT } else { 1 } {
@@ -250,6 +253,7 @@ mod tests {
             waste_bytes: mebibytes << 20,
             spare_bytes: None,
             changes_count: mebibytes % 16,
+            is_loading: false,
         }
     }
 

@@ -28,7 +28,7 @@ pub use account::{
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
 pub(super) use queues::is_write_too_large;
-pub use queues::{is_queue_full, keeps_large_arguments, queued_bytes};
+pub use queues::{HUGE_WRITE_BYTES, is_queue_full, keeps_large_arguments, queued_bytes};
 pub(super) use replies::note_cut_reply;
 pub use replies::{charge_reply, handle_overrun, limit_reply, output_bytes_max, read_again, reply_bytes_max};
 
@@ -38,6 +38,7 @@ use super::core::{Core, Effect};
 use super::flush;
 use super::loans;
 use super::memory::shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
+use super::memory::size;
 use super::origin::Check;
 use super::spec::Flags;
 use crate::base::account::{DataBuffer, data_bytes};
@@ -109,6 +110,13 @@ fn arguments_as_data(core: &Core, call: &Call<'_>) -> Option<Vec<DataBuffer>> {
 /// commands find the same keys.
 pub fn lacks_memory(core: &mut Core) -> bool {
     core.view.config.maxmemory.bytes != 0 && is_full(core)
+}
+
+/// The bytes that eviction has still to free. `None` if this node evicts nothing.
+pub fn unevicted_bytes(core: &Core) -> Option<usize> {
+    let view = &core.view;
+    let is_exempt = view.config.maxmemory.bytes == 0 || view.replication.role.is_replica() || view.disk.loading;
+    eviction_rule(core).filter(|_| !is_exempt).map(|_| size(excess_bytes(core)))
 }
 
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when

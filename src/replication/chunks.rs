@@ -7,13 +7,14 @@
 //! ```
 //!
 //! Bytes stay where they were received. Only these are copied: the incomplete unit at the end of a chunk, a piece that is
-//! too short for the log to keep, and large units, which would leave much of their chunks unused.
+//! too short for the log to keep, and large units, which would leave much of their chunks unused. A huge unit is never in
+//! memory twice.
 
 use std::ops::Deref;
 
 use bytes::{Buf, BytesMut};
 
-use super::log::{Block, Piece};
+use super::log::{Block, HUGE_BYTES_MIN, Piece};
 
 /// The usual size of a chunk. The log keeps no longer block.
 pub const CHUNK_BYTES: usize = 256 << 10;
@@ -69,7 +70,7 @@ impl ChunkBuffer {
         let rest_bytes = self.len() - length;
         match self.grown_bytes {
             None if length >= BLOCK_BYTES_MIN => take(self.split_block(length).into()),
-            Some(size) if needs_block && length >= size / 4 * 3 => {
+            Some(size) if length >= HUGE_BYTES_MIN || needs_block && length >= size / 4 * 3 => {
                 take(self.split_block(length).into());
                 self.begin_chunk(0);
             }
@@ -102,6 +103,12 @@ impl ChunkBuffer {
     /// Moves the pending bytes to a new chunk with at least so much room.
     fn begin_chunk(&mut self, room_bytes: usize) {
         let size = (self.len() + room_bytes).next_power_of_two().max(CHUNK_BYTES);
+        if self.len() > CHUNK_BYTES_MAX / 2 && !self.is_lent {
+            // The allocator can move a block without having it twice.
+            self.bytes.reserve(size - self.len());
+            self.grown_bytes = Some(self.bytes.capacity());
+            return;
+        }
         let mut bytes = BytesMut::with_capacity(size);
         bytes.extend_from_slice(&self.bytes);
         let grown_bytes = (self.len() > size / 8 || size > CHUNK_BYTES_MAX).then_some(size);
@@ -151,6 +158,22 @@ mod tests {
             let last = log.piece_at(length as u64 - 1, 1).unwrap();
             assert_eq!((last.as_ptr(), buffer.len()), (address.wrapping_add(length - 1), 10));
         }
+    }
+
+    #[test]
+    fn the_log_shares_a_huge_unit_until_it_needs_only_its_end() {
+        let (mut buffer, mut log) = (ChunkBuffer::default(), Log::default());
+        log.keep();
+        let unit: Vec<u8> = (0..251).collect::<Vec<u8>>().repeat(HUGE_BYTES_MIN / 200);
+        unit.chunks(100_000).for_each(|part| buffer.extend(part));
+        let address = buffer.as_ptr();
+        buffer.take_front(unit.len(), false, |piece| log.append(piece));
+        log.trim(1 << 20, Some(log.end() - 10));
+        assert_eq!(log.piece_at(log.begin(), 1).unwrap().as_ptr(), address.wrapping_add(log.begin() as usize));
+        log.trim(1 << 20, None);
+        let kept: Vec<u8> = log.pieces_from(log.begin()).flat_map(|piece| piece.to_vec()).collect();
+        assert!(kept.len() >= 1 << 20 && unit.ends_with(&kept));
+        assert!(log.memory_bytes() < 1_200_000 && buffer.room_bytes() <= CHUNK_BYTES);
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub const CHUNK_BYTES: usize = 128 << 10;
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// A larger block is copied too: it would stay in memory as a whole while only its end is needed.
 const SHARED_BYTES_MAX: usize = 4 * BLOCK_BYTES;
+/// A block of this size is shared nonetheless, because the container may lack the room for a copy. Its end is copied later.
+pub const HUGE_BYTES_MIN: usize = 4 << 20;
 /// The least that is allocated for copied bytes, and the step in which old bytes are given up.
 const STEP_BYTES: usize = 16 << 10;
 
@@ -77,7 +79,7 @@ impl Block {
     /// Whether the log keeps the block itself. At most a third of its memory is unused then.
     fn is_worth_sharing(&self) -> bool {
         self.owner != Owner::Key
-            && (SHARED_BYTES_MIN..=SHARED_BYTES_MAX).contains(&self.len())
+            && ((SHARED_BYTES_MIN..=SHARED_BYTES_MAX).contains(&self.len()) || self.len() >= HUGE_BYTES_MIN)
             && self.memory_bytes <= self.len() * 3 / 2
     }
 }
@@ -298,6 +300,28 @@ impl Log {
             self.blocks_memory_bytes -= block.memory_bytes;
             self.journal_bytes -= block.journal_bytes();
             self.blocks.pop_front();
+        }
+        let is_needless = |(end, block): &(u64, Block)| {
+            block.len() >= HUGE_BYTES_MIN
+                && (end - self.begin) as usize <= block.len() / 2
+                && wanted.is_none_or(|place| place >= *end)
+        };
+        if self.blocks.front().is_some_and(is_needless) {
+            self.copy_first_block();
+        }
+    }
+
+    /// Replaces the first block with copies of the part that is kept.
+    #[cold]
+    fn copy_first_block(&mut self) {
+        let Some((mut end, block)) = self.blocks.pop_front() else { return };
+        self.blocks_memory_bytes -= block.memory_bytes;
+        self.journal_bytes -= block.journal_bytes();
+        for part in block[block.len() - (end - self.begin) as usize..].rchunks(BLOCK_BYTES) {
+            let copy = Block::from(part.to_vec());
+            self.blocks_memory_bytes += copy.memory_bytes;
+            self.blocks.push_front((end, copy));
+            end -= part.len() as u64;
         }
     }
 

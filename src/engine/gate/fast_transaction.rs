@@ -105,8 +105,8 @@ impl FastTransaction {
                 && !queued.needs_all_keys
                 && queued.slot.is_some_and(|own| own == slot || may_differ)
         };
-        (is_served(core, slot) && transaction.objection.is_none() && transaction.queue.iter().all(may_run))
-            .then_some(slot)
+        let is_plain = transaction.objection.is_none() && transaction.stored_bytes < memory_limit::HUGE_WRITE_BYTES;
+        (is_served(core, slot) && is_plain && transaction.queue.iter().all(may_run)).then_some(slot)
     }
 
     /// Whether the whole gate accepts the request too. With `maxmemory`, other cores can change its answer at any time.

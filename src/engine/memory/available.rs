@@ -4,20 +4,26 @@
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
 use super::brake::{Braked, Gauge};
+use super::limit_cut::Container;
 use super::state::CoreMemory;
 use crate::base::clock::Clock;
 use crate::base::consumers::Consumer;
+use crate::base::core_id::CoreId;
 use crate::base::system_memory::Measurement;
 use crate::engine::view::NodeView;
 
 /// What a container needs beside the node's own pages: sockets, page tables, the program, and files on their way to the disk.
 const KERNEL_BYTES: usize = 16 << 20;
 /// The part of that which the kernel can take back, at the price of slow files.
-const RECLAIMABLE_BYTES: usize = 10 << 20;
+const RECLAIMABLE_BYTES: usize = 7 << 20;
+/// The page tables and the index of the page cache grow with the container, by this fraction of it.
+const KERNEL_DIVISOR: usize = 256;
 /// A node with ample room looks again after so long whether it needs its `brake`.
 const BRAKE_REST_MS: u64 = 20;
 /// What the kernel takes for the thread and the ring of each core, active or not. A measurement includes it.
 const KERNEL_BYTES_PER_CORE: usize = 160 << 10;
+/// A container is nearly full if less than this fraction of it is free.
+const NEARLY_FULL_DIVISOR: usize = 8;
 /// The resident size is measured at each tick if the node or its `maxmemory` is above this fraction of the container or machine.
 const TIGHT_DIVISOR: u64 = 4;
 
@@ -62,9 +68,15 @@ impl CoreMemory {
     /// The same if no other process used the container or the machine.
     #[inline]
     pub(super) fn unshared_room_beside(&self, view: &NodeView, allocated_bytes: usize) -> usize {
-        let kernel_bytes = KERNEL_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
+        let kernel_bytes = self.kernel_bytes(view);
         let unseen_bytes = size(self.ledger.uncounted_bytes()) + self.ledger.resident_waste_bytes();
         (self.system_bytes as usize).saturating_sub(allocated_bytes.saturating_add(kernel_bytes + unseen_bytes))
+    }
+
+    /// What the kernel needs of the container.
+    #[inline]
+    fn kernel_bytes(&self, view: &NodeView) -> usize {
+        KERNEL_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count + self.system_bytes as usize / KERNEL_DIVISOR
     }
 
     /// What the node could allocate before the kernel kills it, if no other process used the container or the machine.
@@ -92,24 +104,62 @@ impl CoreMemory {
         self.brake.is_hopeless()
     }
 
-    /// Measures the resident size for the `brake`.
-    pub fn follow_brake(&mut self, view: &NodeView, clock: &Clock, anonymous_bytes: impl FnOnce() -> Option<u64>) {
+    /// What the container had left at the last measurement of the `brake`. `None` if it has ample room.
+    #[inline]
+    pub fn container_free_bytes(&self) -> Option<usize> {
+        self.brake.free_bytes()
+    }
+
+    /// Whether the container has so little left that all free memory should go back to the system at once.
+    #[inline]
+    pub fn is_container_nearly_full(&self) -> bool {
+        self.brake.braked() != Braked::Nobody
+            || self.brake.free_bytes().is_some_and(|bytes| bytes < self.system_bytes as usize / NEARLY_FULL_DIVISOR)
+    }
+
+    /// Measures the resident size for the `brake`. `excess_bytes` is what eviction has still to free, and `None` if the node
+    /// may not evict.
+    pub fn follow_brake(
+        &mut self,
+        view: &NodeView,
+        clock: &Clock,
+        excess_bytes: Option<usize>,
+        anonymous_bytes: impl FnOnce() -> Option<u64>,
+    ) {
         let now_ms = clock.monotonic_us() / 1000;
-        let Some(resident_bytes) = self.measure_waste(view, anonymous_bytes) else {
-            return self.brake.rest(now_ms + BRAKE_REST_MS);
-        };
-        let buffers = [Consumer::WriteLog, Consumer::WriteQueues, Consumer::Scripts];
-        let buffers_bytes: usize = buffers.map(|consumer| size(self.ledger.reserved_bytes(consumer))).iter().sum();
+        match self.measure_waste(view, anonymous_bytes) {
+            None => self.brake.rest(now_ms + BRAKE_REST_MS),
+            Some(resident_bytes) => {
+                let kernel_bytes = self.kernel_bytes(view) - RECLAIMABLE_BYTES;
+                self.brake.follow(Gauge {
+                    now_ms,
+                    resident_bytes,
+                    free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
+                    needed_bytes: self.forecast_bytes(clock),
+                    has_long_scripts: self.has_long_scripts(clock),
+                    returnable_bytes: self.returnable_bytes(view) + excess_bytes.unwrap_or(0),
+                });
+            }
+        }
+        if view.id == CoreId::FIRST {
+            let container = Container {
+                size_bytes: self.system_bytes as usize,
+                free_bytes: self.brake.free_bytes().unwrap_or(usize::MAX),
+                is_stuck: self.brake.is_stuck(),
+            };
+            let maxmemory_bytes = excess_bytes.map_or(0, |_| view.config.maxmemory.bytes as usize);
+            self.set_limit_cut(now_ms, container, maxmemory_bytes);
+        }
+    }
+
+    /// The waste, and the buffers that empty without any further request.
+    fn returnable_bytes(&self, view: &NodeView) -> usize {
+        use Consumer::{Backlog, Scripts, SnapshotBuffers, SnapshotCopies, WriteLog, WriteQueues};
+        let reserved_bytes = |consumer| size(self.ledger.reserved_bytes(consumer));
+        let buffers = [WriteLog, WriteQueues, Scripts, SnapshotBuffers, SnapshotCopies];
+        let unsent_bytes = reserved_bytes(Backlog).saturating_sub(view.config.repl_backlog_size as usize);
         let waste_bytes = if view.config.activedefrag { self.ledger.resident_waste_bytes() } else { 0 };
-        let kernel_bytes = KERNEL_BYTES - RECLAIMABLE_BYTES + KERNEL_BYTES_PER_CORE * view.facts.cores_count;
-        self.brake.follow(Gauge {
-            now_ms,
-            resident_bytes,
-            free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
-            needed_bytes: self.incoming_copies_bytes(),
-            has_long_scripts: self.has_long_scripts(clock),
-            returnable_bytes: waste_bytes + buffers_bytes,
-        });
+        buffers.map(reserved_bytes).iter().sum::<usize>() + unsent_bytes + waste_bytes
     }
 
     /// Takes a measurement of the memory that is available, and of the process's resident size without files (core 0).

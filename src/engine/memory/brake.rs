@@ -27,9 +27,9 @@ pub(super) struct Gauge {
     /// What the container has left, and what the copies of the large requests that are arriving will need of it.
     pub free_bytes: usize,
     pub needed_bytes: usize,
-    /// Long scripts run. What they write cannot be known before.
+    /// Long scripts run. The next one may take as much as the last.
     pub has_long_scripts: bool,
-    /// Waste, and buffers that empty without any further request.
+    /// Waste, keys that are being evicted, and buffers that empty without any further request.
     pub returnable_bytes: usize,
 }
 
@@ -80,6 +80,20 @@ impl Brake {
     /// Whether the container is full, and no wait will change that.
     pub fn is_hopeless(&self) -> bool {
         self.braked == Braked::Nobody && self.last.is_some_and(|gauge| gauge.free_bytes == 0)
+    }
+
+    /// What the container had left at the last measurement. `None` if it has ample room.
+    #[inline]
+    pub fn free_bytes(&self) -> Option<usize> {
+        self.last.map(|gauge| gauge.free_bytes)
+    }
+
+    /// Whether the container is full of returnable memory, and the last measurement has shown no progress.
+    pub fn is_stuck(&self) -> bool {
+        self.last.is_some_and(|gauge| {
+            let has_progress = self.braked != Braked::Nobody && self.progress.at_ms == gauge.now_ms;
+            gauge.free_bytes == 0 && gauge.returnable_bytes >= RETURNABLE_BYTES_MIN && !has_progress
+        })
     }
 
     /// Whether writes could have filled the container since the last measurement.

@@ -1,5 +1,6 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
+use super::forecast::LongScripts;
 use super::pressure::Transit;
 use super::shares::ExcessTrend;
 use super::uploads::Uploads;
@@ -56,6 +57,16 @@ pub trait Ledger {
     fn enter_expected(&self, bytes: i64);
 
     fn expected_bytes(&self) -> i64;
+
+    /// Enters how far below `maxmemory` a full container makes the node evict (`limit_cut`, core 0).
+    fn enter_limit_cut(&self, bytes: usize);
+
+    fn limit_cut_bytes(&self) -> usize;
+
+    fn enter_long_scripts(&self, scripts: LongScripts);
+
+    /// The last entry of any core. While one is made, the result can be a mix of two.
+    fn long_scripts(&self) -> LongScripts;
 
     /// Enters the large arguments that this core's clients are sending.
     fn enter_uploads(&self, own: Uploads);

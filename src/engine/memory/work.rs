@@ -430,7 +430,7 @@ impl CoreMemory {
         }
         let is_busy = work.is_short() || work.has_large_transit() || work.forecast.has_incoming() || oldest_read != 0;
         work.calm_at_bytes = (!is_busy && !work.has_waiters()).then_some(allocated_bytes);
-        self.ledger.enter_expected(self.expected_bytes(view, data_bytes, used_bytes) as i64);
+        self.ledger.enter_expected(self.expected_bytes(view, clock, data_bytes, used_bytes) as i64);
     }
 }
 

@@ -8,17 +8,18 @@
 
 use super::account::recorded_copies_count;
 use crate::base::core_id::CoreId;
+use crate::base::number::parse_i64;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::keys;
-use crate::engine::memory::{LARGE_WORK_BYTES, WorkBudget};
+use crate::engine::memory::{LARGE_WORK_BYTES, WorkBudget, size};
 use crate::engine::rules::Asked;
 use crate::engine::spec::{CommandSpec, Flags, Group};
 use crate::keyspace::{Key, stored_bytes};
 use crate::resp::{Args, LARGE_BYTES_MIN};
 
 /// A smaller write fits into the margin for the kernel, and is never refused for its copies.
-const HUGE_WRITE_BYTES: usize = 2 << 20;
+pub const HUGE_WRITE_BYTES: usize = 2 << 20;
 /// A request without large arguments needs more than so many to be that huge.
 const MANY_ARGUMENTS_COUNT: usize = HUGE_WRITE_BYTES / LARGE_BYTES_MIN;
 
@@ -66,6 +67,10 @@ fn lacks_room_for_copies(core: &Core, client: &Client, asked: Asked<'_>) -> bool
     let (recorded_bytes, kept_bytes) = match &client.transaction {
         // A transaction frees its arguments as it stores them.
         Some(own) => (own.stored_bytes, 0),
+        None if spec.runs_script() => {
+            expect_script(core, &args);
+            return false;
+        }
         None if !spec.flags.has(Flags::DENYOOM) => return false,
         None => {
             let small_bytes: usize = args.iter().map(<[u8]>::len).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
@@ -80,6 +85,16 @@ fn lacks_room_for_copies(core: &Core, client: &Client, asked: Asked<'_>) -> bool
     let buffers_bytes = recorded_bytes * (recorded_copies_count(core) + usize::from(is_copied_to_core));
     let Some(left_bytes) = core.memory.last_room_bytes(&core.view).checked_sub(buffers_bytes) else { return true };
     kept_bytes > left_bytes && kept_bytes - left_bytes > reusable_bytes(core, client, asked)
+}
+
+/// A script is never refused for a guess. But one with many keys may store an argument in each, so room is made for that.
+fn expect_script(core: &Core, args: &Args<'_>) {
+    const KEYS_COUNT_INDEX: usize = 2;
+    let keys_count = args.get(KEYS_COUNT_INDEX).and_then(parse_i64).map_or(0, size).min(args.len());
+    let value_bytes = args.iter().skip(KEYS_COUNT_INDEX + 1 + keys_count).map(<[u8]>::len).max().unwrap_or(0);
+    if keys_count * value_bytes >= HUGE_WRITE_BYTES {
+        core.memory.expect_script(&core.time.clock, keys_count * value_bytes);
+    }
 }
 
 /// About how much memory the values of a write can take over from those that they replace, and from evicted ones.

@@ -6,17 +6,26 @@ use std::collections::VecDeque;
 
 use super::MigrationMessage;
 use super::walk::{Means, SlotWalk};
+use crate::base::consumers::Consumer;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::tally::Tally;
 use crate::engine::core::Core;
+use crate::engine::view::NodeView;
 use crate::persistence::aof::format::ValueWriter;
+
+/// The least and the most that [`window_bytes`] returns.
+const WINDOW_BYTES_MIN: usize = 256 << 10;
+const WINDOW_BYTES_MAX: usize = 2 << 20;
+/// While a walk can go on, it collects so many bytes for a chunk. Each chunk may cost a turn of core 0 on both nodes.
+const CHUNK_BYTES: usize = 96 << 10;
 
 /// A walk stops while so many of its bytes are not sent. Those of clients' writes do not count: enough of them would
 /// keep the window shut for ever.
-pub const WINDOW_BYTES: usize = 2 << 20;
-/// While a walk can go on, it collects so many bytes for a chunk. Each chunk may cost a turn of core 0 on both nodes.
-const CHUNK_BYTES: usize = 96 << 10;
+pub fn window_bytes(view: &NodeView) -> usize {
+    let node_bytes = usize::try_from(view.allowances().bytes_of(Consumer::SnapshotBuffers)).unwrap_or(usize::MAX);
+    (node_bytes / view.owners.cores_count()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
+}
 
 /// One core's part in one job.
 struct Export {
@@ -30,6 +39,7 @@ struct Export {
     keys: u64,
     /// What the walk has written and is not sent yet.
     unsent_bytes: usize,
+    window_bytes: usize,
     /// Its part of each chunk that is not sent, and of the output that is no chunk yet.
     walked_in_chunks: VecDeque<usize>,
     walked_in_output: usize,
@@ -62,6 +72,7 @@ impl Exports {
             uses_bundles: false,
             keys: 0,
             unsent_bytes: 0,
+            window_bytes: window_bytes(&core.view),
             walked_in_chunks: VecDeque::new(),
             walked_in_output: 0,
             has_told: false,
@@ -163,7 +174,7 @@ impl Export {
     }
 
     fn may_step(&self) -> bool {
-        self.unsent_bytes < WINDOW_BYTES && !self.is_delayed
+        self.unsent_bytes < self.window_bytes && !self.is_delayed
     }
 
     /// Counts keys for the target. `rdb-key-save-delay` slows the walk as it slows a snapshot, for tests.

@@ -9,6 +9,7 @@ use crate::engine::call::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
+use crate::engine::memory::{LARGE_REQUEST_BYTES, size};
 use crate::engine::memory_limit;
 use crate::engine::origin::Check;
 use crate::engine::scripts::reach;
@@ -118,6 +119,7 @@ impl Script {
     pub fn go_on(&mut self, core: &mut Core, supply: Supply, until_us: Option<u64>) -> Came {
         let outer = self.run.enter(core);
         let was_held = core.log.journal.hold();
+        let before_bytes = core.memory.allocated_bytes();
         let came = match (self.detour.take(), supply) {
             (None, supply) => self.serve(core, supply, until_us),
             (Some(_), Supply::Kill(text)) => self.kill_in_call(&text),
@@ -131,6 +133,10 @@ impl Script {
         }
         self.run.leave(core, outer);
         if self.run.has_written() {
+            let written_bytes = size(core.memory.allocated_bytes() - before_bytes);
+            if written_bytes >= LARGE_REQUEST_BYTES {
+                core.memory.note_long_script(&core.time.clock, written_bytes);
+            }
             core.dependencies().note_writing_script(self.run.caller());
         }
         came
@@ -140,7 +146,7 @@ impl Script {
     fn reserve(&self, core: &mut Core, grown_bytes: usize) -> bool {
         core.memory.hold(Consumer::Scripts, (self.machine.engine.memory_bytes() + grown_bytes) as i64);
         core.memory.hold(Consumer::UndoLogs, core.scripting.attempt.added_bytes().max(0));
-        core.memory.note_long_script(&core.time.clock);
+        core.memory.note_long_script(&core.time.clock, 0);
         !core.memory.is_script_too_large(&core.view, grown_bytes)
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, O
 
 use crate::base::consumers::{ByConsumer, Consumer, ROWS};
 use crate::base::core_id::CoreId;
+use crate::engine::memory::LongScripts;
 use crate::engine::memory::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
@@ -43,6 +44,9 @@ pub struct NodeLedger {
 struct PoolSums {
     incoming_bytes: AtomicI64,
     expected_bytes: AtomicI64,
+    limit_cut_bytes: AtomicU64,
+    long_scripts_end_ms: AtomicU64,
+    script_written_bytes: AtomicU64,
     uncounted_bytes: AtomicI64,
     reserved_bytes: ByConsumer<AtomicI64>,
 }
@@ -275,6 +279,26 @@ impl Ledger for CoreLedger {
     #[inline]
     fn expected_bytes(&self) -> i64 {
         self.node.pool.expected_bytes.load(Ordering::Relaxed)
+    }
+
+    fn enter_limit_cut(&self, bytes: usize) {
+        self.node.pool.limit_cut_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    fn limit_cut_bytes(&self) -> usize {
+        self.node.pool.limit_cut_bytes.load(Ordering::Relaxed) as usize
+    }
+
+    fn enter_long_scripts(&self, scripts: LongScripts) {
+        self.node.pool.script_written_bytes.store(scripts.written_bytes as u64, Ordering::Relaxed);
+        self.node.pool.long_scripts_end_ms.store(scripts.end_ms, Ordering::Relaxed);
+    }
+
+    fn long_scripts(&self) -> LongScripts {
+        LongScripts {
+            end_ms: self.node.pool.long_scripts_end_ms.load(Ordering::Relaxed),
+            written_bytes: self.node.pool.script_written_bytes.load(Ordering::Relaxed) as usize,
+        }
     }
 
     fn enter_uploads(&self, own: Uploads) {

@@ -10,8 +10,8 @@ use std::ffi::{c_long, c_void};
 use std::mem::MaybeUninit;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use libmimalloc_sys::{
     mi_heap_area_t, mi_heap_collect, mi_heap_new, mi_heap_set_default, mi_heap_t, mi_heap_visit_blocks,
@@ -42,6 +42,8 @@ const LINGER_US: u64 = 2_000_000;
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
 /// Whether there is also much work. A small cache that is full is always tight, and needs each freed block again at once.
 static IS_DISCARDING: AtomicBool = AtomicBool::new(false);
+/// A block of this size matters for the room that the container has left, even without much work ([`follow_room`]).
+static SCARCE_BYTES_MIN: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 thread_local! {
     static QUERY_HEAP: OnceCell<*mut mi_heap_t> = const { OnceCell::new() };
@@ -86,6 +88,22 @@ pub fn in_query_heap<R>(step: impl FnOnce() -> R) -> R {
     }
 }
 
+/// Takes the bytes that the container has left, or `None` if it has ample room.
+pub fn follow_room(free_bytes: Option<usize>) {
+    const DIVISOR: usize = 32;
+    // Rounding keeps the cache line shared, which each free of a large block reads.
+    let bytes = free_bytes.map_or(usize::MAX, |bytes| (bytes / DIVISOR).next_power_of_two());
+    if SCARCE_BYTES_MIN.load(Relaxed) != bytes {
+        SCARCE_BYTES_MIN.store(bytes, Relaxed);
+    }
+}
+
+/// Whether the memory of a large block must not stay resident after its use.
+#[inline]
+fn is_scarce(bytes: usize) -> bool {
+    IS_DISCARDING.load(Relaxed) || bytes >= SCARCE_BYTES_MIN.load(Relaxed)
+}
+
 /// While much work meets tight memory, returns a large block to the system. mimalloc would keep it until its owner thread
 /// runs again, and until all other blocks of its page are free.
 ///
@@ -94,7 +112,7 @@ pub fn in_query_heap<R>(step: impl FnOnce() -> R) -> R {
 #[inline]
 pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
     const BYTES_MIN: usize = 16 << 10;
-    if bytes >= BYTES_MIN && IS_DISCARDING.load(Relaxed) {
+    if bytes >= BYTES_MIN && is_scarce(bytes) {
         // SAFETY: as above.
         unsafe { discard(block, bytes) }
     }
@@ -103,7 +121,7 @@ pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
 /// Whether a block of this size that grows must not be resident twice ([`move_in_steps`]).
 #[inline]
 pub(super) fn must_move_in_steps(bytes: usize) -> bool {
-    bytes >= MOVED_STEP_BYTES && IS_DISCARDING.load(Relaxed)
+    bytes >= MOVED_STEP_BYTES && is_scarce(bytes)
 }
 
 /// Copies a block, and returns each part of the original to the system as soon as it is copied.

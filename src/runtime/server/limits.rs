@@ -210,7 +210,7 @@ impl CoreServer {
             self.follow_brake();
         }
         let work = &self.core.memory.work;
-        let is_full = work.has_large_transit() || self.core.memory.braked() != Braked::Nobody;
+        let is_full = work.has_large_transit() || self.core.memory.is_container_nearly_full();
         self.limits.release.follow(
             is_full || work.releases_pages(self.core.view.active_cores),
             is_full || work.is_short(),
@@ -246,12 +246,15 @@ impl CoreServer {
             true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(allocated_bytes)),
             false => system_memory::anonymous_bytes(),
         };
-        let was_off = core.memory.braked() == Braked::Nobody;
-        core.memory.follow_brake(&core.view, &core.time.clock, anonymous_bytes);
+        let level = |core: &Core| (core.memory.braked() != Braked::Nobody, core.memory.is_container_nearly_full());
+        let level_before = level(core);
+        let excess_bytes = memory_limit::unevicted_bytes(core);
+        core.memory.follow_brake(&core.view, &core.time.clock, excess_bytes, anonymous_bytes);
+        pages::follow_room(core.memory.container_free_bytes());
         if core.stalls.set(Guard::FullContainer, core.memory.braked() == Braked::Writes) {
             core.update_stalls();
         }
-        if was_off && core.memory.braked() != Braked::Nobody {
+        if level(core) > level_before {
             pages::release_work();
             defragmentation::expect_waste(self);
         }
@@ -337,7 +340,9 @@ pub fn brakes_script(server: &mut CoreServer, work: &Work) -> bool {
     if !(may_wait && work.may_write() && work.commands().any(|(spec, _)| spec.runs_script())) {
         return false;
     }
+    server.core.log.journal.free_large_chunks();
     reservations::renew(server);
+    memory_limit::update_budget(&mut server.core);
     server.follow_brake();
     server.core.memory.braked() != Braked::Nobody
 }

@@ -3,6 +3,8 @@
 import dataclasses
 import time
 
+from lib.sweep.events import EVENTS
+from lib.sweep.kinds import KINDS
 from lib.sweep.nodes import interrupted
 from lib.sweep.stage import Draw
 from lib.sweep.trial import Outcome, Result, run_trial
@@ -27,13 +29,22 @@ def judge(draw: Draw, server: str, peer: str | None) -> Verdict:
     text = f"{own.result.name}: {detail(own)}" if is_fault else "ok"
     if is_fault and peer and not interrupted.is_set():
         other = run_trial(draw, peer, is_peer=True)
-        text += f"; the peer {other.result.value}" + (f": {detail(other)}" if other.detail else "")
+        subject = "the peer"
+        if other.result is Result.UNSUPPORTED:
+            other, subject = run_trial(without_modules(draw), peer, is_peer=True), "with plain keys, the peer"
+        text += f"; {subject} {other.result.value}" + (f": {detail(other)}" if other.detail else "")
         if own.result is Result.REFUSED and other.result in (Result.REFUSED, Result.KILLED):
             is_fault = False
             text = f"ok, although {text}"
     peaks = "+".join(map(str, own.peaks_mib))
     line = f"{draw} used {own.used_percent:2}%  peak {peaks:>7} MiB {duration_s:5.1f} s  {text}"
     return Verdict(draw.number, is_fault, duration_s, line)
+
+
+def without_modules(draw: Draw) -> Draw:
+    """The same load on as much data, for a peer that lacks the draw's type or indexes."""
+    kind = "4k-strings" if KINDS[draw.kind].needs else draw.kind
+    return dataclasses.replace(draw, kind=kind, event="none" if EVENTS[draw.event].needs else draw.event)
 
 
 def detail(outcome: Outcome) -> str:

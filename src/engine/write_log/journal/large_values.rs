@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{Journal, Route};
 use crate::engine::call::Caller;
+use crate::replication::log::Block;
 use crate::resp::{Args, LARGE_BYTES_MIN, wire_bytes};
 
 impl Journal {
@@ -32,7 +33,7 @@ impl Journal {
                 .then(|| rest.find(|buffer| std::ptr::eq(&buffer[..], *word)))
                 .flatten()
             {
-                Some(buffer) => self.stream.share(buffer),
+                Some(buffer) => self.stream.share(buffer, Block::of_argument),
                 None => self.stream.write(word),
             }
         }

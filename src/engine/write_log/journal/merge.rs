@@ -17,6 +17,7 @@ use crate::base::lsn::Lsn;
 use crate::base::number::parse_i64;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::base::vectors;
+use crate::replication::log::Block;
 
 /// An empty list keeps room for so many records.
 const KEPT_COUNT: usize = 256;
@@ -84,7 +85,7 @@ impl Output {
         self.stream.write(if is_transaction { MULTI } else { &[] });
         self.write(entry, &[]);
         self.close_unit();
-        self.stream.share(commands);
+        self.stream.share(commands, Block::from);
         self.file_bytes += if entry.readers.file { commands.len() as u64 } else { 0 };
         self.stream.write(if is_transaction { EXEC } else { &[] });
         self.close_unit();

@@ -145,12 +145,12 @@ impl Stream {
         unit[..bytes.len()].copy_from_slice(bytes);
     }
 
-    /// Closes what is written, and gives the readers `bytes` behind it without a copy.
-    pub fn share(&mut self, bytes: &Bytes) {
+    /// Closes what is written, and gives the readers `bytes` behind it without a copy. `block_of` tells the log what they are.
+    pub fn share(&mut self, bytes: &Bytes, block_of: fn(Bytes) -> Block) {
         self.close(self.open_unit().len());
         self.seal();
         self.for_file.extend(self.readers.file.then(|| bytes.clone()));
-        self.for_log.extend(self.readers.log.then(|| Block::of_argument(bytes.clone())));
+        self.for_log.extend(self.readers.log.then(|| block_of(bytes.clone())));
     }
 
     /// Removes the open unit.

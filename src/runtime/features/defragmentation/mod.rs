@@ -99,7 +99,12 @@ impl Feature for DefragDriver {
                 own.round.iter_mut().for_each(|round| round.effort_percent = percent)
             }
             DefragMessage::Purge => _ = own.purge.get_or_insert_default(),
-            DefragMessage::ExpectWaste => own.machine.expect_waste(),
+            DefragMessage::ExpectWaste => {
+                own.machine.expect_waste();
+                if core.memory.is_container_nearly_full() {
+                    watch(host);
+                }
+            }
             DefragMessage::Answer(outcome) => {
                 if own.machine.on_answer(outcome, core.view.facts.cores_count) {
                     let (reading, (core, own)) = (read(host), host.split::<Self>());
@@ -147,7 +152,7 @@ impl Feature for DefragDriver {
     }
 }
 
-/// Tells core 0 that this core has just moved many values to smaller blocks, or that its writes wait for waste to return.
+/// Tells core 0 that this core has just moved many values to smaller blocks, or that waste must return from a full container.
 pub fn expect_waste(host: &mut impl Host) {
     DefragDriver::send(host, CoreId::FIRST, DefragMessage::ExpectWaste);
 }
@@ -220,7 +225,10 @@ fn watch(host: &mut impl Host) {
         _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),
     }
     let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.memory.ledger().changes());
-    if changes_count != read_changes_count || is_braked(core) || now_ms >= read_ms + QUIET_READING_MS {
+    if changes_count != read_changes_count
+        || core.memory.is_container_nearly_full()
+        || now_ms >= read_ms + QUIET_READING_MS
+    {
         own.last_reading = (now_ms, changes_count);
         let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
         let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.view.config));
@@ -241,10 +249,11 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     let reading = Reading {
         now_ms: core.time.clock.monotonic_us() / 1000,
         changes_count: core.memory.ledger().changes(),
+        is_loading: core.view.disk.loading,
         ..Reading::default()
     };
     // Append-only files leave as much waste as their writes did, so a full container cannot wait for the end of a load.
-    if !core.view.config.activedefrag || core.view.disk.loading && !is_braked(core) {
+    if !core.view.config.activedefrag || core.view.disk.loading && !core.memory.is_container_nearly_full() {
         return None;
     }
     if simulated::must_repeat() {

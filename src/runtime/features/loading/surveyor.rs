@@ -1,11 +1,15 @@
 //! The survey of a snapshot that a primary sends (`rdb::Survey`), on as many threads as cores may load it.
 
+use crate::base::allowances::Allowances;
+use crate::base::consumers::Consumer;
 use crate::persistence::rdb::{KeyHashes, RdbError, Survey};
 use crate::runtime::process::threads::Pool;
 
 const THREAD_NAME: &str = "survey";
 /// So many bytes are checked without further threads.
 const ALONE_BYTES: usize = 256 << 10;
+/// About what a thread holds: its parts of the snapshot, and the pages of its heap.
+const BYTES_PER_THREAD: u64 = 4 << 20;
 
 /// Belongs to the thread that receives the snapshot.
 pub struct Surveyor {
@@ -16,6 +20,11 @@ pub struct Surveyor {
 }
 
 impl Surveyor {
+    /// How many of so many cores may check a snapshot, by the memory that loading may hold.
+    pub fn threads_count(cores_count: usize, allowances: &Allowances) -> usize {
+        (allowances.bytes_of(Consumer::Loading) / BYTES_PER_THREAD).clamp(1, cores_count.max(1) as u64) as usize
+    }
+
     pub fn new(survey: Survey, cores_count: usize) -> Surveyor {
         Surveyor { survey, cores_count, taken_bytes: 0, parts: Pool::new(THREAD_NAME, cores_count) }
     }

@@ -17,7 +17,7 @@ use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
 use crate::engine::compression;
 use crate::engine::migration::bundle;
-use crate::engine::migration::export::{Exports, WINDOW_BYTES};
+use crate::engine::migration::export::{Exports, window_bytes};
 use crate::resp::write_request;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 use crate::runtime::net::dial::Dialer;
@@ -192,7 +192,8 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
 fn poll_connections(host: &mut impl FirstHost) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
-    let windows_bytes = (host.core().view.owners.cores_count() * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
+    let view = &host.core().view;
+    let windows_bytes = (view.owners.cores_count() * window_bytes(view) + QUEUED_BYTES_MAX) as u64;
     let limit_bytes = host.core().view.config.client_output_buffer_limit.replica.hard_bytes;
     let extra_bytes = if limit_bytes > 0 { TOLERATED_BYTES.min(limit_bytes / 4) } else { TOLERATED_BYTES };
     let (now_ms, tolerated_bytes) = (host.now_ms(), (windows_bytes + extra_bytes) as usize);

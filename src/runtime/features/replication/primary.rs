@@ -27,6 +27,7 @@ use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
+use crate::runtime::features::loading::Surveyor;
 use crate::runtime::features::{FirstHost, Host, bus, loading, retired, snapshots};
 use crate::runtime::net::dial::Dialer;
 
@@ -230,6 +231,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
     let Some(upstream) = &node.replication.upstream else { return };
     let room = CoreRoom::of_empty_node(host.core().memory.system_bytes, 0, host.core().view.facts.cores_count);
     let cores_count = room.loading_cores_count(config, host.core().view.facts.usable_cores_count);
+    let cores_count = Surveyor::threads_count(cores_count, host.core().view.allowances());
     let own_port = if config.tls_replication && config.tls_port != 0 { config.tls_port } else { config.port };
     let settings = LinkSettings {
         host: upstream.host.clone(),

@@ -131,6 +131,22 @@ fn copies_of_large_arguments_and_of_short_ones_need_room_too() {
 }
 
 #[test]
+fn a_huge_transaction_of_one_core_needs_room_for_its_record() {
+    for (container_mib, is_stored) in [(84, false), (128, true)] {
+        let mut cache = Cache::new(1, "maxmemory-work auto\nappendonly yes");
+        cache.node.set_system_bytes(container_mib << 20);
+        cache.must("DEBUG POPULATE 12000 new 4000");
+        cache.rest();
+        let client = cache.connect(1)[0];
+        cache.node.send_bytes(client, &transaction(4000));
+        (0..10).for_each(|_| cache.node.advance(Duration::from_millis(100)));
+        let frames = cache.node.frames(client);
+        assert!(frames[..4001].iter().all(|frame| frame.starts_with('+')), "the queue fits");
+        assert_eq!(!frames[4001].starts_with("-EXECABORT"), is_stored, "{container_mib}");
+    }
+}
+
+#[test]
 fn transactions_that_have_paused_take_turns_again() {
     let mut cache = full_cache_in(1, 88);
     let (clients, request) = (cache.connect(5), transaction(3000));
@@ -233,6 +249,37 @@ fn waste_that_never_returns_holds_writes_for_half_a_second_once() {
         cache.node.settle();
         assert_eq!(cache.node.frames(writer), ["+OK"]);
         cache.node.advance(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_cache_evicts_below_maxmemory_only_while_waste_keeps_its_container_full() {
+    let mut cache = full_cache_in(1, 128);
+    cache.must("CONFIG SET activedefrag yes");
+    let pass = |cache: &mut Cache, waste_mib: usize, ticks_count| {
+        cache.node.set_resident_waste_bytes(waste_mib << 20);
+        (0..ticks_count).for_each(|_| cache.node.advance(Duration::from_millis(100)));
+        cache.info("used_memory") * 100 / cache.limit_bytes
+    };
+    assert!(pass(&mut cache, 70, 20) >= 97);
+    assert!((73..80).contains(&pass(&mut cache, 100, 20)));
+    pass(&mut cache, 10, 50);
+    cache.must("DEBUG POPULATE 2000 new 4000");
+    assert!(pass(&mut cache, 10, 2) >= 90);
+}
+
+#[test]
+fn a_script_with_many_keys_evicts_ahead_only_if_the_container_lacks_room() {
+    for (container_mib, evicts) in [(72, true), (160, false)] {
+        let mut cache = full_cache_in(2, container_mib);
+        cache.node.set_resident_waste_bytes(1 << 20);
+        let client = cache.connect(1)[0];
+        let words = ["EVAL", "return 1", "2000"].map(String::from).into_iter();
+        let words = words.chain((0..2000).map(|number| format!("new{number}"))).chain(["v".repeat(4000)]);
+        cache.node.send_bytes(client, &encode(&words.collect::<Vec<_>>()));
+        (0..8).for_each(|_| cache.node.advance(Duration::from_millis(100)));
+        assert_eq!(cache.node.frames(client), [":1"]);
+        assert_eq!(cache.info("evicted_keys") > 500, evicts, "{container_mib}");
     }
 }
 

@@ -101,18 +101,53 @@ pub fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
         return None;
     }
     let mut out = Vec::with_capacity(length);
-    decompress_part(compressed, length, usize::MAX, &mut out).map(|_| out)
+    expand(compressed, length, 0, &mut out)?;
+    (out.len() == length).then_some(out)
 }
 
-/// Goes on with a string of `length` bytes until `out` has about `end` of them. Returns what is left of `compressed`, which
-/// is nothing when the string is complete. `None` if it is damaged.
-#[inline]
-pub fn decompress_part<'c>(compressed: &'c [u8], length: usize, end: usize, out: &mut Vec<u8>) -> Option<&'c [u8]> {
-    let mut rest = compressed;
-    while let [control, behind @ ..] = rest {
-        if out.len() >= end {
-            return Some(rest);
+/// Decompresses a string that comes in pieces. It keeps only as much as a reference can reach.
+pub struct Expander {
+    /// The beginning of the next instruction.
+    input: Vec<u8>,
+    out: Vec<u8>,
+    /// What `out` will have in the end, if nothing more is removed from it.
+    length: usize,
+}
+
+impl Expander {
+    /// Begins a string of `length` bytes.
+    pub fn new(length: usize) -> Expander {
+        Expander { input: Vec::new(), out: Vec::new(), length }
+    }
+
+    /// Takes the next compressed bytes, and gives `take` some of the string. `None` if it is damaged.
+    pub fn push(&mut self, compressed: &[u8], take: &mut dyn FnMut(&[u8])) -> Option<()> {
+        self.input.extend_from_slice(compressed);
+        let rest_bytes = expand(&self.input, self.length, LITERALS_MAX, &mut self.out)?;
+        self.input.drain(..self.input.len() - rest_bytes);
+        if let Some(done_bytes @ DISTANCE_MAX..) = self.out.len().checked_sub(DISTANCE_MAX) {
+            take(&self.out[..done_bytes]);
+            self.out.drain(..done_bytes);
+            self.length -= done_bytes;
         }
+        Some(())
+    }
+
+    /// Gives `take` the rest of the string. `None` if it is damaged.
+    pub fn finish(mut self, take: &mut dyn FnMut(&[u8])) -> Option<()> {
+        expand(&self.input, self.length, 0, &mut self.out)?;
+        (self.out.len() == self.length).then(|| take(&self.out))
+    }
+}
+
+/// Appends to `out`, which may grow to `length`, until at most `spare_bytes` of `compressed` are left. Returns how many are.
+/// `None` if they are damaged.
+#[inline]
+fn expand(compressed: &[u8], length: usize, spare_bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
+    let mut rest = compressed;
+    while let [control, behind @ ..] = rest
+        && rest.len() > spare_bytes
+    {
         let control = usize::from(*control);
         rest = if control < LITERALS_MAX {
             let (literals, behind) = behind.split_at_checked(control + 1)?;
@@ -132,7 +167,7 @@ pub fn decompress_part<'c>(compressed: &'c [u8], length: usize, end: usize, out:
             return None;
         }
     }
-    (out.len() == length).then_some(rest)
+    Some(rest.len())
 }
 
 /// Appends `count` bytes that begin `distance` before the end, those just appended included.

@@ -32,6 +32,15 @@ impl LoadedValue<'_> {
         }
     }
 
+    /// The same value, without a reference to the bytes that it was read from.
+    pub fn into_owned(self) -> LoadedValue<'static> {
+        match self {
+            LoadedValue::Integer(integer) => LoadedValue::Integer(integer),
+            LoadedValue::Bytes(bytes) => LoadedValue::Bytes(bytes.into_owned().into()),
+            LoadedValue::Object(object) => LoadedValue::Object(object),
+        }
+    }
+
     /// Hands the value to `store` in the form in which the entry of a key of `key_len` bytes has it.
     #[inline]
     pub(super) fn place<R>(self, key_len: usize, store: impl FnOnce(NewValue<'_>) -> R) -> R {

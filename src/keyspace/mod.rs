@@ -125,7 +125,7 @@ pub use prefetch::PREFETCH_MAX_KEYS;
 pub use readers::{ReadKey, Readers};
 pub use relocation::MovedTables;
 pub use scan::ScanCursor;
-pub use snapshot::{Lane, SnapshotEntry, SnapshotSink};
+pub use snapshot::{OldPages, SnapshotEntry, SnapshotSink};
 pub use staging::exchange_keys;
 pub use table::SlotTable;
 pub use value::{Digits, StringValue, Value, ValueKind};

@@ -164,11 +164,11 @@ mod tests {
             false
         }
 
-        fn begin(&mut self, _: crate::keyspace::Lane, _: &SnapshotEntry<'_>) {
+        fn begin(&mut self, _: &SnapshotEntry<'_>) {
             unreachable!("nothing is large")
         }
 
-        fn part(&mut self, _: crate::keyspace::Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+        fn part(&mut self, _: Value<'_>, _: &crate::keyspace::OldPages, _: usize) -> (usize, bool) {
             unreachable!("nothing is begun")
         }
     }

@@ -15,14 +15,15 @@ type Entries = BTreeMap<(usize, Vec<u8>), (Vec<u8>, Option<i64>)>;
 #[derive(Default)]
 struct Collector {
     entries: Entries,
-    /// By lane.
-    begun: [Option<Begun>; 2],
+    begun: Option<Begun>,
 }
 
 /// An entry of which a part was taken: its text, and how many bytes of it.
 struct Begun {
     key: (usize, Vec<u8>),
-    value: (Vec<u8>, Option<i64>),
+    expiry: Option<i64>,
+    /// What the first part has shown.
+    text: Option<Vec<u8>>,
     taken: usize,
 }
 
@@ -39,7 +40,7 @@ impl SnapshotSink for Collector {
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
         let (key, value) = whole(entry);
         let length = value.0.len();
-        assert!(self.begun.iter().flatten().all(|begun| begun.key != key), "the rest of it comes as a part");
+        assert!(self.begun.iter().all(|begun| begun.key != key), "the rest of it comes as a part");
         let known = self.entries.insert(key, value);
         assert!(known.is_none(), "each key once");
         length
@@ -49,23 +50,23 @@ impl SnapshotSink for Collector {
         text(value).len() > 3
     }
 
-    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
-        let (key, value) = whole(entry);
-        let before = self.begun[lane as usize].replace(Begun { key, value, taken: 0 });
+    fn begin(&mut self, entry: &SnapshotEntry<'_>) {
+        let (key, (_, expiry)) = whole(entry);
+        let before = self.begun.replace(Begun { key, expiry, text: None, taken: 0 });
         assert!(before.is_none(), "one after another");
     }
 
-    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let current = &mut self.begun[lane as usize];
-        let begun = current.as_mut().expect("it was begun with");
-        assert_eq!(text(value), begun.value.0, "it has not changed since");
+    fn part(&mut self, value: Value<'_>, pages: &OldPages, _: usize) -> (usize, bool) {
+        let begun = self.begun.as_mut().expect("it was begun with");
+        let (present, mut old) = (text(value), Vec::new());
+        pages.read(&present, 0..present.len(), &mut old);
+        assert_eq!(*begun.text.get_or_insert_with(|| old.clone()), old, "it has not changed since");
         begun.taken += 1;
-        if budget.is_some() && begun.taken < begun.value.0.len() {
+        if begun.taken < old.len() {
             return (1, true);
         }
-        let Begun { key, value, .. } = current.take().expect("it was begun with");
-        let known = self.entries.insert(key, value);
-        assert!(known.is_none(), "each key once");
+        let Begun { key, expiry, .. } = self.begun.take().expect("it was begun with");
+        assert!(self.entries.insert(key, (old, expiry)).is_none(), "each key once");
         (1, false)
     }
 }
@@ -130,7 +131,7 @@ proptest! {
                 // The next operations find one of these keys open, or waited for.
                 (key..key + 3).for_each(|key| keyspace.hurry_snapshot(db, Key::new(&key_name(key))));
                 if keyspace.is_snapshot_awaited() {
-                    prop_assert!(slice(&mut keyspace, budget % 50).is_none() && keyspace.is_in_snapshot());
+                    prop_assert!(slice(&mut keyspace, 1).is_none());
                 }
             }
             apply(&mut keyspace, &mut model, db, &key_name(key), operation);
@@ -159,22 +160,22 @@ const LARGE: [u8; 1000] = [b'x'; 1000];
 fn amid_a_large_value() -> (Keyspace, Entries, [Key<'static>; 2]) {
     let (mut keyspace, mut keys) = (keyspace(1), [Key::new(b"a"), Key::new(b"b")]);
     keys.sort_by_key(|key| key.slot);
-    keys.iter().for_each(|key| keyspace.write(0, *key).set_string(&LARGE));
+    keys.iter().for_each(|key| keyspace.write(0, *key).set_shared(LARGE.to_vec().into()));
     let expected = begin(&mut keyspace);
     keyspace.snapshot_slice(100);
-    assert!(collector(&mut keyspace).begun[Lane::InTurn as usize].is_some());
+    assert!(collector(&mut keyspace).begun.is_some());
     (keyspace, expected, keys)
 }
 
 #[test]
-fn a_write_waits_for_its_own_large_value_only() {
+fn a_write_waits_for_its_own_large_value_and_the_open_one() {
     for awaited in 0..2 {
         let (mut keyspace, expected, keys) = amid_a_large_value();
         assert!(keyspace.is_large_in_snapshot(0, keys[awaited]));
         keyspace.hurry_snapshot(0, keys[awaited]);
         let slices = (1..).find(|_| slice(&mut keyspace, 1).is_none() && !keyspace.is_snapshot_awaited());
         assert!(slices > Some(LARGE.len() / 2), "{slices:?}");
-        assert_eq!(keys.map(|key| keyspace.is_large_in_snapshot(0, key)), [awaited != 0, awaited != 1]);
+        assert_eq!(keys.map(|key| keyspace.is_large_in_snapshot(0, key)), [false, awaited == 0]);
         keyspace.write(0, keys[awaited]).set_integer(1);
         assert_eq!(finish(&mut keyspace), Some(expected));
     }
@@ -204,16 +205,24 @@ fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
 }
 
 #[test]
-fn a_copy_is_handed_out_before_anything_else() {
+fn a_write_to_a_large_string_costs_its_pages_and_the_buffer_stays() {
     for written in 0..2 {
-        let (mut keyspace, _, keys) = amid_a_large_value();
-        keyspace.write(0, keys[written]).set_integer(1);
-        assert_eq!(keyspace.held_for_snapshot_bytes(), 0);
-        while keyspace.is_snapshot_awaited() {
+        let (mut keyspace, expected, keys) = amid_a_large_value();
+        let address = |keyspace: &mut Keyspace| match keyspace.write(0, keys[written]).value() {
+            Some(Value::String(StringValue::Shared(bytes))) => bytes.as_ptr(),
+            _ => panic!("a large string"),
+        };
+        let before = address(&mut keyspace);
+        keyspace.write(0, keys[written]).set_expiry(Some(UnixMillis(i64::MAX)));
+        for offset in [0, 500, 501, 999] {
+            keyspace.write(0, keys[written]).overwrite(offset, b"y");
             keyspace.snapshot_slice(100);
         }
-        assert!(collector(&mut keyspace).entries.keys().eq([&(0, keys[written].bytes.to_vec())]));
-        assert_eq!(keyspace.kept_for_snapshot_bytes(), 0);
+        assert_eq!((address(&mut keyspace), keyspace.kept_for_snapshot_bytes()), (before, 3 * 16));
+        keyspace.write(0, keys[written]).append(b"more");
+        keyspace.write(0, keys[written]).update_bytes(|bytes| bytes.truncate(10));
+        assert!(keyspace.kept_for_snapshot_bytes() > LARGE.len() as u64);
+        assert_eq!(finish(&mut keyspace), Some(expected));
     }
 }
 
@@ -302,11 +311,11 @@ impl SnapshotSink for Nobody {
         false
     }
 
-    fn begin(&mut self, _: Lane, _: &SnapshotEntry<'_>) {
+    fn begin(&mut self, _: &SnapshotEntry<'_>) {
         unreachable!("nothing is large")
     }
 
-    fn part(&mut self, _: Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+    fn part(&mut self, _: Value<'_>, _: &OldPages, _: usize) -> (usize, bool) {
         unreachable!("nothing was begun with")
     }
 }
@@ -349,11 +358,11 @@ fn collections_are_handed_out_as_they_were() {
             false
         }
 
-        fn begin(&mut self, _: Lane, _: &SnapshotEntry<'_>) {
+        fn begin(&mut self, _: &SnapshotEntry<'_>) {
             unreachable!("nothing is large")
         }
 
-        fn part(&mut self, _: Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+        fn part(&mut self, _: Value<'_>, _: &OldPages, _: usize) -> (usize, bool) {
             unreachable!("nothing was begun with")
         }
     }

@@ -284,10 +284,15 @@ pub fn roll_back(keyspace: &mut Keyspace) -> Option<Box<UndoLog>> {
                 }
             }
             OldState::Expiry(ms) => keyspace.databases[db].edit(slot.index(), |table| table.set_expiry(place(), ms)),
-            OldState::Bytes(len, parts) => Entry::new(keyspace, db, key, hash, Some(place())).update_bytes(|bytes| {
-                bytes.resize(len, 0);
-                parts.iter().for_each(|(offset, part)| bytes[*offset..][..part.len()].copy_from_slice(part));
-            }),
+            OldState::Bytes(len, parts) => {
+                let ranges = parts.iter().map(|(offset, part)| *offset..offset + part.len());
+                let ranges = ranges.chain(std::iter::once(len..usize::MAX));
+                Entry::new(keyspace, db, key, hash, Some(place())).update_ranges(ranges, |bytes| {
+                    bytes.resize(len, 0);
+                    parts.iter().for_each(|(offset, part)| bytes[*offset..][..part.len()].copy_from_slice(part));
+                    ((), true)
+                });
+            }
             OldState::Elements(first) | OldState::Trails(first) => restore(keyspace, at, place(), |object| {
                 close_trails(matches!(old, OldState::Trails(_)).then_some(&mut *object), Ending::RollBack);
                 log.inverses.drain(first..).rev().for_each(|undo| undo(object));

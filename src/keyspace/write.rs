@@ -179,24 +179,29 @@ impl<'a> Entry<'a> {
     /// As [`Entry::update_bytes_if`], for a `change` that only appends bytes, or overwrites those in `ranges`.
     pub fn update_ranges<R>(
         &mut self,
-        ranges: impl Iterator<Item = Range<usize>>,
+        ranges: impl Iterator<Item = Range<usize>> + Clone,
         change: impl FnOnce(&mut Vec<u8>) -> (R, bool),
     ) -> R {
         if let Some(heap) = self.take_heap() {
             let at = self.address();
             if let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder {
-                log.save_bytes(at, self.key.bytes, &heap, ranges);
+                log.save_bytes(at, self.key.bytes, &heap, ranges.clone());
             }
+            let released = self.keyspace.snapshot.release_buffer(&heap, ranges);
             let mut bytes = Vec::from(heap);
             let spare_bytes = bytes.capacity() - bytes.len();
             let (result, changed) = change(&mut bytes);
             if let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder {
                 log.note_spare(spare_bytes, &bytes);
             }
+            let bytes = Bytes::from(bytes);
+            if let Some(released) = released {
+                self.keyspace.snapshot.share_again(released, &bytes);
+            }
             if fits_embedded(self.key.bytes.len(), bytes.len()) {
                 self.place_value::<false>(NewValue::Embedded(&bytes), true, changed);
             } else {
-                self.place_value::<false>(NewValue::Heap(Bytes::from(bytes)), true, changed);
+                self.place_value::<false>(NewValue::Heap(bytes), true, changed);
             }
             return result;
         }

@@ -1,4 +1,5 @@
-//! Writes to large values while a snapshot has still to take them. Such a write waits, and the core goes on.
+//! Writes to large values while a snapshot has still to take them. Without room for copies, such a write waits, and the
+//! core goes on.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -29,12 +30,13 @@ const WRITES: &[(&str, &str)] = &[
     ("PEXPIREAT {h}expired 1", ":1"),
 ];
 
-/// A node with large values of each type. Its snapshots take no key by themselves until `digest_of_file`.
+/// A node with large values of each type, and no room for copies. Its snapshots take no key by themselves until `digest_of_file`.
 fn filled(is_cluster: bool) -> (Server, Client) {
     let mode = if is_cluster { "yes" } else { "no" };
     let args = ["--enable-debug-command", "yes", "--rdb-key-save-delay", "1000000000", "--cluster-enabled", mode];
     let server = Server::slotcore(&args);
     let mut client = server.connect();
+    client.must("DEBUG SET-SNAPSHOT-ROOM 0");
     if is_cluster {
         client.must("CLUSTER ADDSLOTSRANGE 0 16383");
         assert!(holds_within(LIMIT, || client.must("CLUSTER INFO").text().contains("cluster_state:ok")));
@@ -62,8 +64,9 @@ fn digest_of_file(client: &mut Client) -> String {
 
 #[test]
 fn writes_keep_their_order_and_the_file_has_the_old_values() {
-    for is_cluster in [false, true] {
+    for (is_cluster, has_room) in [(false, false), (true, false), (false, true), (true, true)] {
         let (_server, mut client) = filled(is_cluster);
+        client.must(&format!("DEBUG SET-SNAPSHOT-ROOM {}", u8::from(has_room)));
         let before = client.must("DEBUG DIGEST").text();
         client.must("BGSAVE");
         let lines: Vec<&str> = WRITES.iter().map(|(line, _)| *line).collect();
@@ -71,7 +74,10 @@ fn writes_keep_their_order_and_the_file_has_the_old_values() {
             assert_eq!(String::from_utf8_lossy(&reply.raw), format!("{expected}\r\n"), "{line}");
         }
         assert_eq!(client.info_number("rdb_bgsave_in_progress"), 1);
-        assert_acted(Guard::Snapshot, &client.must("INFO guards").text());
+        match has_room {
+            true => assert_silent(Guard::Snapshot, &client.must("INFO guards").text()),
+            false => assert_acted(Guard::Snapshot, &client.must("INFO guards").text()),
+        }
         assert_eq!(digest_of_file(&mut client), before);
         assert_eq!(client.must("XPENDING {e}stream group").items()[0].integer(), ELEMENTS_COUNT as i64);
     }

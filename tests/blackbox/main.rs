@@ -74,6 +74,7 @@ mod sets;
 mod settings;
 mod small_collections;
 mod snapshot;
+mod snapshot_points;
 mod sort;
 mod sorted_sets;
 mod start;

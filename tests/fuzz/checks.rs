@@ -25,8 +25,9 @@ use slotcore::config::{Config, DIRECTIVES, Sources, load, split_words};
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, LoadedValue, Object, StringValue, Value};
 use slotcore::persistence::aof::format::{AtomicRecords, CommandReader, Damage, Step};
+use slotcore::persistence::rdb::Step as DecoderStep;
 use slotcore::persistence::rdb::{
-    Encoder, LoadLimits, RdbError, ReaderOptions, Record, RecordReader, decode_value, payload,
+    Encoder, LoadLimits, Purpose, RdbError, ReaderOptions, Record, RecordReader, ValueDecoder, decode_value, payload,
 };
 use slotcore::resp::{LOOKAHEAD_MAX, Lookahead, Parse, ProtocolError, RequestLimits, RequestParser, Stopped};
 
@@ -493,17 +494,42 @@ fn records(file: &[u8], step: usize) -> (Vec<String>, Option<RdbError>) {
     (shown, None)
 }
 
-/// A value that was read is written and read as the same again; the first byte is its type.
+/// A value is read the same at once and in portions, and is written and read as the same again; the first byte is its type.
 pub fn restore_value(input: &[u8]) {
     let [kind, bytes @ ..] = input else { return };
     let limits = LoadLimits::of(&Config::default());
-    let Ok(Some(first)) = decode_value(*kind, bytes, &limits) else { return };
+    let at_once = decode_value(*kind, bytes, &limits);
+    for portion_bytes in [1, 7, usize::MAX] {
+        let loaded = in_portions(*kind, bytes, portion_bytes, Purpose::Load { stored_bytes_max: bytes.len() as u64 });
+        let shown = |value: &Option<LoadedValue<'_>>| value.as_ref().map(|value| content(borrowed(value)));
+        assert_eq!(loaded.as_ref().ok().map(shown), at_once.as_ref().ok().map(shown));
+        assert_eq!(in_portions(*kind, bytes, portion_bytes, Purpose::Check).is_ok(), at_once.is_ok());
+    }
+    let Ok(Some(first)) = at_once else { return };
     for compress in [false, true] {
         let mut written = Vec::new();
         payload::write(borrowed(&first), &mut Encoder::new(compress), &mut written);
         let sealed = payload::open(&written, false).expect("a payload of ours");
         let second = sealed.value(&limits).expect("a value of ours");
         assert_eq!(content(borrowed(&second)), content(borrowed(&first)));
+    }
+}
+
+/// Decodes a value that comes in portions of this size.
+fn in_portions(
+    kind: u8,
+    bytes: &[u8],
+    portion_bytes: usize,
+    purpose: Purpose,
+) -> Result<Option<LoadedValue<'static>>, RdbError> {
+    let mut decoder = ValueDecoder::new(kind, LoadLimits::of(&Config::default()), purpose)?;
+    let mut rest = bytes;
+    loop {
+        let portion = rest.split_off(..portion_bytes.min(rest.len())).expect("so many are left");
+        if let DecoderStep::Done(value) = decoder.take(portion.to_vec().into(), rest.is_empty())? {
+            assert!(rest.is_empty());
+            return Ok(value);
+        }
     }
 }
 

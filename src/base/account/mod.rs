@@ -10,17 +10,21 @@
 
 mod blocks;
 mod buffer;
+mod copy_cost;
 mod pending;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 
 pub use blocks::{account_of, note_allocated, note_freed};
 pub use buffer::DataBuffer;
+pub use copy_cost::{CopyCost, CopyCosts};
 pub use pending::PendingData;
 
 // These are used through `try_with`, which is inlined in every profile. It cannot fail, because they need no drop.
 thread_local! {
+    /// The count for the copy that is being made of a large value.
+    static OPEN_COPY: RefCell<Option<CopyCost>> = const { RefCell::new(None) };
     static CURRENT: Cell<Account> = const { Cell::new(Account::Work) };
     static DATA_BYTES: Cell<i64> = const { Cell::new(0) };
 }

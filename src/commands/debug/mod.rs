@@ -232,6 +232,13 @@ const SUBS: &[Sub] = &[
         ("<0|1>", "Take payloads of RESTORE whatever their checksums are, or only with the right one."),
     ),
     sub(
+        "SET-SNAPSHOT-ROOM",
+        (3, 3),
+        set_snapshot_room,
+        ok,
+        ("<0|1>", "Let writes to large values wait for a snapshot, or copy while there is room."),
+    ),
+    sub(
         "SLEEP",
         (3, 3),
         sleep,
@@ -316,6 +323,11 @@ fn allow_all_in_scripts(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, C
 
 fn skip_checksums(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.view.switch_debug(|debug| debug.skips_checksums = is_on(&args[2]));
+    Ok(Part::done())
+}
+
+fn set_snapshot_room(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    cx.core.view.switch_debug(|debug| debug.lacks_snapshot_room = !is_on(&args[2]));
     Ok(Part::done())
 }
 

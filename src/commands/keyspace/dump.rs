@@ -151,9 +151,9 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
     let check = cx.core.view.config.rdb_version_check;
     let large = args.shared(3).filter(|_| call::may_be_sliced(&cx.caller, args));
     if let Some(payload) = large
-        && let Some(sliced) = payload::open_in_slices(&payload, trusted, check, &limits)?
+        && let Some(large) = payload::open_in_slices(&payload, trusted, check, &limits)?
     {
-        cx.core.key_users.key_moves.begin_restore(sliced);
+        cx.core.key_users.key_moves.begin_restore(large);
         return Ok(None);
     }
     payload::open_with(args.get(3).unwrap_or_default(), trusted, check)?.value(&limits).map(Some)

@@ -9,6 +9,7 @@ use crate::base::assertions::test_assert;
 use crate::base::slot::Slot;
 use crate::engine::core::Core;
 use crate::engine::keys;
+use crate::engine::memory_limit;
 use crate::engine::placement::RunsOn;
 use crate::engine::span::{self, Span};
 use crate::engine::spec::{Flags, Keys};
@@ -31,6 +32,7 @@ pub fn admit(
     let spec = command.spec();
     if client.transaction.is_some()
         || left_out.has(Flags::WRITE)
+        || memory_limit::may_be_huge(args)
         || core.view.are_slots_spread()
         || !(spec.runs_script() && spec.arity.accepts(args.len()) && has_rights(core, index, command, args))
         || core.scripting.is_roaming_script(&core.view, spec, args)

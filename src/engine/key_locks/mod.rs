@@ -14,11 +14,10 @@ use super::transaction_queue::Queued;
 use crate::base::hash::HashMap;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::keyspace::LoadedValue;
-use crate::persistence::rdb::Sliced;
-use crate::persistence::rdb::payload::PayloadError;
+use crate::persistence::rdb::payload::{LargePayload, PayloadError};
 
 use crate::resp::Args;
-pub use restore::Restore;
+pub use restore::{Decoding, Restore};
 
 /// What AUTH is sent with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +58,7 @@ pub struct Job {
 /// What a handler has left, until it is known who asks.
 enum Begun {
     Move { order: MoveOptions, db: usize, keys: Vec<Box<[u8]>> },
-    Restore(Sliced),
+    Restore(LargePayload),
 }
 
 /// The jobs of one core.
@@ -96,8 +95,8 @@ impl KeyMoves {
     }
 
     /// A RESTORE is to be run again when this value is made.
-    pub fn begin_restore(&mut self, sliced: Sliced) {
-        self.begun = Some(Begun::Restore(sliced));
+    pub fn begin_restore(&mut self, payload: LargePayload) {
+        self.begun = Some(Begun::Restore(payload));
     }
 
     /// The value that a RESTORE is run again with.
@@ -120,8 +119,8 @@ impl KeyMoves {
                 let job = Job { order, db, keys, command: call.command, caller: call.caller, sequence };
                 self.fresh.push(self.jobs.insert(job));
             }
-            Some(Begun::Restore(sliced)) => {
-                let restore = Restore::new(call, sequence, sliced);
+            Some(Begun::Restore(payload)) => {
+                let restore = Restore::new(call, sequence, payload);
                 self.lock(restore.key());
                 self.restores.insert(restore);
             }

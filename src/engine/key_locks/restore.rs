@@ -7,25 +7,25 @@ use super::KeyMoves;
 use crate::engine::call::{Call, OwnedCall};
 use crate::engine::waiters::Blocked;
 use crate::keyspace::LoadedValue;
-use crate::persistence::rdb::Sliced;
-use crate::persistence::rdb::payload::PayloadError;
-
-/// Elements between two looks at the clock.
-const STEP_ELEMENTS: usize = 128;
+use crate::persistence::rdb::payload::{LargePayload, PayloadError};
+use crate::persistence::rdb::{Step, ValueDecoder};
 
 /// One value in the making.
 pub struct Restore {
     call: OwnedCall,
     /// The place of the request among its client's.
     pub sequence: u32,
-    /// None once the value is made.
-    sliced: Option<Sliced>,
+    payload: LargePayload,
     made: Option<Result<LoadedValue<'static>, PayloadError>>,
 }
 
+/// The decoder of one core, with the number of its [`Restore`]. Unlike that, it cannot be lent to another core.
+#[derive(Default)]
+pub struct Decoding(Option<(usize, ValueDecoder)>);
+
 impl Restore {
-    pub(super) fn new(call: &Call<'_>, sequence: u32, sliced: Sliced) -> Restore {
-        Restore { call: OwnedCall::new(call), sequence, sliced: Some(sliced), made: None }
+    pub(super) fn new(call: &Call<'_>, sequence: u32, payload: LargePayload) -> Restore {
+        Restore { call: OwnedCall::new(call), sequence, payload, made: None }
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -33,13 +33,18 @@ impl Restore {
     }
 
     /// Goes on with the first of those in the making; the value itself when it is complete now. `None` when there is none.
-    pub fn go_on(key_moves: &mut KeyMoves) -> Option<Option<Restore>> {
-        let (number, restore) = key_moves.restores.iter_mut().next()?;
-        let failed = |error: crate::persistence::rdb::RdbError| PayloadError::Value(error.to_string());
-        let made = match restore.sliced.as_mut()?.go_on(STEP_ELEMENTS) {
-            Ok(true) => return Some(None),
-            Ok(false) => restore.sliced.take()?.finish().map_err(failed),
-            Err(error) => Err(failed(error)),
+    pub fn go_on(key_moves: &mut KeyMoves, Decoding(decoding): &mut Decoding) -> Option<Option<Restore>> {
+        let number =
+            decoding.as_ref().map(|(number, _)| *number).or(key_moves.restores.iter().next().map(|it| it.0))?;
+        let restore = key_moves.restores.get_mut(number)?;
+        let decoder = decoding.take().map_or_else(|| restore.payload.decoder(), |(_, decoder)| Ok(decoder));
+        let made = match decoder.and_then(|mut decoder| Ok((decoder.step()?, decoder))) {
+            Ok((Step::Paused | Step::NeedsBytes, decoder)) => {
+                *decoding = Some((number, decoder));
+                return Some(None);
+            }
+            Ok((Step::Done(value), _)) => value.ok_or_else(|| PayloadError::Value("there are no elements".to_owned())),
+            Err(error) => Err(PayloadError::Value(error.to_string())),
         };
         restore.made = Some(made);
         let restore = key_moves.restores.remove(number);

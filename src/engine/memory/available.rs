@@ -45,7 +45,7 @@ impl CoreMemory {
     }
 
     /// All that the node has allocated, also what `used_memory` leaves out.
-    fn node_bytes(&self) -> usize {
+    pub(super) fn node_bytes(&self) -> usize {
         size(self.ledger.settle(self.allocated_bytes()) + self.ledger.uncounted_bytes())
     }
 

@@ -1,7 +1,9 @@
 //! The memory that large writes and scripts will need. Neither can stop halfway, so the room must be there before they run.
 
 use super::available::size;
+use super::ledger::Ledger;
 use super::limit_cut::{Container, LimitCut};
+use super::snapshot_room::SnapshotRoom;
 use super::state::CoreMemory;
 use crate::base::clock::Clock;
 use crate::base::consumers::Consumer;
@@ -23,6 +25,13 @@ pub struct LongScripts {
     pub written_bytes: usize,
 }
 
+impl LongScripts {
+    fn recent(ledger: &dyn Ledger, clock: &Clock) -> LongScripts {
+        let known = ledger.long_scripts();
+        if clock.monotonic_us() / 1000 < known.end_ms { known } else { LongScripts::default() }
+    }
+}
+
 /// What one core expects.
 #[derive(Default)]
 pub(super) struct Forecast {
@@ -32,6 +41,7 @@ pub(super) struct Forecast {
     recorded_copies_count: usize,
     /// On core 0.
     limit_cut: LimitCut,
+    pub snapshot: SnapshotRoom,
 }
 
 impl Forecast {
@@ -61,7 +71,7 @@ impl CoreMemory {
     pub(super) fn forecast_bytes(&self, clock: &Clock) -> usize {
         let incoming_bytes = size(self.ledger.settle_incoming(self.work.forecast.incoming_bytes as i64));
         // The keys that a script's writes evict may have to be saved first.
-        let script_bytes = self.long_scripts(clock).written_bytes / 2 * 3;
+        let script_bytes = LongScripts::recent(&*self.ledger, clock).written_bytes / 2 * 3;
         incoming_bytes * (1 + self.work.forecast.recorded_copies_count) + script_bytes
     }
 
@@ -96,7 +106,7 @@ impl CoreMemory {
     /// Notes that a script runs for long, or that it has allocated so many bytes outside of Lua.
     pub(in crate::engine) fn note_long_script(&self, clock: &Clock, written_bytes: usize) {
         let end_ms = clock.monotonic_us() / 1000 + LONG_SCRIPTS_MS;
-        let known = self.long_scripts(clock);
+        let known = LongScripts::recent(&*self.ledger, clock);
         // Scripts that write little do not keep the figure of a large one alive.
         if written_bytes >= known.written_bytes / 2 && (written_bytes, end_ms) != (known.written_bytes, known.end_ms) {
             self.ledger.enter_long_scripts(LongScripts { end_ms, written_bytes });
@@ -106,19 +116,14 @@ impl CoreMemory {
     /// Notes that a script is about to run which may store so many bytes. No earlier one may have shown what it needs.
     pub(in crate::engine) fn expect_script(&self, clock: &Clock, stored_bytes: usize) {
         let bytes = stored_bytes.saturating_mul(1 + self.work.forecast.recorded_copies_count);
-        if self.long_scripts(clock).written_bytes == 0 {
+        if LongScripts::recent(&*self.ledger, clock).written_bytes == 0 {
             self.note_long_script(clock, bytes.min(self.system_bytes as usize / GUESS_DIVISOR));
         }
     }
 
-    fn long_scripts(&self, clock: &Clock) -> LongScripts {
-        let known = self.ledger.long_scripts();
-        if clock.monotonic_us() / 1000 < known.end_ms { known } else { LongScripts::default() }
-    }
-
     /// Whether such a script has lately run.
     pub(in crate::engine) fn has_long_scripts(&self, clock: &Clock) -> bool {
-        self.long_scripts(clock).end_ms != 0
+        LongScripts::recent(&*self.ledger, clock).end_ms != 0
     }
 
     /// Whether the `brake` needs a measurement before each script, because one alone may write much.

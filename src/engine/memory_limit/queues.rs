@@ -50,9 +50,15 @@ pub fn is_queue_full(core: &Core, client: &Client, args: &Args<'_>) -> bool {
 pub(in crate::engine) fn is_write_too_large(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
     let is_huge = match &client.transaction {
         Some(own) => own.stored_bytes >= HUGE_WRITE_BYTES && !asked.queue.is_empty(),
-        None => asked.args.len() > MANY_ARGUMENTS_COUNT || !asked.args.shared_buffers().is_empty(),
+        None => may_be_huge(asked.args),
     };
     is_huge && core.memory.work.is_on() && !client.is_node() && lacks_room_for_copies(core, client, asked)
+}
+
+/// Whether a request needs the check of [`is_write_too_large`].
+#[inline]
+pub fn may_be_huge(args: &Args<'_>) -> bool {
+    args.len() > MANY_ARGUMENTS_COUNT || !args.shared_buffers().is_empty()
 }
 
 /// Whether the keys of this write take its large arguments as they are, without a copy.

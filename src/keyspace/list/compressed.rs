@@ -11,7 +11,7 @@ use crate::keyspace::defragmentation::Mover;
 const SAVED_MIN_BYTES: usize = 64;
 
 /// A compressed listpack. Clones share the bytes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Compressed {
     bytes: DataBuffer,
     packed_bytes: usize,

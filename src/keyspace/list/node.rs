@@ -39,8 +39,8 @@ pub(super) struct Node {
 #[derive(Clone, Debug)]
 enum Body {
     Packed(CopyOnWrite<Listpack>),
-    Compressed(Box<Compressed>),
-    Plain(Box<DataBuffer>),
+    Compressed(CopyOnWrite<Box<Compressed>>),
+    Plain(CopyOnWrite<Box<DataBuffer>>),
 }
 
 /// Nodes stand side by side in a deque that is moved when it grows.
@@ -53,7 +53,7 @@ impl Node {
             return Node::packed(Listpack::single(new.bytes));
         }
         let bytes = DataBuffer::new(new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes)));
-        Node { body: Body::Plain(Box::new(bytes)), count: 1, is_incompressible: false }
+        Node { body: Body::Plain(Box::new(bytes).into()), count: 1, is_incompressible: false }
     }
 
     /// A node of the elements of a listpack.
@@ -107,7 +107,7 @@ impl Node {
             Body::Plain(bytes) => Compressed::of(&Listpack::single(bytes)),
         };
         match compressed {
-            Some(compressed) => self.body = Body::Compressed(Box::new(compressed)),
+            Some(compressed) => self.body = Body::Compressed(Box::new(compressed).into()),
             None => self.is_incompressible = true,
         }
     }
@@ -355,10 +355,12 @@ impl Node {
         match &mut self.body {
             Body::Packed(listpack) => listpack.unshared().map_or((), |listpack| listpack.move_blocks(mover)),
             Body::Compressed(compressed) => {
+                let Some(compressed) = compressed.unshared() else { return };
                 mover.boxed(compressed);
                 compressed.move_blocks(mover);
             }
             Body::Plain(bytes) => {
+                let Some(bytes) = bytes.unshared() else { return };
                 mover.boxed(bytes);
                 mover.shared(bytes);
             }
@@ -368,10 +370,12 @@ impl Node {
 
 impl Share for Node {
     fn share(&mut self) -> Self {
-        match &mut self.body {
-            Body::Packed(listpack) => Node { body: Body::Packed(listpack.share()), ..*self },
-            Body::Compressed(_) | Body::Plain(_) => self.clone(),
-        }
+        let body = match &mut self.body {
+            Body::Packed(listpack) => Body::Packed(listpack.share()),
+            Body::Compressed(compressed) => Body::Compressed(compressed.share()),
+            Body::Plain(bytes) => Body::Plain(bytes.share()),
+        };
+        Node { body, ..*self }
     }
 }
 

@@ -7,6 +7,7 @@
 //! Arrays are in the table too, because not every server has them. They belong to no module, and have their own stored form.
 
 pub mod array;
+mod blob;
 pub mod bloom;
 pub mod count_min;
 pub mod cuckoo;
@@ -28,12 +29,13 @@ use std::ops::RangeInclusive;
 use super::defragmentation::Mover;
 use super::object::{Collection, Object};
 use array::Array;
+pub use blob::Blob;
 use bloom::BloomFilter;
 use count_min::CountMinSketch;
 use cuckoo::CuckooFilter;
 use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
-pub use stored::{BlobAt, BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
+pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
 use suggestions::Suggestions;
 use t_digest::TDigest;
 use time_series::TimeSeries;

@@ -5,7 +5,7 @@
 use std::mem::take;
 
 use super::stored::{Fields, Header};
-use super::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use super::{Blob, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
@@ -146,14 +146,15 @@ impl Pages {
     }
 
     /// Copies more of a blob into a declared array of its length, within a budget. Returns true when it is complete.
-    pub(super) fn load(&mut self, blob: &[u8], budget_bytes: &mut usize) -> bool {
-        self.pages.reserve_exact(blob.len().div_ceil(PAGE_BYTES) - self.pages.len());
-        for page in blob.chunks(PAGE_BYTES).skip(self.pages.len()) {
+    pub(super) fn load(&mut self, blob: &mut Blob<'_>, budget_bytes: &mut usize) -> bool {
+        self.pages.reserve_exact(blob.len().div_ceil(PAGE_BYTES));
+        while !blob.is_empty() {
             if *budget_bytes == 0 {
                 return false;
             }
-            self.pages.push(Box::<[u8]>::from(page).into());
+            let page = blob.take(PAGE_BYTES).into_boxed_slice();
             *budget_bytes = budget_bytes.saturating_sub(page.len());
+            self.pages.push(page.into());
         }
         true
     }
@@ -318,9 +319,9 @@ struct PagesLoader<T> {
 }
 
 impl<T: Paged> Loader for PagesLoader<T> {
-    fn go_on(&mut self, blob_at: BlobAt<'_>, mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
+    fn go_on(&mut self, blobs: &mut [Blob<'_>], mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
         let value = self.value.as_mut().expect("a loader is not used after its end");
-        while let Some(blob) = blob_at(self.number) {
+        while let Some(blob) = blobs.get_mut(self.number) {
             if !value.array_mut(self.number).load(blob, &mut budget_bytes) {
                 return Ok(None);
             }

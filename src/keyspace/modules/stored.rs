@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::Blob;
 use crate::keyspace::Object;
 
 /// One field of a stored value.
@@ -20,17 +21,14 @@ pub type Damage = &'static str;
 /// How far a blob has been written. It is empty at the beginning, and only the type knows what the numbers mean.
 pub type BlobPlace = Vec<usize>;
 
-/// Gives a blob by its number, or `None` behind the last. A value may have too many to list them at each step.
-pub type BlobAt<'a> = &'a dyn Fn(usize) -> Option<&'a [u8]>;
-
 /// A value that is being built from its blobs.
 pub trait Loader: Send + std::fmt::Debug {
-    /// Takes about `budget_bytes` more of the blobs, which are the same at each call. Returns the value when it is
+    /// Takes about `budget_bytes` more of the blobs, which are as the last call has left them. Returns the value when it is
     /// complete. Must not be called after that.
     ///
     /// # Errors
     /// The content of a blob is not sound.
-    fn go_on(&mut self, blob_at: BlobAt<'_>, budget_bytes: usize) -> Result<Option<Object>, Damage>;
+    fn go_on(&mut self, blobs: &mut [Blob<'_>], budget_bytes: usize) -> Result<Option<Object>, Damage>;
 }
 
 /// The fields of a stored value that have not been read yet. Each method fails if the next field is of another kind.

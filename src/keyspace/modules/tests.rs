@@ -24,9 +24,14 @@ pub(super) fn check_life_cycle(object: Object) {
     let expected = stored(value, 1 << 30);
     assert_eq!(stored(value, 10), expected);
 
-    let blob_at = |number: usize| expected.1.get(number).map(Vec::as_slice);
+    let in_pieces = |bytes: &Vec<u8>| {
+        let mut blob = super::Blob::default();
+        blob.push(bytes);
+        blob
+    };
+    let mut blobs: Vec<_> = expected.1.iter().map(in_pieces).collect();
     let mut loader = value.kind().loader(&expected.0).unwrap();
-    let loaded = std::iter::repeat_with(|| loader.go_on(&blob_at, 10).unwrap()).flatten().next();
+    let loaded = std::iter::repeat_with(|| loader.go_on(&mut blobs, 10).unwrap()).flatten().next();
     let Some(Object::Module(mut loaded)) = loaded else { panic!("a module's value") };
     assert_eq!(stored(&loaded, 100), expected);
     assert!((0..=loaded.free_effort()).any(|_| loaded.dismantle(&mut 2)));

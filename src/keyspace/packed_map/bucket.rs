@@ -14,6 +14,7 @@
 
 use std::mem::take;
 
+use super::large_entry::{LargeEntry, split_large};
 use crate::base::byte_window::{WINDOW_BYTES, Window};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::{room_for, size_class};
@@ -25,13 +26,6 @@ pub const MAX_ENTRIES: usize = u16::MAX as usize;
 /// In place of a key length.
 const LARGE: u8 = u8::MAX;
 const _: () = assert!(INLINE_MAX_BYTES < LARGE as usize);
-
-/// A large entry: a byte with the length of its key, the key, the value.
-type LargeEntry = Box<[u8]>;
-/// In place of that length: the value is empty.
-const KEY_ONLY: u8 = u8::MAX - 1;
-/// In place of that length: it follows in eight bytes.
-const LONG_KEY: u8 = u8::MAX;
 
 /// The large entries of a bucket, in the order of their tags.
 #[derive(Clone, Debug, Default)]
@@ -157,7 +151,7 @@ impl Bucket {
     /// Adds an entry whose key is not there.
     pub fn push(&mut self, tag: u8, key: &[u8], value: &[u8], figures: &mut LargeFigures) {
         if is_large(key, value) {
-            let entry = join_large(key, value);
+            let entry = LargeEntry::new(key, value);
             figures.add(&entry);
             self.push_large(tag, entry);
         } else {
@@ -429,9 +423,7 @@ impl Bucket {
             return None;
         }
         let nth = self.large_before(index);
-        let entry = self.large.as_deref_mut()?.0.get_mut(nth)?;
-        let start = entry.len() - split_large(entry).1.len();
-        entry.get_mut(start..)
+        self.large.as_deref_mut()?.0.get_mut(nth).map(LargeEntry::value_mut)
     }
 
     /// How many large entries stand in front.
@@ -445,7 +437,7 @@ impl Bucket {
         if let Some(large) = &mut self.large {
             mover.boxed(large);
             mover.list(&mut large.0);
-            large.0.iter_mut().for_each(|entry| mover.bytes(entry));
+            large.0.iter_mut().for_each(|entry| entry.move_blocks(mover));
         }
     }
 }
@@ -458,27 +450,6 @@ fn inline_length(mark: u8) -> usize {
 
 fn is_large(key: &[u8], value: &[u8]) -> bool {
     key.len() + value.len() > INLINE_MAX_BYTES
-}
-
-fn join_large(key: &[u8], value: &[u8]) -> LargeEntry {
-    match u8::try_from(key.len()) {
-        Ok(length) if length < KEY_ONLY => [&[length], key, value].concat(),
-        _ if value.is_empty() => [&[KEY_ONLY], key].concat(),
-        _ => [&[LONG_KEY][..], &(key.len() as u64).to_le_bytes(), key, value].concat(),
-    }
-    .into_boxed_slice()
-}
-
-#[inline]
-fn split_large(entry: &[u8]) -> (&[u8], &[u8]) {
-    match entry.split_first().expect("a large entry has a header") {
-        (&KEY_ONLY, key) => (key, &[]),
-        (&LONG_KEY, rest) => {
-            let (length, rest) = rest.split_first_chunk().expect("a length follows");
-            rest.split_at(u64::from_le_bytes(*length) as usize)
-        }
-        (length, rest) => rest.split_at(usize::from(*length)),
-    }
 }
 
 /// Entries of a bucket. The default is of no bucket.

@@ -9,6 +9,7 @@
 
 mod bucket;
 mod builder;
+mod large_entry;
 
 #[cfg(test)]
 mod tests;

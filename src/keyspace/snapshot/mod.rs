@@ -18,20 +18,21 @@
 //! then does it go to another core (`moved`).
 //!
 //! What it costs: while no snapshot is under way one test of a pointer for each write. While one is, the first write to a
-//! key encodes the key's old value. Writes to a large value copy the parts that they change, unless they wait
-//! for the walk. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
+//! key encodes the key's old value. Writes to a large value copy the parts that they change. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
 //! walk, and freed as it goes through them.
 //!
 //! The runtime drives the walk and supplies the sink. The keyspace owns the sink until the walk ends, so the sink goes
 //! with a keyspace that is lent to another thread.
 
+mod kept;
 mod large;
+mod old_pages;
 
 use std::any::Any;
 use std::collections::VecDeque;
 
-pub use large::Lane;
 use large::{LargeEntries, Name};
+pub use old_pages::OldPages;
 
 use super::access::AccessClock;
 use super::entry::{EntryBox, EntryRef};
@@ -72,12 +73,12 @@ pub trait SnapshotSink: Any + Send {
     /// Whether it takes a value in parts.
     fn is_large(&self, value: Value<'_>) -> bool;
 
-    /// Begins with a large entry, in a lane that has none.
-    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>);
+    /// Begins with a large entry. The last one is complete.
+    fn begin(&mut self, entry: &SnapshotEntry<'_>);
 
-    /// Takes about so many bytes more of the entry in a lane, or the rest. How many it made or compressed, and whether
-    /// there is more of it. Others may have been handed out since.
-    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool);
+    /// Takes about so many bytes more of that entry. A string must be read through `pages`. Returns how many bytes it has made or
+    /// compressed, and whether there is more. Whole entries may have been handed out since.
+    fn part(&mut self, value: Value<'_>, pages: &OldPages, budget: usize) -> (usize, bool);
 
     /// Bytes that it has made, and that stand back until an entry that it has begun with is complete.
     fn held_bytes(&self) -> usize {
@@ -150,7 +151,7 @@ impl Walk {
         };
         *left = left.saturating_sub(VISIT_BYTES);
         let is_unseen = entry.borrow().cut() != parity;
-        if is_unseen && self.is_large(entry.borrow()) {
+        if is_unseen && self.is_large(db, entry.borrow()) {
             self.take_over(db, slot, entry);
             return true;
         }
@@ -287,18 +288,23 @@ impl Keyspace {
         self.snapshot.walk.as_mut()?.sink.as_deref_mut()
     }
 
-    /// Memory of keys that were flushed or removed and are kept for a snapshot under way, as far as it is measured.
-    /// Copies count with their whole size for the moment that they live, so that no key is evicted for their parts.
+    /// Whether a snapshot is under way in the keyspace that has this slot.
+    pub fn is_slot_in_snapshot(&self, slot: Slot) -> bool {
+        self.holder(slot).is_in_snapshot()
+    }
+
+    /// The memory that only a snapshot under way keeps allocated, as far as it is measured: flushed and removed keys, and the
+    /// old parts of large values.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
         let Some(walk) = &self.snapshot.walk else { return 0 };
-        walk.flushed.measured_bytes() + walk.large.removed_bytes() + walk.large.copies_bytes()
+        walk.flushed.measured_bytes() + walk.large.kept.removed_bytes() + walk.large.kept.copies_bytes()
     }
 
     /// The same without the copies, and with what the sink holds back: what a slow reader of the snapshot costs.
     pub fn held_for_snapshot_bytes(&self) -> u64 {
         let Some(walk) = &self.snapshot.walk else { return 0 };
         let in_sink_bytes = walk.sink.as_ref().map_or(0, |sink| sink.held_bytes() as u64);
-        walk.flushed.measured_bytes() + walk.large.removed_bytes() + in_sink_bytes
+        walk.flushed.measured_bytes() + walk.large.kept.removed_bytes() + in_sink_bytes
     }
 
     /// Gives the snapshot up: drops the sink, and hands out nothing more. [`Keyspace::snapshot_slice`] must still be
@@ -306,7 +312,7 @@ impl Keyspace {
     pub fn abandon_snapshot(&mut self) {
         if let Some(walk) = &mut self.snapshot.walk {
             walk.sink = None;
-            for entry in std::mem::take(&mut walk.large).into_removed() {
+            for entry in std::mem::take(&mut walk.large).kept.into_entries() {
                 self.garbage.dispose_entry(entry, Disposal::Background);
             }
             for tables in std::mem::take(&mut walk.flushed).into_tables() {
@@ -315,16 +321,11 @@ impl Keyspace {
         }
     }
 
-    /// Hands out entries of about `budget` bytes. While writes wait, it hands out only the entries that they wait for.
-    /// The slice that completes a snapshot returns its sink.
+    /// Hands out entries of about `budget` bytes. The slice that completes a snapshot returns its sink.
     pub fn snapshot_slice(&mut self, budget: usize) -> Option<Box<dyn SnapshotSink>> {
         let mut walk = self.snapshot.walk.take()?;
         let mut left = budget.max(1);
-        let is_awaited = walk.large.is_awaited();
-        while left > 0 && walk.large.is_awaited() {
-            self.awaited_step(&mut walk, &mut left);
-        }
-        while left > 0 && !is_awaited {
+        while left > 0 {
             if self.large_step(&mut walk, &mut left) {
                 continue;
             }
@@ -412,7 +413,7 @@ impl Keyspace {
             let mut spent = VISIT_BYTES;
             if let Some(sink) = sink {
                 if let Some(value) = entry.plain().filter(|value| sink.is_large(*value)) {
-                    sink.begin(Lane::InTurn, &facts(db, slot_of(slot), entry, value, reader.access));
+                    sink.begin(&facts(db, slot_of(slot), entry, value, reader.access));
                     large = Some(Box::from(entry.key()));
                     return Visited::StopUnmarked;
                 }
@@ -422,7 +423,7 @@ impl Keyspace {
             if *left > 0 { Visited::GoOn } else { Visited::Stop }
         });
         if let Some(key) = large {
-            walk.large.begun(Lane::InTurn, Name { db, slot: slot_of(slot), key });
+            walk.large.open = Some(Name { db, slot: slot_of(slot), key });
         }
         *left = left.saturating_sub(skipped * VISIT_BYTES);
         if through {
@@ -474,7 +475,7 @@ impl Keyspace {
     pub(super) fn dispose(&mut self, db: usize, slot: Slot, mut entry: EntryBox, disposal: Disposal) {
         if let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot
             && entry.borrow().cut() != *parity
-            && walk.is_large(entry.borrow())
+            && walk.is_large(self.databases[db].cut_number, entry.borrow())
         {
             search::before_removal(&mut self.attention, &self.packing, db, slot, &mut entry);
             return walk.take_over(self.databases[db].cut_number, slot, entry);

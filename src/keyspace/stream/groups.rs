@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use slab::Slab;
 
 use super::id::StreamId;
+use super::id_map::{IdMap, IdSet};
 use super::log::Log;
 use super::references::References;
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
 use crate::keyspace::trail::{Ending, Trail};
@@ -178,7 +180,7 @@ impl Groups {
         let mut picks = |name: &[u8], group: &Group| {
             mover.picks(name.as_ptr(), name.len())
                 || mover.picks(group, size_of::<Group>())
-                || group.pending.values().next().is_some_and(|first| mover.picks(first, size_of::<Pending>()))
+                || group.pending.first_key_value().is_some_and(|(_, first)| mover.picks(first, size_of::<Pending>()))
                 || group.consumers().any(|one| {
                     mover.picks(one, size_of::<Consumer>()) || mover.picks(one.name.as_ptr(), one.name.len())
                 })
@@ -250,7 +252,7 @@ pub struct Consumer {
     pub seen_ms: i64,
     /// When it last got something new, in unix milliseconds; -1 for never.
     pub active_ms: i64,
-    pending: BTreeSet<StreamId>,
+    pending: IdSet,
 }
 
 impl Consumer {
@@ -259,7 +261,7 @@ impl Consumer {
     }
 
     /// Ids of the entries that wait for it.
-    pub fn pending(&self) -> &BTreeSet<StreamId> {
+    pub fn pending(&self) -> &IdSet {
         &self.pending
     }
 }
@@ -271,7 +273,7 @@ pub struct Group {
     pub last_id: StreamId,
     /// How many entries of the stream were read, deleted ones included; `None` when that is not known.
     pub entries_read: Option<i64>,
-    pending: BTreeMap<StreamId, Pending>,
+    pending: IdMap<Pending>,
     consumers: Slab<Consumer>,
     by_name: BTreeMap<Box<[u8]>, ConsumerId>,
     released: Released,
@@ -288,7 +290,7 @@ impl Group {
     }
 
     /// Entries that wait to be acknowledged.
-    pub fn pending(&self) -> &BTreeMap<StreamId, Pending> {
+    pub fn pending(&self) -> &IdMap<Pending> {
         &self.pending
     }
 
@@ -350,7 +352,7 @@ impl Group {
         if let Some(id) = self.find_consumer(name) {
             return (id, false);
         }
-        let consumer = Consumer { name: name.into(), seen_ms: now_ms, active_ms: -1, pending: BTreeSet::new() };
+        let consumer = Consumer { name: name.into(), seen_ms: now_ms, active_ms: -1, pending: IdSet::default() };
         let id = ConsumerId(u32::try_from(self.consumers.insert(consumer)).expect("fewer than 2^32 consumers"));
         self.by_name.insert(name.into(), id);
         self.trail.add(move |group| _ = group.by_name.remove(&group.consumers.remove(id.0 as usize).name));
@@ -371,7 +373,7 @@ impl Group {
         self.note_changed(consumer.pending.iter().copied());
         if self.trail.is_open() {
             consumer.pending.iter().for_each(|id| self.save_pending(*id));
-            let old = Consumer { name: name.into(), pending: BTreeSet::new(), ..consumer };
+            let old = Consumer { name: name.into(), pending: IdSet::default(), ..consumer };
             self.trail.add(move |group| {
                 group.by_name.insert(old.name.clone(), id);
                 assert_eq!(group.consumers.insert(old), id.0 as usize, "a slab reuses the place that was freed last");
@@ -379,13 +381,13 @@ impl Group {
         }
         if count > 2 * (self.pending.len() - count + self.consumers.capacity()) {
             // It costs less to copy the entries that stay.
-            let owned = self.consumers.iter().flat_map(|(_, other)| &other.pending);
+            let owned = self.consumers.iter().flat_map(|(_, other)| other.pending.iter());
             let kept = owned.chain(self.released.numbers.keys()).map(|id| (*id, self.pending[id])).collect();
             (remains.pending, remains.by_time) = (std::mem::replace(&mut self.pending, kept), self.by_time.take());
             let (id, _) = remains.consumer_or_new(name, 0);
             *remains.consumer_mut(id) = consumer;
         } else {
-            for id in &consumer.pending {
+            for id in consumer.pending.iter() {
                 if let (Some(pending), Some(by_time)) = (self.pending.remove(id), &mut self.by_time) {
                     by_time.remove(&(pending.delivered_ms, *id));
                 }
@@ -452,7 +454,7 @@ impl Group {
             self.released.numbers.insert(id, number);
             return;
         }
-        self.consumers[pending.consumer.0 as usize].pending.insert(id);
+        self.consumers[pending.consumer.0 as usize].pending.0.insert(id, ());
         if let Some(by_time) = &mut self.by_time {
             by_time.insert((pending.delivered_ms, id));
         }
@@ -513,7 +515,7 @@ impl Group {
             self.released.by_number.remove(&number);
             return;
         }
-        self.consumers[pending.consumer.0 as usize].pending.remove(&id);
+        self.consumers[pending.consumer.0 as usize].pending.0.remove(&id);
         if let Some(by_time) = &mut self.by_time {
             by_time.remove(&(pending.delivered_ms, id));
         }
@@ -530,25 +532,52 @@ impl Group {
 
     /// Frees what is pending, then one consumer after the other. Whether all is gone.
     fn dismantle(&mut self, budget: &mut usize) -> bool {
-        while *budget > 0 && self.pending.pop_first().is_some() {
-            // None of these has more entries than `pending`.
-            self.released.by_number.pop_first();
-            self.released.numbers.pop_first();
-            self.by_time.as_mut().and_then(BTreeSet::pop_first);
+        self.pending.dismantle(budget);
+        while *budget > 0 && self.by_time.as_mut().and_then(BTreeSet::pop_first).is_some() {
             *budget -= 1;
         }
+        while *budget > 0 && self.released.by_number.pop_first().is_some() {
+            self.released.numbers.pop_first();
+            *budget -= 1;
+        }
+        let has_indexes_left = *budget == 0;
         while *budget > 0
             && let Some(consumer) = self.by_name.first_entry()
         {
-            let pending = &mut self.consumers[consumer.get().0 as usize].pending;
-            while *budget > 0 && pending.pop_first().is_some() {
-                *budget -= 1;
-            }
-            if pending.is_empty() {
+            if self.consumers[consumer.get().0 as usize].pending.0.dismantle(budget) {
                 *budget = budget.saturating_sub(1);
                 self.consumers.remove(consumer.remove().0 as usize);
             }
         }
-        self.pending.is_empty() && self.by_name.is_empty()
+        !has_indexes_left && self.by_name.is_empty()
+    }
+}
+
+/// The copy lacks the indexes that are built on demand.
+impl Share for Groups {
+    fn share(&mut self) -> Groups {
+        Groups(self.0.as_mut().map(|table| {
+            let by_name = table.by_name.iter_mut().map(|(name, group)| (name.clone(), group.share())).collect();
+            Box::new(Table { by_name, ..Table::default() })
+        }))
+    }
+}
+
+impl Share for Group {
+    fn share(&mut self) -> Group {
+        // A clone of the slab also has the order of its free places, on which an undo log counts.
+        let lists: Vec<IdSet> = self.consumers.iter_mut().map(|(_, own)| std::mem::take(&mut own.pending)).collect();
+        let mut consumers = self.consumers.clone();
+        for (((_, own), (_, copy)), mut list) in self.consumers.iter_mut().zip(&mut consumers).zip(lists) {
+            copy.pending = IdSet(list.0.share());
+            own.pending = list;
+        }
+        Group {
+            pending: self.pending.share(),
+            consumers,
+            by_name: self.by_name.clone(),
+            released: self.released.clone(),
+            ..Group::new(self.last_id, self.entries_read)
+        }
     }
 }

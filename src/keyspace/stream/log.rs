@@ -171,6 +171,14 @@ impl Log {
         if self.nodes.insert(id, node) { Ok(()) } else { Err(Damaged) }
     }
 
+    /// Frees the first node and returns its id, but still counts its entries. What remains is good only for checking the
+    /// counters of a stored stream.
+    pub fn forget_first_node(&mut self) -> Option<StreamId> {
+        let (base, _) = self.nodes.first_mut()?;
+        self.remove_node(base);
+        Some(base)
+    }
+
     /// All nodes have come.
     pub fn nodes_taken(&mut self) {
         self.find_first();

@@ -7,6 +7,7 @@
 
 mod groups;
 mod id;
+mod id_map;
 mod idempotency;
 mod log;
 mod node;
@@ -66,7 +67,7 @@ impl Stream {
 
 impl Share for Stream {
     fn share(&mut self) -> Self {
-        Stream { log: self.log.share(), groups: self.groups.clone() }
+        Stream { log: self.log.share(), groups: self.groups.share() }
     }
 }
 

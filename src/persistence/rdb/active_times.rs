@@ -4,10 +4,8 @@
 //! stands before the key, which other servers pass over. It has unix milliseconds with blanks between them, for all
 //! consumers in the order of the file. It is left out if each time is the one at which the consumer was last seen.
 
-use super::cursor::Cursor;
-use super::error::RdbError;
 use super::file;
-use super::types::{OP_AUX, STREAM_2};
+use super::types::STREAM_2;
 use crate::keyspace::stream::{Consumer, Stream};
 
 /// The name of the fact.
@@ -45,16 +43,6 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
 /// Whether a payload may have the fact.
 pub fn may_be_in(payload: &[u8]) -> bool {
     payload.first() == Some(&STREAM_2) && memchr::memmem::rfind(payload, FACT.as_bytes()).is_some()
-}
-
-/// Reads the fact that may follow a stream in a payload.
-pub(super) fn read_appended(cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
-    let mut ahead = cursor.clone();
-    if ahead.byte() == Ok(OP_AUX) && ahead.string().is_ok_and(|name| *name == *FACT.as_bytes()) {
-        restore(stream, &String::from_utf8_lossy(&ahead.string()?));
-        *cursor = ahead;
-    }
-    Ok(())
 }
 
 /// Gives the consumers the times of the fact. A fact that does not fit says nothing.

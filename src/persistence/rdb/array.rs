@@ -48,19 +48,26 @@ pub(super) fn value_end(bytes: &[u8], at: usize) -> Result<u64, Stop> {
     }
 }
 
-/// Reads an array at once.
+/// Reads an array.
 pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Array, RdbError> {
+    const CHECKED_TOGETHER_COUNT: usize = 16;
     let count = cursor.count(ELEMENT_BYTES_MIN)?;
     if count == 0 {
         return Err(cursor.error("an array has no elements"));
     }
     let mut array = begin(cursor)?;
-    (0..count).try_for_each(|_| read_element(cursor, &mut array))?;
+    for number in 0..count {
+        if cursor.only_checks() && number.is_multiple_of(CHECKED_TOGETHER_COUNT) {
+            array = Array::default();
+        }
+        read_element(cursor, &mut array)?;
+        cursor.count_element();
+    }
     Ok(array)
 }
 
 /// Reads what stands between the count and the elements. Returns the array that is to take them.
-pub(super) fn begin(cursor: &mut Cursor<'_>) -> Result<Array, RdbError> {
+fn begin(cursor: &mut Cursor<'_>) -> Result<Array, RdbError> {
     let mut array = Array::default();
     array.cursor = match cursor.length()? {
         0 => 0,
@@ -71,7 +78,7 @@ pub(super) fn begin(cursor: &mut Cursor<'_>) -> Result<Array, RdbError> {
 }
 
 /// Reads one element into the array. As in Redis, it replaces an earlier one with the same index.
-pub(super) fn read_element(cursor: &mut Cursor<'_>, array: &mut Array) -> Result<(), RdbError> {
+fn read_element(cursor: &mut Cursor<'_>, array: &mut Array) -> Result<(), RdbError> {
     let index = read_index(cursor)?;
     match cursor.length()? {
         INTEGER => array.set(index, Element::Integer(i64::from_le_bytes(cursor.array()?))),

@@ -1,4 +1,4 @@
-//! A large blob of a module's value, written in parts as one string of a file.
+//! A large string, or a blob of a module's value, written in parts as one string of a file.
 //!
 //! Blocks that LZF has compressed one by one form a valid LZF string together. But the length of that string comes first.
 //! So a trial compresses the whole blob before anything is written. A short result is kept, and a long one is made again.
@@ -7,22 +7,23 @@ use std::collections::VecDeque;
 
 use super::encode::{put_compressed_head, put_length};
 use crate::base::lzf::Compressor;
-use crate::keyspace::modules::{BlobPlace, ModuleValue};
+use crate::keyspace::modules::BlobPlace;
 
 /// Bytes that are compressed at once.
 const BLOCK_BYTES: usize = 16 << 10;
 /// Compressed bytes that a trial keeps at most.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// A longer blob is not compressed: a replica hears nothing during the trial, and must not reach `repl-timeout`.
-const TRIED_BYTES_MAX: usize = 256 << 20;
+const TRIED_BYTES_MAX: usize = 512 << 20;
 /// Compression must save one byte in so many.
 const SAVED_ONE_IN: usize = 8;
+
+/// Appends the bytes of a blob from a place on, until the output has about so many. Returns true at the end of the blob.
+pub(super) type BlobSource<'a> = &'a dyn Fn(&mut BlobPlace, usize, &mut Vec<u8>) -> bool;
 
 /// Where the writing of a blob stands.
 #[derive(Clone, Debug)]
 pub(super) struct BlobWriter {
-    /// Which blob of its value it is, and its length in bytes.
-    number: usize,
     length: usize,
     stage: Stage,
 }
@@ -49,10 +50,10 @@ struct Blocks {
 
 impl Blocks {
     /// Must not be called at the end of the blob.
-    fn next(&mut self, value: &ModuleValue, number: usize) -> &[u8] {
+    fn next(&mut self, source: BlobSource<'_>) -> &[u8] {
         while self.given.len() - self.used < BLOCK_BYTES && !self.is_all_given {
             self.given.drain(..std::mem::take(&mut self.used));
-            self.is_all_given = value.write_blob(number, &mut self.place, BLOCK_BYTES, &mut self.given);
+            self.is_all_given = source(&mut self.place, BLOCK_BYTES, &mut self.given);
         }
         let block = self.given[self.used..].chunks(BLOCK_BYTES).next().expect("a blob has the length of its field");
         self.used += block.len();
@@ -62,27 +63,27 @@ impl Blocks {
 }
 
 impl BlobWriter {
-    /// Begins the blob with this number, which has `length` bytes.
-    pub fn begin(number: usize, length: usize, compresses: bool, out: &mut Vec<u8>) -> BlobWriter {
+    /// Begins a blob of `length` bytes.
+    pub fn begin(length: usize, compresses: bool, out: &mut Vec<u8>) -> BlobWriter {
         let stage = match compresses && (1..=TRIED_BYTES_MAX).contains(&length) {
             true => Stage::Trial { blocks: Blocks::default(), compressed_bytes: 0, kept: VecDeque::new() },
             false => begin_plain(length, out),
         };
-        BlobWriter { number, length, stage }
+        BlobWriter { length, stage }
     }
 
     /// Does one block, or copies until `out` has about `end` bytes. Returns how many bytes it has given to the compressor,
     /// and whether the blob is complete.
     pub fn step(
         &mut self,
-        value: &ModuleValue,
+        source: BlobSource<'_>,
         compressor: &mut Compressor,
         end: usize,
         out: &mut Vec<u8>,
     ) -> (usize, bool) {
         match &mut self.stage {
             Stage::Trial { blocks, compressed_bytes, kept } => {
-                let block = blocks.next(value, self.number);
+                let block = blocks.next(source);
                 let block_bytes = block.len();
                 let compressed = compress(block, compressor);
                 *compressed_bytes += compressed.len();
@@ -104,11 +105,11 @@ impl BlobWriter {
                 (0, kept.is_empty())
             }
             Stage::Again(blocks) => {
-                let block = blocks.next(value, self.number);
+                let block = blocks.next(source);
                 out.extend_from_slice(compress(block, compressor));
                 (block.len(), blocks.passed_bytes >= self.length)
             }
-            Stage::Plain(place) => (0, value.write_blob(self.number, place, end, out)),
+            Stage::Plain(place) => (0, source(place, end, out)),
         }
     }
 }

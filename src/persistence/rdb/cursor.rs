@@ -11,14 +11,16 @@
 //!          11000011, length, length, bytes         compressed to the first length from the second
 //! ```
 //!
-//! [`Cursor`] reads bytes that are all there and makes values of them; [`string_end`] and [`length`] serve who only looks for
-//! ends and may have to wait for more. No announced length is believed: what is allocated is bounded by the bytes at hand.
+//! [`Cursor`] makes values of the bytes; [`string_end`] and [`length`] serve who only looks for ends and may have to wait for
+//! more. No announced length is believed: what is allocated is bounded by the bytes that there can be.
 
 use std::borrow::Cow;
 
 use super::error::RdbError;
+use super::feed::{Feed, Purpose, STEP_BYTES};
 use super::types::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF, STRING};
-use crate::base::lzf;
+use crate::base::lzf::{self, Expander};
+use crate::keyspace::modules::Blob;
 
 /// Why a scan cannot go on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +32,9 @@ pub(super) enum Stop {
 }
 
 const CUT_OFF: &str = "the data end in the middle of a value";
+const STRING_FOR_LENGTH: &str = "a string stands where a length belongs";
+const UNKNOWN_ENCODING: &str = "a string has an unknown encoding";
+pub(super) const BYTES_BEHIND: &str = "bytes are left behind the value";
 
 /// What a length field holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +75,7 @@ fn prefix(bytes: &[u8], at: usize) -> Result<(Prefix, usize), Stop> {
 pub(super) fn length(bytes: &[u8], at: usize) -> Result<(u64, usize), Stop> {
     match prefix(bytes, at)? {
         (Prefix::Length(length), end) => Ok((length, end)),
-        (Prefix::Encoded(_), _) => Err(Stop::Damage("a string stands where a length belongs")),
+        (Prefix::Encoded(_), _) => Err(Stop::Damage(STRING_FOR_LENGTH)),
     }
 }
 
@@ -88,7 +93,7 @@ pub(super) fn string_end(bytes: &[u8], at: usize) -> Result<u64, Stop> {
             let (_, at) = length(bytes, at)?;
             (at, compressed)
         }
-        Prefix::Encoded(_) => return Err(Stop::Damage("a string has an unknown encoding")),
+        Prefix::Encoded(_) => return Err(Stop::Damage(UNKNOWN_ENCODING)),
     };
     (at as u64).checked_add(size).ok_or(Stop::Damage("a string announces more bytes than there can be"))
 }
@@ -115,43 +120,37 @@ impl<'a> Text<'a> {
     }
 }
 
-/// A string that has not been decompressed.
-pub(super) enum StoredString<'a> {
-    Plain(Cow<'a, [u8]>),
-    /// `length` is what it announces, and what so many bytes can stand for.
+/// What stands before the bytes of a string.
+#[derive(Clone, Copy)]
+enum Head {
+    Integer(i32),
+    Plain {
+        length: usize,
+    },
+    /// `length` is what so many stored bytes can stand for.
     Compressed {
-        bytes: &'a [u8],
+        stored_bytes: usize,
         length: usize,
     },
 }
 
-impl<'a> StoredString<'a> {
-    pub fn length(&self) -> usize {
-        match self {
-            StoredString::Plain(bytes) => bytes.len(),
-            StoredString::Compressed { length, .. } => *length,
-        }
-    }
-
-    /// `None` if it is damaged.
-    pub fn into_bytes(self) -> Option<Cow<'a, [u8]>> {
-        match self {
-            StoredString::Plain(bytes) => Some(bytes),
-            StoredString::Compressed { bytes, length } => lzf::decompress(bytes, length).map(Cow::Owned),
-        }
-    }
-}
-
-/// Bytes that are all there, and how far they are read. Errors tell the offset of the piece that is wrong.
+/// The stored bytes of a value, and how far they are read. Errors tell the offset of the piece that is wrong.
+///
+/// With a feed it can pause. If it also has no bytes of its own, it reads those of the feed. A clone is then good only for errors.
 #[derive(Clone)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
+    feed: Option<&'a Feed<'a>>,
 }
 
 impl<'a> Cursor<'a> {
     pub fn new(bytes: &'a [u8]) -> Cursor<'a> {
-        Cursor { bytes, at: 0 }
+        Cursor { bytes, at: 0, feed: None }
+    }
+
+    pub fn with_feed(bytes: &'a [u8], feed: &'a Feed<'a>) -> Cursor<'a> {
+        Cursor { bytes, at: 0, feed: Some(feed) }
     }
 
     /// An error about what begins here.
@@ -159,28 +158,66 @@ impl<'a> Cursor<'a> {
         RdbError::new(self.at, reason)
     }
 
-    /// What is not read yet.
+    /// What is not read yet, of bytes that are all there.
     pub fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.at..).unwrap_or_default()
     }
 
-    fn stopped(&self, stop: &Stop) -> RdbError {
-        match stop {
-            Stop::More(_) => self.error(CUT_OFF),
-            Stop::Damage(reason) => self.error(reason),
+    /// At most so many bytes are left.
+    #[inline]
+    pub fn rest_bytes_max(&self) -> usize {
+        match self.stream().map(|feed| feed.purpose) {
+            None => self.rest().len(),
+            Some(Purpose::Check) => usize::MAX - self.at,
+            Some(Purpose::Load { stored_bytes_max }) => (stored_bytes_max as usize).saturating_sub(self.at),
         }
     }
 
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], RdbError> {
-        let taken = self.rest().get(..count).ok_or_else(|| self.error(CUT_OFF))?;
-        self.at += count;
-        Ok(taken)
+    /// Whether the value is only checked for damage, so that its elements need not be kept.
+    #[inline]
+    pub fn only_checks(&self) -> bool {
+        self.feed.is_some_and(|feed| feed.purpose == Purpose::Check)
     }
 
+    /// Whether the caller wants pauses.
+    pub fn can_pause(&self) -> bool {
+        self.feed.is_some()
+    }
+
+    /// Comes after each element of a collection that may be large. Pauses from time to time, if the caller wants that.
+    #[inline]
+    pub fn count_element(&self) {
+        self.feed.inspect(|feed| feed.count_element(self.at));
+    }
+
+    /// Pauses now, if the caller wants pauses.
+    pub fn pause(&self) {
+        self.feed.inspect(|feed| feed.end_step(self.at));
+    }
+
+    /// The feed, if the bytes come from there.
+    #[inline]
+    fn stream(&self) -> Option<&'a Feed<'a>> {
+        self.feed.filter(|_| self.bytes.is_empty())
+    }
+
+    #[inline]
+    pub fn take(&mut self, count: usize) -> Result<Cow<'a, [u8]>, RdbError> {
+        let Some(taken) = self.rest().get(..count) else {
+            return self.gather(Head::Plain { length: count }, self.at).map(Cow::Owned);
+        };
+        self.at += count;
+        Ok(Cow::Borrowed(taken))
+    }
+
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], RdbError> {
-        let taken = *self.rest().first_chunk::<N>().ok_or_else(|| self.error(CUT_OFF))?;
+        let Some(taken) = self.rest().first_chunk::<N>() else {
+            let mut streamed = [0; N];
+            return self.fill(&mut streamed).map(|()| streamed);
+        };
         self.at += N;
-        Ok(taken)
+        Ok(*taken)
     }
 
     pub fn byte(&mut self) -> Result<u8, RdbError> {
@@ -193,17 +230,20 @@ impl<'a> Cursor<'a> {
     }
 
     pub fn length(&mut self) -> Result<u64, RdbError> {
-        let (length, end) = length(self.bytes, self.at).map_err(|stop| self.stopped(&stop))?;
-        self.at = end;
-        Ok(length)
+        let start = self.at;
+        match self.prefix()? {
+            Prefix::Length(length) => Ok(length),
+            Prefix::Encoded(_) => Err(RdbError::new(start, STRING_FOR_LENGTH)),
+        }
     }
 
-    /// The number of things that follow, each of which takes at least `bytes_min` bytes.
+    /// The number of things that follow, each of which takes at least `bytes_min` bytes. While the cursor
+    /// [only checks](Cursor::only_checks), that bounds nothing.
     pub fn count(&mut self, bytes_min: usize) -> Result<usize, RdbError> {
         let start = self.at;
         let announced = self.length()?;
         match usize::try_from(announced) {
-            Ok(count) if count <= self.rest().len() / bytes_min.max(1) => Ok(count),
+            Ok(count) if count <= self.rest_bytes_max() / bytes_min.max(1) => Ok(count),
             _ => Err(RdbError::new(start, "more elements are announced than there are bytes for")),
         }
     }
@@ -211,25 +251,9 @@ impl<'a> Cursor<'a> {
     /// A string as it was stored.
     #[inline]
     pub fn text(&mut self) -> Result<Text<'a>, RdbError> {
-        let (prefix, end) = prefix(self.bytes, self.at).map_err(|stop| self.stopped(&stop))?;
         let start = self.at;
-        self.at = end;
-        let integer = match prefix {
-            Prefix::Length(length) => {
-                let length = usize::try_from(length).unwrap_or(usize::MAX);
-                return self.take(length).map(|bytes| Text::Bytes(Cow::Borrowed(bytes)));
-            }
-            Prefix::Encoded(ENCODED_INT8) => i32::from(i8::from_le_bytes(self.array()?)),
-            Prefix::Encoded(ENCODED_INT16) => i32::from(i16::from_le_bytes(self.array()?)),
-            Prefix::Encoded(ENCODED_INT32) => i32::from_le_bytes(self.array()?),
-            Prefix::Encoded(ENCODED_LZF) => {
-                let (bytes, length) = self.compressed(start)?;
-                let string = lzf::decompress(bytes, length).ok_or_else(|| RdbError::new(start, lzf::DAMAGED))?;
-                return Ok(Text::Bytes(Cow::Owned(string)));
-            }
-            Prefix::Encoded(_) => return Err(RdbError::new(start, "a string has an unknown encoding")),
-        };
-        Ok(Text::Integer(integer))
+        let head = self.head()?;
+        self.text_behind(head, start)
     }
 
     /// A string's bytes.
@@ -238,30 +262,164 @@ impl<'a> Cursor<'a> {
         self.text().map(Text::into_bytes)
     }
 
-    /// A string, still compressed if it was stored so.
-    pub fn stored_string(&mut self) -> Result<StoredString<'a>, RdbError> {
-        let Ok((Prefix::Encoded(ENCODED_LZF), end)) = prefix(self.bytes, self.at) else {
-            return self.string().map(StoredString::Plain);
-        };
-        let start = std::mem::replace(&mut self.at, end);
-        self.compressed(start).map(|(bytes, length)| StoredString::Compressed { bytes, length })
+    /// Checks a string, and keeps nothing of it.
+    pub fn skip_string(&mut self) -> Result<(), RdbError> {
+        let start = self.at;
+        let head = self.head()?;
+        self.read_pieces(head, start, &mut |_| {})
     }
 
-    /// The bytes and the announced length of the compressed string that has begun at `start`.
-    fn compressed(&mut self, start: usize) -> Result<(&'a [u8], usize), RdbError> {
-        let sizes = usize::try_from(self.length()?).ok().zip(usize::try_from(self.length()?).ok());
-        let (compressed, length) = sizes.ok_or_else(|| self.error(CUT_OFF))?;
-        let bytes = self.take(compressed)?;
-        if length <= lzf::expanded_max(compressed) {
-            Ok((bytes, length))
-        } else {
-            Err(RdbError::new(start, lzf::DAMAGED))
+    /// A string that can be freed while it is read.
+    pub fn blob(&mut self) -> Result<Blob<'a>, RdbError> {
+        let start = self.at;
+        let head = self.head()?;
+        let is_in_pieces = match head {
+            Head::Integer(_) => false,
+            Head::Plain { length } => length > Blob::PIECE_BYTES && self.stream().is_some(),
+            Head::Compressed { length, .. } => length > Blob::PIECE_BYTES,
+        };
+        if !is_in_pieces {
+            return Ok(Blob::from(self.text_behind(head, start)?.into_bytes()));
         }
+        let mut blob = Blob::default();
+        self.read_pieces(head, start, &mut |piece| blob.push(piece)).map(|()| blob)
+    }
+
+    /// Whether nothing is left.
+    pub fn is_at_end(&self) -> bool {
+        self.stream().map_or(self.rest().is_empty(), |feed| !feed.has_more())
     }
 
     /// Checks that nothing is left.
+    #[inline]
     pub fn finish(&self) -> Result<(), RdbError> {
-        if self.rest().is_empty() { Ok(()) } else { Err(self.error("bytes are left behind the value")) }
+        if self.is_at_end() { Ok(()) } else { Err(self.error(BYTES_BEHIND)) }
+    }
+}
+
+impl<'a> Cursor<'a> {
+    #[inline(always)]
+    fn prefix(&mut self) -> Result<Prefix, RdbError> {
+        let Ok((found, end)) = prefix(self.bytes, self.at) else { return self.prefix_by_bytes() };
+        self.at = end;
+        Ok(found)
+    }
+
+    /// Reads a length field that is in the feed, or damaged.
+    #[inline(never)]
+    fn prefix_by_bytes(&mut self) -> Result<Prefix, RdbError> {
+        let (start, mut field, mut known_bytes) = (self.at, [0; 9], 0);
+        loop {
+            match prefix(&field[..known_bytes], 0) {
+                Ok((found, _)) => return Ok(found),
+                Err(Stop::Damage(reason)) => return Err(RdbError::new(start, reason)),
+                Err(Stop::More(wanted)) => {
+                    let missing = &mut field[std::mem::replace(&mut known_bytes, wanted as usize)..wanted as usize];
+                    self.fill(missing).map_err(|_| RdbError::new(start, CUT_OFF))?;
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn head(&mut self) -> Result<Head, RdbError> {
+        let start = self.at;
+        let size = |length: u64| usize::try_from(length).unwrap_or(usize::MAX);
+        Ok(match self.prefix()? {
+            Prefix::Length(length) => Head::Plain { length: size(length) },
+            Prefix::Encoded(ENCODED_INT8) => Head::Integer(i8::from_le_bytes(self.array()?).into()),
+            Prefix::Encoded(ENCODED_INT16) => Head::Integer(i16::from_le_bytes(self.array()?).into()),
+            Prefix::Encoded(ENCODED_INT32) => Head::Integer(i32::from_le_bytes(self.array()?)),
+            Prefix::Encoded(ENCODED_LZF) => {
+                let (stored_bytes, length) = (size(self.length()?), size(self.length()?));
+                if stored_bytes > self.rest_bytes_max() {
+                    return Err(self.error(CUT_OFF));
+                }
+                if length > lzf::expanded_max(stored_bytes) {
+                    return Err(RdbError::new(start, lzf::DAMAGED));
+                }
+                Head::Compressed { stored_bytes, length }
+            }
+            Prefix::Encoded(_) => return Err(RdbError::new(start, UNKNOWN_ENCODING)),
+        })
+    }
+
+    /// The string that has begun at `start` with this head.
+    #[inline(always)]
+    fn text_behind(&mut self, head: Head, start: usize) -> Result<Text<'a>, RdbError> {
+        Ok(Text::Bytes(match head {
+            Head::Integer(integer) => return Ok(Text::Integer(integer)),
+            Head::Plain { length } => self.take(length)?,
+            Head::Compressed { length, .. } if length > Blob::PIECE_BYTES && self.can_pause() => {
+                self.gather(head, start)?.into()
+            }
+            Head::Compressed { stored_bytes, length } => {
+                let string = lzf::decompress(&self.take(stored_bytes)?, length);
+                string.ok_or_else(|| RdbError::new(start, lzf::DAMAGED))?.into()
+            }
+        }))
+    }
+
+    /// Reads the bytes of a string piece by piece.
+    #[inline(never)]
+    fn gather(&mut self, head: Head, start: usize) -> Result<Vec<u8>, RdbError> {
+        let length = match head {
+            Head::Plain { length } if length > self.rest_bytes_max() => return Err(self.error(CUT_OFF)),
+            Head::Plain { length } | Head::Compressed { length, .. } => length,
+            Head::Integer(_) => 0,
+        };
+        let mut bytes = Vec::with_capacity(if self.only_checks() { length.min(Blob::PIECE_BYTES) } else { length });
+        self.read_pieces(head, start, &mut |piece| bytes.extend_from_slice(piece)).map(|()| bytes)
+    }
+
+    /// Gives `take` the bytes of the string that has begun at `start`, and pauses in between.
+    fn read_pieces(&mut self, head: Head, start: usize, take: &mut dyn FnMut(&[u8])) -> Result<(), RdbError> {
+        /// LZF can make 88 times as much of them.
+        const COMPRESSED_PIECE_BYTES: usize = 4 << 10;
+        let (mut left_bytes, mut expander, piece_bytes) = match head {
+            Head::Integer(_) => return Ok(()),
+            Head::Plain { length } => (length, None, STEP_BYTES),
+            Head::Compressed { stored_bytes, length } => {
+                (stored_bytes, Some(Expander::new(length)), COMPRESSED_PIECE_BYTES)
+            }
+        };
+        let mut is_sound = true;
+        while left_bytes > 0 && is_sound {
+            left_bytes -= self.read_some(left_bytes.min(piece_bytes), |piece| match &mut expander {
+                None => take(piece),
+                Some(expander) => is_sound = expander.push(piece, take).is_some(),
+            })?;
+            if left_bytes > 0 {
+                self.count_element();
+            }
+        }
+        match is_sound && expander.is_none_or(|expander| expander.finish(take).is_some()) {
+            true => Ok(()),
+            false => Err(RdbError::new(start, lzf::DAMAGED)),
+        }
+    }
+
+    /// Fills `out` with the next bytes.
+    #[inline(never)]
+    fn fill(&mut self, out: &mut [u8]) -> Result<(), RdbError> {
+        let (start, mut known_bytes) = (self.at, 0);
+        while known_bytes < out.len() {
+            let missing = &mut out[known_bytes..];
+            let read = self.read_some(missing.len(), |piece| missing[..piece.len()].copy_from_slice(piece));
+            known_bytes += read.map_err(|_| RdbError::new(start, CUT_OFF))?;
+        }
+        Ok(())
+    }
+
+    /// Gives `take` between one and `count` bytes, and returns how many.
+    #[inline]
+    fn read_some(&mut self, count: usize, take: impl FnOnce(&[u8])) -> Result<usize, RdbError> {
+        let count = match self.stream() {
+            Some(feed) => feed.read(count, take),
+            None => self.rest().get(..count).map(take).map_or(0, |()| count),
+        };
+        self.at += count;
+        if count > 0 { Ok(count) } else { Err(self.error(CUT_OFF)) }
     }
 }
 

@@ -124,6 +124,8 @@ struct Frame {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scan {
     frames: Vec<Frame>,
+    /// What is still to come of a string that [`Scan::run_into_strings`] has begun.
+    unpassed_bytes: u64,
 }
 
 impl Scan {
@@ -137,6 +139,33 @@ impl Scan {
     pub fn start(&mut self, parts: &'static [Part]) {
         self.frames.clear();
         self.frames.push(Frame { parts, next: 0, left: 1 });
+    }
+
+    /// As [`Scan::run`], but it also passes the beginning of a string whose end has not come. Once a scan has used this, it
+    /// must do so up to its end.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn run_into_strings(&mut self, bytes: &[u8], at: &mut usize, bytes_max: u64) -> Result<(), Stop> {
+        loop {
+            let passed_bytes = self.unpassed_bytes.min((bytes.len() - *at) as u64);
+            self.unpassed_bytes -= passed_bytes;
+            *at += passed_bytes as usize;
+            if self.unpassed_bytes > 0 {
+                return Err(Stop::More(*at as u64 + 1));
+            }
+            let stop = self.run(bytes, at, bytes_max);
+            let (Err(Stop::More(_)), Some(frame)) = (&stop, self.frames.last_mut()) else { return stop };
+            let part = frame.parts[frame.next];
+            let end = match part {
+                String => string_end(bytes, *at)?,
+                ArrayValue => array::value_end(bytes, *at)?,
+                Fields => field_end(bytes, *at)?.0,
+                _ => return stop,
+            };
+            frame.next += usize::from(part != Fields);
+            self.unpassed_bytes = end - *at as u64;
+        }
     }
 
     /// Goes on at `at`, and moves it behind what has been passed. `bytes_max`: what there will ever be of the bytes.

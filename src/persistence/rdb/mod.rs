@@ -10,7 +10,8 @@
 //! do not fit it. [`file`] has the frame of a file, [`Encoder`] values
 //! and entries. Read are versions 1 to 17 of Redis and 80 and 81 of Valkey, with the types of `module`: a
 //! [`RecordReader`] cuts a file into records and finds the ends of values without a look inside, so that one core can deal them
-//! out to those that own the keys; [`decode_value`] makes the value there. [`payload`] is the frame of a single value.
+//! out to those that own the keys; [`decode_value`] makes the value there, and a [`ValueDecoder`] does that in steps
+//! and from portions. [`payload`] is the frame of a single value.
 //!
 //! Everything read is checked in full, whatever `sanitize-dump-payload` says: nothing damaged is loaded in silence, and what is
 //! allocated stays in proportion to the bytes at hand. An [`RdbError`] says where the damage is and what it is.
@@ -18,14 +19,17 @@
 pub mod active_times;
 mod array;
 mod blob;
+mod check;
 mod checksum;
 mod cursor;
 mod decode;
 mod dialect;
 mod encode;
 mod error;
+mod feed;
 pub mod file;
 mod grammar;
+mod large_string;
 mod module;
 mod parts;
 pub mod payload;
@@ -40,13 +44,18 @@ pub mod unsupported;
 #[cfg(test)]
 mod tests;
 
+pub use check::ValueCheck;
 pub use checksum::Checksum;
 pub use cursor::string_length;
-pub use decode::{LoadLimits, Sliced, decode_value};
+pub use decode::{LoadLimits, Step, ValueDecoder, decode_value};
 pub use dialect::Dialect;
 pub use encode::Encoder;
 pub use error::RdbError;
+pub use feed::Purpose;
+pub use large_string::StringParts;
 pub use parts::Parts;
-pub use reader::{Batch, ChecksumVerdict, IMPORT_REASON, KeyRecord, Progress, ReaderOptions, Record, RecordReader};
+pub use reader::{
+    Batch, ChecksumVerdict, IMPORT_REASON, KeyRecord, Portion, Progress, ReaderOptions, Record, RecordReader,
+};
 pub use survey::{KeyHashes, Survey, SurveyPart};
 pub use types::{Format, WRITTEN_VERSION, form_name};

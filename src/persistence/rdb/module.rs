@@ -10,14 +10,15 @@
 use std::borrow::Cow;
 
 use super::blob::BlobWriter;
-use super::cursor::{Cursor, Stop, StoredString, length, string_end};
+use super::cursor::{Cursor, Stop, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
+use super::feed::STEP_BYTES;
 use super::file::INDEXES_FACT;
 use super::unsupported;
-use crate::base::lzf::{self, Compressor};
+use crate::base::lzf::Compressor;
 use crate::keyspace::Object;
-use crate::keyspace::modules::{BlobPlace, Damage, Field, FieldSource, Loader, ModuleKind, ModuleValue, RecordLoader};
+use crate::keyspace::modules::{Blob, BlobPlace, Damage, Field, FieldSource, ModuleKind, ModuleValue};
 use crate::keyspace::search::{PeerRecord, read_peer_definitions};
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -89,9 +90,10 @@ pub(super) fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Bl
             SIGNED | UNSIGNED => Field::Unsigned(cursor.length()?),
             FLOAT => Field::Double(f32::from_le_bytes(cursor.array()?).into()),
             DOUBLE => Field::Double(f64::from_le_bytes(cursor.array()?)),
-            STRING => Field::Blob(blobs.push_mut(cursor.stored_string()?).length()),
+            STRING => Field::Blob(blobs.push_mut(cursor.blob()?).len()),
             _ => return Err(cursor.error(UNKNOWN_FIELD)),
         });
+        cursor.count_element();
     }
 }
 
@@ -112,7 +114,7 @@ pub(super) fn read_record(
     let (fields, blobs) = read_fields(cursor)?;
     let refusal = || RdbError::new(0, unsupported::refusal_of_record(&name));
     let read = |record, blobs: Blobs<'_>| {
-        let blobs = blobs.into_iter().map_while(|blob| Some(blob.into_bytes()?.into_owned()));
+        let blobs = blobs.into_iter().map(Blob::into_vec);
         read_peer_definitions(record, id.version(), &fields, blobs).ok_or_else(refusal)
     };
     Ok(Some(match name.as_str() {
@@ -120,8 +122,8 @@ pub(super) fn read_record(
             return Ok(None);
         }
         unsupported::REDIS_INDEXES if passes_indexes => {
-            let short = blobs.into_iter().filter(|blob| blob.length() <= NAME_BYTES_MAX);
-            (unsupported::PEER_INDEXES_FACT, short.filter_map(StoredString::into_bytes).collect::<Vec<_>>().join(&0))
+            let short = blobs.into_iter().filter(|blob| blob.len() <= NAME_BYTES_MAX);
+            (unsupported::PEER_INDEXES_FACT, short.map(Blob::into_vec).collect::<Vec<_>>().join(&0))
         }
         unsupported::VALKEY_INDEXES if passes_indexes => (unsupported::PEER_INDEXES_FACT, Vec::new()),
         unsupported::REDIS_INDEXES => (INDEXES_FACT, read(PeerRecord::Indexes, blobs)?),
@@ -131,29 +133,7 @@ pub(super) fn read_record(
 }
 
 /// The strings among the fields of a value.
-type Blobs<'a> = Vec<StoredString<'a>>;
-
-/// A value whose fields have been read and checked.
-pub(super) struct Opened<'a> {
-    pub loader: Box<dyn Loader>,
-    pub blobs: Blobs<'a>,
-}
-
-pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> {
-    let start = cursor.clone();
-    let kind = TypeId(cursor.length()?).kind().ok_or_else(|| start.error("the type of a module is not supported"))?;
-    let (fields, blobs) = read_fields(cursor)?;
-    Ok(Opened { loader: kind.loader(&fields).map_err(|reason| start.error(reason))?, blobs })
-}
-
-/// Reads the id of a value whose type has records, and returns its loader. Reads nothing of any other value.
-pub(super) fn open_records(cursor: &mut Cursor<'_>) -> Option<Box<dyn RecordLoader>> {
-    let mut behind = cursor.clone();
-    let id = TypeId(behind.length().ok()?);
-    let loader = id.kind()?.record_loader(id.version())?;
-    *cursor = behind;
-    Some(loader)
-}
+type Blobs<'a> = Vec<Blob<'a>>;
 
 fn expect_tag(cursor: &mut Cursor<'_>, tag: u8) -> Result<(), Damage> {
     if cursor.byte().is_ok_and(|own| own == tag) { Ok(()) } else { Err(UNEXPECTED_FIELD) }
@@ -180,23 +160,35 @@ impl FieldSource for Cursor<'_> {
     }
 
     fn rest_bytes(&self) -> usize {
-        self.rest().len()
+        self.rest_bytes_max()
     }
 }
 
-/// Reads a value at once.
+/// Reads a value.
 pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Object, RdbError> {
-    const COMPLETES: &str = "a loader without a limit completes its value";
     let start = cursor.clone();
-    if let Some(mut loader) = open_records(cursor) {
-        return Ok(loader.go_on(cursor, usize::MAX).map_err(|reason| cursor.error(reason))?.expect(COMPLETES));
+    let id = TypeId(cursor.length()?);
+    let kind = id.kind().ok_or_else(|| start.error("the type of a module is not supported"))?;
+    let budget_bytes = if cursor.can_pause() { STEP_BYTES } else { usize::MAX };
+    if let Some(mut loader) = kind.record_loader(id.version()) {
+        return in_steps(cursor, |cursor| loader.go_on(cursor, budget_bytes).map_err(|reason| cursor.error(reason)));
     }
-    let Opened { mut loader, blobs } = open(cursor)?;
-    let blobs: Option<Vec<_>> = blobs.into_iter().map(StoredString::into_bytes).collect();
-    let blobs = blobs.ok_or_else(|| start.error(lzf::DAMAGED))?;
-    let blob_at = |number: usize| blobs.get(number).map(|blob| &**blob);
-    let object = loader.go_on(&blob_at, usize::MAX).map_err(|reason| start.error(reason))?;
-    Ok(object.expect(COMPLETES))
+    let (fields, mut blobs) = read_fields(cursor)?;
+    let mut loader = kind.loader(&fields).map_err(|reason| start.error(reason))?;
+    in_steps(cursor, |_| loader.go_on(&mut blobs, budget_bytes).map_err(|reason| start.error(reason)))
+}
+
+/// Repeats `step` until it has the value, with pauses in between.
+fn in_steps<'a>(
+    cursor: &mut Cursor<'a>,
+    mut step: impl FnMut(&mut Cursor<'a>) -> Result<Option<Object>, RdbError>,
+) -> Result<Object, RdbError> {
+    loop {
+        match step(cursor)? {
+            Some(object) => return Ok(object),
+            None => cursor.pause(),
+        }
+    }
 }
 
 /// Appends a field, of a blob without its length and content.
@@ -276,7 +268,9 @@ impl ModuleParts {
         self.compressor_input_bytes = 0;
         while out.len() + self.compressor_input_bytes < end {
             if let Some(blob) = &mut self.blob {
-                let (input_bytes, is_complete) = blob.step(value, compressor, end, out);
+                let number = self.blobs_count - 1;
+                let source = |place: &mut BlobPlace, end, out: &mut Vec<u8>| value.write_blob(number, place, end, out);
+                let (input_bytes, is_complete) = blob.step(&source, compressor, end, out);
                 self.compressor_input_bytes += input_bytes;
                 if is_complete {
                     self.blob = None;
@@ -295,7 +289,7 @@ impl ModuleParts {
             put_field(field, out);
             if let Field::Blob(length) = field {
                 let compresses = self.compresses && length >= COMPRESSED_BYTES_MIN;
-                self.blob = Some(Box::new(BlobWriter::begin(self.blobs_count, length, compresses, out)));
+                self.blob = Some(Box::new(BlobWriter::begin(length, compresses, out)));
                 self.blobs_count += 1;
             }
         }

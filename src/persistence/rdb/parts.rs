@@ -17,7 +17,9 @@ use crate::keyspace::{Object, StoredAccess, Value};
 const ELEMENTS_MIN: usize = 2048;
 /// A list or a stream with so many nodes is; they have some KiB each.
 const NODES_MIN: usize = 16;
-/// Elements between two looks at what has come out.
+/// A collection with fewer is large if it takes so much memory.
+const MEMORY_BYTES_MIN: usize = 256 << 10;
+/// Elements between two looks at what has come out, if there are many.
 const STEP_ELEMENTS: usize = 32;
 
 /// Where a value stands that is encoded in parts.
@@ -55,8 +57,8 @@ fn pending_count(stream: &Stream) -> usize {
     stream.groups.iter().map(|(_, group)| group.pending().len()).sum()
 }
 
-/// The elements, or nodes, of a collection that is worth being encoded in parts.
-fn parts_count(value: Value<'_>) -> Option<u64> {
+/// The elements or nodes of a collection that can be encoded in parts, and how many make it large.
+fn counts(value: Value<'_>) -> Option<(u64, usize)> {
     let (count, min) = match value {
         Value::Object(Object::Hash(hash)) if hash.listpack().is_none() => (hash.len(), ELEMENTS_MIN),
         Value::Object(Object::Set(set)) if matches!(set.form(), SetForm::Large(_)) => (set.len(), ELEMENTS_MIN),
@@ -69,7 +71,11 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
         Value::Object(Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::Module(_))
         | Value::String(_) => return None,
     };
-    (count >= min).then_some(count as u64)
+    Some((count as u64, min))
+}
+
+fn parts_count(value: Value<'_>) -> Option<u64> {
+    counts(value).map(|(count, _)| count)
 }
 
 impl Parts {
@@ -96,7 +102,14 @@ impl Parts {
 impl Encoder {
     /// Whether a value is encoded in parts where there is a choice.
     pub fn is_large(value: Value<'_>) -> bool {
-        if let Value::Object(Object::Module(value)) = value { value.is_large() } else { parts_count(value).is_some() }
+        const SAMPLES_COUNT: usize = 16;
+        match value {
+            Value::String(_) => false,
+            Value::Object(Object::Module(value)) => value.is_large(),
+            Value::Object(object) => counts(value).is_some_and(|(count, min)| {
+                count >= min as u64 || count > 1 && object.memory_bytes(SAMPLES_COUNT) >= MEMORY_BYTES_MIN
+            }),
+        }
     }
 
     /// What a file has before the elements of a large value, as [`Encoder::entry`] writes it. `None`, and nothing written, when
@@ -109,10 +122,20 @@ impl Encoder {
         access: StoredAccess,
         out: &mut Vec<u8>,
     ) -> Option<Parts> {
-        Encoder::is_large(value).then(|| {
-            self.entry_head(key, value, expiry, access, out);
-            self.begin_content(value, StreamForm::Version10, self.compress, out)
-        })
+        Encoder::is_large(value).then(|| self.begin_large(key, value, expiry, access, out))
+    }
+
+    /// The same for a value that has been found [large](Encoder::is_large) since it last changed.
+    pub fn begin_large(
+        &mut self,
+        key: &[u8],
+        value: Value<'_>,
+        expiry: Option<UnixMillis>,
+        access: StoredAccess,
+        out: &mut Vec<u8>,
+    ) -> Parts {
+        self.entry_head(key, value, expiry, access, out);
+        self.begin_content(value, StreamForm::Version10, self.compress, out)
     }
 
     /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins. Like a
@@ -176,23 +199,25 @@ impl Encoder {
     fn step(&mut self, value: Value<'_>, parts: &mut ElementParts, out: &mut Vec<u8>) {
         let (mut digits, mut count) = (Digits::new(), 0);
         let left = parts.left as usize;
+        // Few elements are large ones.
+        let step_count = if parts.total < ELEMENTS_MIN as u64 { 1 } else { STEP_ELEMENTS };
         match value {
             Value::Object(Object::Hash(hash)) => {
                 let earliest = hash.earliest_expiry();
-                parts.place = hash.scan_with_expiries(parts.place, STEP_ELEMENTS, &mut |field, value, expiry| {
+                parts.place = hash.scan_with_expiries(parts.place, step_count, &mut |field, value, expiry| {
                     self.hash_field((field, value), expiry, earliest, out);
                     count += 1;
                 });
             }
             Value::Object(Object::Set(set)) => {
-                parts.place = set.scan(parts.place, STEP_ELEMENTS, &mut |member| {
+                parts.place = set.scan(parts.place, step_count, &mut |member| {
                     self.string(member.as_bytes(&mut digits), out);
                     count += 1;
                 });
             }
             // From the greatest to the smallest, as everywhere.
             Value::Object(Object::SortedSet(set)) => {
-                for (member, score) in set.walk(left.saturating_sub(STEP_ELEMENTS)..left, true) {
+                for (member, score) in set.walk(left.saturating_sub(step_count)..left, true) {
                     self.string(member.as_bytes(&mut digits), out);
                     out.extend_from_slice(&score.to_le_bytes());
                     count += 1;
@@ -232,7 +257,8 @@ mod tests {
     use crate::keyspace::set::{Set, SetLimits};
     use crate::keyspace::sorted_set::{Limits, SortedSet};
     use crate::keyspace::stream::{Group, NodeLimits, Pending};
-    use crate::persistence::rdb::decode::{LoadLimits, Sliced, decode_value};
+    use crate::persistence::rdb::Purpose;
+    use crate::persistence::rdb::decode::{LoadLimits, Step, ValueDecoder, decode_value};
 
     const LIMITS: LoadLimits = LoadLimits {
         hash: crate::keyspace::hash::HashLimits { entries: 5, value_bytes: 20 },
@@ -315,6 +341,46 @@ mod tests {
     }
 
     #[test]
+    fn a_large_value_is_decoded_in_many_steps_and_its_damage_is_found() {
+        let decode = |kind, bytes: &[u8], purpose| {
+            let mut decoder = ValueDecoder::new(kind, LIMITS, purpose)?;
+            let (mut portions, mut steps_count) = (bytes.chunks(50_000).peekable(), 0);
+            let mut step = Step::NeedsBytes;
+            loop {
+                match step {
+                    Step::NeedsBytes => {
+                        decoder.feed(portions.next().unwrap().to_vec().into(), portions.peek().is_none())
+                    }
+                    Step::Paused => steps_count += 1,
+                    Step::Done(value) => return Ok::<_, crate::persistence::rdb::RdbError>((value, steps_count)),
+                }
+                step = decoder.step()?;
+            }
+        };
+        for object in objects(9000) {
+            let mut bytes = Vec::new();
+            Encoder::new(false).value(Value::Object(&object), &mut bytes);
+            let (kind, bytes) = (bytes[0], &bytes[1..]);
+            let load = Purpose::Load { stored_bytes_max: 1 << 20 };
+            let (Some(crate::keyspace::LoadedValue::Object(loaded)), 10..) = decode(kind, bytes, load).unwrap() else {
+                panic!("too few steps");
+            };
+            assert_eq!(content(&loaded), content(&object));
+            assert!(decode(kind, bytes, Purpose::Check).is_ok());
+            let at = bytes.windows(9).position(|word| word == b"word 8999").unwrap();
+            let twice = [&bytes[..at], b"word 8998", &bytes[at + 9..]].concat();
+            for purpose in [load, Purpose::Check] {
+                assert!(decode(kind, &bytes[..bytes.len() - 1], purpose).is_err());
+                assert!(decode(kind, &[bytes, b"x"].concat(), purpose).is_err());
+                assert_eq!(
+                    decode(kind, &twice, purpose).is_ok(),
+                    matches!(object, Object::List(_) | Object::Stream(_))
+                );
+            }
+        }
+    }
+
+    #[test]
     fn pending_entries_come_in_parts_also_where_their_stream_has_no_entries() {
         let mut stream = Stream::default();
         for (name, count) in [(b"a", 3000), (b"b", 0), (b"c", 10)] {
@@ -377,7 +443,7 @@ mod tests {
             |_| format!("\"{}{}\"", String::from_iter(letters.by_ref().take(random_bytes)), "x".repeat(equal_bytes));
         let text = format!("[{}]", (0..strings_count).map(string).collect::<Vec<_>>().join(","));
         let mut loader = ModuleKind::Json.loader(&[Field::Blob(text.len())]).unwrap();
-        loader.go_on(&|_| Some(text.as_bytes()), usize::MAX).unwrap().expect("complete")
+        loader.go_on(&mut [std::borrow::Cow::Borrowed(text.as_bytes()).into()], usize::MAX).unwrap().expect("complete")
     }
 
     #[test]
@@ -404,11 +470,15 @@ mod tests {
             assert!(work_bytes + bytes.len() >= plain.len());
             assert!(percent.contains(&(bytes.len() * 100 / plain.len())), "{} of {}", bytes.len(), plain.len());
 
-            assert!(Sliced::may_pay(bytes[0], bytes.len()));
-            let mut sliced = Sliced::begin(bytes[0], bytes[5..].to_vec().into(), &LIMITS).expect("sound");
-            let steps_count = (0..plain.len()).take_while(|_| sliced.go_on(64).unwrap()).count();
+            assert!(ValueDecoder::may_pay(bytes[0], bytes.len()));
+            let mut decoder = ValueDecoder::of_whole(bytes[0], bytes[5..].to_vec().into(), LIMITS).unwrap();
+            let mut steps = std::iter::repeat_with(|| decoder.step().unwrap()).enumerate();
+            let Some((steps_count, Step::Done(in_steps))) = steps.find(|(_, step)| !matches!(step, Step::Paused))
+            else {
+                panic!("all bytes are there");
+            };
             assert!(steps_count > plain.len() / 40_000);
-            for loaded in [sliced.finish().ok(), decode_value(bytes[0], &bytes[5..], &LIMITS).unwrap()] {
+            for loaded in [in_steps, decode_value(bytes[0], &bytes[5..], &LIMITS).unwrap()] {
                 let Some(crate::keyspace::LoadedValue::Object(loaded)) = loaded else { panic!("no document") };
                 assert!(content(&loaded) == content(&object));
             }

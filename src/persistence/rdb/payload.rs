@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use super::checksum::Checksum;
 use super::cursor::Cursor;
-use super::decode::{LoadLimits, Sliced, decode_value};
+use super::decode::{LoadLimits, ValueDecoder, decode_value};
 use super::dialect::{COMMON_VERSION_MAX, written_version};
 use super::encode::{Encoder, string_head};
+use super::error::RdbError;
 use super::module::TypeId;
 use super::parts::Parts;
 use super::types::{
@@ -245,10 +246,26 @@ pub fn open_in_slices(
     trusted: bool,
     check: RdbVersionCheck,
     limits: &LoadLimits,
-) -> Result<Option<Sliced>, PayloadError> {
+) -> Result<Option<LargePayload>, PayloadError> {
     let Sealed { body, format } = open_with(payload, trusted, check)?;
     let Some((&kind, bytes)) = body.split_first() else { return Ok(None) };
-    Ok(Sliced::begin(kind, payload.slice_ref(bytes), limits).filter(|_| format.has_type(kind)))
+    let is_large = format.has_type(kind) && ValueDecoder::may_pay(kind, bytes.len());
+    Ok(is_large.then(|| LargePayload { kind, bytes: payload.slice_ref(bytes), limits: *limits }))
+}
+
+/// A payload whose frame is sound, and whose value is too large to be decoded at once.
+pub struct LargePayload {
+    kind: u8,
+    bytes: Bytes,
+    limits: LoadLimits,
+}
+
+impl LargePayload {
+    /// # Errors
+    /// As [`ValueDecoder::new`].
+    pub fn decoder(&self) -> Result<ValueDecoder, RdbError> {
+        ValueDecoder::of_whole(self.kind, self.bytes.clone(), self.limits)
+    }
 }
 
 /// A payload whose frame is sound.

@@ -4,7 +4,8 @@
 //! records from the batch until there are no more whole ones, ends it, drops as many bytes off the front of the window as that
 //! says, and adds more at the end. Records borrow from the window. What is in the window twice is not scanned twice.
 //!
-//! Values are passed over, not looked into: whoever owns the key does that ([`super::decode_value`]).
+//! Values are passed over, not looked into: whoever owns the key does that ([`super::decode_value`]). A large one can come
+//! in portions, so that the window stays small.
 
 use std::borrow::Cow;
 
@@ -24,6 +25,11 @@ use crate::keyspace::StoredAccess;
 
 /// The reason of the error for a snapshot that Valkey has written during a slot import.
 pub const IMPORT_REASON: &str = "slots were being imported when the file was written: their keys are not whole";
+
+/// A value of this size comes in portions, unless it is whole in the window.
+const PORTIONED_BYTES_MIN: u64 = if cfg!(test) { 64 } else { 512 << 10 };
+/// Each portion has a copy of the key, so the value of a longer key stays whole.
+const PORTIONED_KEY_BYTES_MAX: usize = 64 << 10;
 
 const CUT_OFF: &str = "the file ends in the middle of a record";
 
@@ -78,8 +84,26 @@ pub struct KeyRecord<'w> {
     pub kind: u8,
     /// The value's bytes. They are those of the window, except for a hash with a template.
     pub value: Cow<'w, [u8]>,
-    /// Where in the file they begin, for errors ([`RdbError::shifted`]).
+    /// Where in the file the whole value begins, for errors ([`RdbError::shifted`]).
     pub value_offset: u64,
+    pub portion: Portion,
+}
+
+/// How much of its value a record has. No other record stands between the portions of one value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Portion {
+    /// Always, unless the reader is [`RecordReader::in_portions`].
+    Whole,
+    First,
+    Middle,
+    Last,
+}
+
+impl Portion {
+    /// Whether the value is complete with it.
+    pub fn is_last(self) -> bool {
+        matches!(self, Portion::Whole | Portion::Last)
+    }
 }
 
 /// What came of comparing checksums.
@@ -106,9 +130,10 @@ pub struct Progress {
 /// A file that is being read.
 pub struct RecordReader {
     options: ReaderOptions,
-    version_check: RdbVersionCheck,
-    passes_peer_indexes: bool,
-    passes_unknown_rules: bool,
+    leniency: Leniency,
+    makes_portions: bool,
+    /// The key whose first portion has been read, without a value.
+    open: Option<Box<KeyRecord<'static>>>,
     format: Option<Format>,
     /// Where in the file the window begins.
     offset: u64,
@@ -122,6 +147,14 @@ pub struct RecordReader {
     access: StoredAccess,
     checksum: Checksum,
     finished: bool,
+}
+
+/// What a reader accepts although a node does not by default.
+#[derive(Clone, Copy)]
+struct Leniency {
+    version_check: RdbVersionCheck,
+    passes_peer_indexes: bool,
+    passes_unknown_rules: bool,
 }
 
 /// What is being passed over.
@@ -139,9 +172,13 @@ impl RecordReader {
     pub fn new(options: ReaderOptions) -> RecordReader {
         RecordReader {
             options,
-            version_check: RdbVersionCheck::Strict,
-            passes_peer_indexes: false,
-            passes_unknown_rules: false,
+            leniency: Leniency {
+                version_check: RdbVersionCheck::Strict,
+                passes_peer_indexes: false,
+                passes_unknown_rules: false,
+            },
+            makes_portions: false,
+            open: None,
             format: None,
             offset: 0,
             at: 0,
@@ -159,19 +196,25 @@ impl RecordReader {
     /// With a relaxed `check`, the reader also tries files of later versions. Otherwise it refuses them.
     #[must_use]
     pub fn with_version_check(self, check: RdbVersionCheck) -> RecordReader {
-        RecordReader { version_check: check, ..self }
+        RecordReader { leniency: Leniency { version_check: check, ..self.leniency }, ..self }
     }
 
     /// Such a reader returns [`unsupported::PEER_INDEXES_FACT`], where others refuse the file.
     #[must_use]
     pub fn passing_peer_indexes(self) -> RecordReader {
-        RecordReader { passes_peer_indexes: true, ..self }
+        RecordReader { leniency: Leniency { passes_peer_indexes: true, ..self.leniency }, ..self }
     }
 
     /// Such a reader returns the time series of [`series::has_unknown_rules`], where others refuse the file.
     #[must_use]
     pub fn passing_unknown_rules(self) -> RecordReader {
-        RecordReader { passes_unknown_rules: true, ..self }
+        RecordReader { leniency: Leniency { passes_unknown_rules: true, ..self.leniency }, ..self }
+    }
+
+    /// Such a reader returns a large value in [`Portion`]s, as far as the window has it. A [`super::ValueDecoder`] takes them.
+    #[must_use]
+    pub fn in_portions(self) -> RecordReader {
+        RecordReader { makes_portions: true, ..self }
     }
 
     /// A second reader that finds the same records in the next window, for another thread. It checks no checksum.
@@ -180,6 +223,7 @@ impl RecordReader {
         let options = ReaderOptions { checksum: false, ..self.options };
         RecordReader {
             options,
+            open: self.open.clone(),
             scan: self.scan.clone(),
             templates: self.templates.clone(),
             checksum: self.checksum.clone(),
@@ -250,7 +294,7 @@ impl<'w> Batch<'_, 'w> {
     #[inline]
     pub fn next_record(&mut self) -> Result<Option<Record<'w>>, RdbError> {
         while !self.reader.finished {
-            match self.step() {
+            match self.step().or_else(|halt| self.first_portion(halt)) {
                 Ok(found) => {
                     self.start = self.reader.at;
                     if found.is_some() {
@@ -329,12 +373,13 @@ impl<'w> Batch<'_, 'w> {
     fn step(&mut self) -> Result<Option<Record<'w>>, Halt> {
         let Some(format) = self.reader.format else { return self.magic() };
         let mut item = match self.reader.item {
+            Some(item) if self.reader.open.is_some() => return self.next_portion(item).map(Some),
             Some(item) => item,
             None => match self.flat_key(self.start, format) {
                 Some((value, end)) => {
                     self.reader.at = end;
                     let item = Item { code: self.window[self.start], body: self.start + 1, value: Some(value) };
-                    return self.key(item, value).map(Some);
+                    return self.key(item, value).map(|key| Some(Record::Key(key)));
                 }
                 None => self.begin(format)?,
             },
@@ -357,15 +402,77 @@ impl<'w> Batch<'_, 'w> {
                     item.value.unwrap_or(item.body)
                 }
             };
-            if series::has_unknown_rules(item.code, &self.window[value..reader.at]) && !reader.passes_unknown_rules {
-                return Err(self.unsupported_value(item.code, item.body - 1));
-            }
-            if item.code == STREAM_2 {
-                reader.at = stream_state::end_with_fact(self.window, reader.at)?;
-            }
-            return self.key(item, value).map(Some);
+            self.check_rules(item, value)?;
+            self.pass_fact(item)?;
+            return self.key(item, value).map(|key| Some(Record::Key(key)));
         }
         self.after_opcode(item, format)
+    }
+
+    /// Refuses a time series, whose value begins at `value`, if its rules cannot be read.
+    #[inline]
+    fn check_rules(&self, item: Item, value: usize) -> Result<(), Halt> {
+        let is_refused = series::has_unknown_rules(item.code, &self.window[value..self.reader.at])
+            && !self.reader.leniency.passes_unknown_rules;
+        if is_refused { Err(self.unsupported_value(item.code, item.body - 1)) } else { Ok(()) }
+    }
+
+    /// Passes what belongs to a value although it stands behind it.
+    #[inline]
+    fn pass_fact(&mut self, item: Item) -> Result<(), Stop> {
+        if item.code == STREAM_2 {
+            self.reader.at = stream_state::end_with_fact(self.window, self.reader.at)?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the window has of a large value whose end is missing. Otherwise returns `halt`.
+    #[cold]
+    fn first_portion(&mut self, halt: Halt) -> Result<Option<Record<'w>>, Halt> {
+        let (Halt::Stop(Stop::More(wanted)), Some(item @ Item { value: Some(value), .. })) = (&halt, self.reader.item)
+        else {
+            return Err(halt);
+        };
+        let is_due = self.reader.makes_portions
+            && self.reader.open.is_none()
+            && (value as u64 + PORTIONED_BYTES_MIN..=self.bytes_max()).contains(wanted)
+            && value - item.body <= PORTIONED_KEY_BYTES_MAX
+            && !matches!(item.code, HASH_TEMPLATE | HASH_TEMPLATE_LISTPACK);
+        if !is_due {
+            return Err(halt);
+        }
+        self.scan_portion(item)?;
+        self.check_rules(item, value)?;
+        let first = KeyRecord { portion: Portion::First, ..self.key(item, value)? };
+        let key = first.key.to_vec().into();
+        self.reader.open = Some(Box::new(KeyRecord { key, value: Cow::default(), ..first }));
+        self.reader.item = Some(Item { body: self.reader.at, value: Some(self.reader.at), ..item });
+        Ok(Some(Record::Key(first)))
+    }
+
+    #[cold]
+    fn next_portion(&mut self, item: Item) -> Result<Record<'w>, Halt> {
+        let wanted = self.scan_portion(item)?;
+        let reader = &mut *self.reader;
+        if let Some(wanted) = wanted.filter(|_| reader.at == self.start) {
+            return Err(Stop::More(wanted).into());
+        }
+        let open = if wanted.is_some() { reader.open.clone() } else { reader.open.take() };
+        reader.item = wanted.map(|_| Item { body: reader.at, value: Some(reader.at), ..item });
+        let portion = if wanted.is_some() { Portion::Middle } else { Portion::Last };
+        let value = Cow::Borrowed(&self.window[self.start..reader.at]);
+        Ok(Record::Key(KeyRecord { value, portion, ..*open.expect("a first portion has been read") }))
+    }
+
+    /// Passes what the window has of a value. Returns the size that it needs to go on, or `None` at the end of the value.
+    fn scan_portion(&mut self, item: Item) -> Result<Option<u64>, Halt> {
+        let bytes_max = self.bytes_max();
+        let scanned = self.reader.scan.run_into_strings(self.window, &mut self.reader.at, bytes_max);
+        match scanned.and_then(|()| self.pass_fact(item)) {
+            Ok(()) => Ok(None),
+            Err(Stop::More(wanted)) => Ok(Some(wanted)),
+            Err(damage) => Err(damage.into()),
+        }
     }
 
     /// Where the value of the key at `at` begins and ends, if the key is flat and whole in the window.
@@ -391,8 +498,8 @@ impl<'w> Batch<'_, 'w> {
 
     fn magic(&mut self) -> Result<Option<Record<'w>>, Halt> {
         let magic = self.window.first_chunk::<MAGIC_BYTES>().ok_or(Stop::More(MAGIC_BYTES as u64))?;
-        let format =
-            Format::of_magic(magic, self.reader.version_check).map_err(|reason| Halt::Error(self.error(0, reason)))?;
+        let format = Format::of_magic(magic, self.reader.leniency.version_check)
+            .map_err(|reason| Halt::Error(self.error(0, reason)))?;
         self.reader.format = Some(format);
         self.reader.at = MAGIC_BYTES;
         Ok(Some(Record::Start(format)))
@@ -442,7 +549,7 @@ impl<'w> Batch<'_, 'w> {
     }
 
     #[inline]
-    fn key(&mut self, item: Item, value: usize) -> Result<Record<'w>, Halt> {
+    fn key(&mut self, item: Item, value: usize) -> Result<KeyRecord<'w>, Halt> {
         let key = Cursor::new(&self.window[item.body..value]).string();
         let key = key.map_err(|error| Halt::Error(error.shifted(self.reader.offset + item.body as u64)))?;
         let reader = &mut *self.reader;
@@ -455,7 +562,7 @@ impl<'w> Batch<'_, 'w> {
             }
             kind => (kind, Cow::Borrowed(bytes)),
         };
-        Ok(Record::Key(KeyRecord {
+        Ok(KeyRecord {
             db: reader.db,
             key,
             expiry: reader.expiry.take(),
@@ -463,7 +570,8 @@ impl<'w> Batch<'_, 'w> {
             kind,
             value,
             value_offset,
-        }))
+            portion: Portion::Whole,
+        })
     }
 
     /// Acts on an opcode whose parts are all there.
@@ -501,7 +609,7 @@ impl<'w> Batch<'_, 'w> {
                 return Ok(Some(Record::SlotInfo { slot, keys, volatile }));
             }
             OP_MODULE_AUX => {
-                let fact = module::read_record(cursor, reader.passes_peer_indexes)?;
+                let fact = module::read_record(cursor, reader.leniency.passes_peer_indexes)?;
                 return Ok(fact.map(|(name, value)| Record::Aux { name: name.as_bytes().into(), value: value.into() }));
             }
             OP_TEMPLATE => reader.templates.define(cursor)?,
@@ -607,7 +715,7 @@ mod tests {
         assert_eq!(whole[4], "ResizeDb { keys: 2, volatile: 1 }");
         assert_eq!(whole[8], "End(Matches)");
         let key = "Key(KeyRecord { db: 2, key: [107], expiry: Some(UnixMillis(1)), access: Idle { seconds: 100 }, kind: 0, \
-                   value: [3, 97, 98, 99], value_offset: 55 })";
+                   value: [3, 97, 98, 99], value_offset: 55, portion: Whole })";
         assert_eq!(whole[6], key);
         assert!(whole[7].contains("key: [55], expiry: Some(UnixMillis(2000)), access: Frequency(5), kind: 2"));
         for step in 1..file.len() {

@@ -1,6 +1,6 @@
 //! Stored time series whose compaction rules a node cannot read. It refuses them, and an import passes over their rules.
 
-use super::cursor::{Cursor, StoredString};
+use super::cursor::Cursor;
 use super::error::RdbError;
 use super::module::{TypeId, field_end, read_fields};
 use super::types::MODULE;
@@ -44,8 +44,8 @@ pub fn read_without_rules(value: &[u8]) -> Result<Object, RdbError> {
 /// Whether one of the strings in a stored series is this key.
 pub fn names_key(value: &[u8], key: &[u8]) -> bool {
     let mut cursor = Cursor::new(value);
-    cursor.length().and_then(|_| read_fields(&mut cursor)).is_ok_and(|(_, blobs)| {
-        let candidates = blobs.into_iter().filter(|blob| blob.length() == key.len());
-        candidates.filter_map(StoredString::into_bytes).any(|blob| *blob == *key)
-    })
+    cursor
+        .length()
+        .and_then(|_| read_fields(&mut cursor))
+        .is_ok_and(|(_, blobs)| blobs.into_iter().any(|blob| blob.len() == key.len() && blob.into_vec() == key))
 }

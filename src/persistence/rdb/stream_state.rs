@@ -22,7 +22,7 @@ use super::types::OP_AUX;
 use crate::keyspace::stream::{Group, Idempotency, Log, Retention, Stream, StreamId};
 
 /// The name of the fact.
-const FACT: &str = "slotcore-stream-state";
+pub(super) const FACT: &str = "slotcore-stream-state";
 
 const STAND_IN: &[u8] = b"slotcore-released";
 const ID_BYTES: usize = 16;
@@ -111,19 +111,8 @@ pub(super) fn end_with_fact(bytes: &[u8], at: usize) -> Result<usize, Stop> {
     if is_fact { whole_string_end(bytes, name_end) } else { Ok(at) }
 }
 
-/// Reads the fact that may follow a stream of type 19.
-pub(super) fn read_appended(cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
-    let mut ahead = cursor.clone();
-    if ahead.byte() != Ok(OP_AUX) || !ahead.string().is_ok_and(|name| *name == *FACT.as_bytes()) {
-        return Ok(());
-    }
-    restore(stream, &ahead.string()?).map_err(|error| RdbError { reason: error.reason, ..cursor.error("") })?;
-    *cursor = ahead;
-    Ok(())
-}
-
 /// Gives a stream of type 19 the state in its fact, and removes the stand-in consumers.
-fn restore(stream: &mut Stream, fact: &[u8]) -> Result<(), RdbError> {
+pub(super) fn restore(stream: &mut Stream, fact: &[u8]) -> Result<(), RdbError> {
     let mut cursor = Cursor::new(fact);
     for group in stream.groups.iter_mut() {
         let misfit = cursor.error("the released entries of a stream are not those of one consumer");

@@ -3,11 +3,14 @@
 //! The survey checks the version, the records, the databases and the checksum, and decodes every value. To find a key
 //! that occurs twice, it keeps 8 bytes for each key. Libraries need Lua, so it collects them for the caller.
 //!
-//! Most of the work comes as [`SurveyPart`]s and [`KeyHashes`], which other threads can check.
+//! Most of the work comes as [`SurveyPart`]s and [`KeyHashes`], which other threads can check. A large value is
+//! checked as it comes, without being built (`Purpose::Check`).
 
+use super::check::ValueCheck;
 use super::decode::{LoadLimits, decode_value};
 use super::error::RdbError;
-use super::reader::{ChecksumVerdict, Record, RecordReader};
+use super::feed::Purpose;
+use super::reader::{ChecksumVerdict, Portion, Record, RecordReader};
 use crate::base::number::parse_i64;
 
 /// The hashes of the keys are kept in so many groups.
@@ -36,6 +39,7 @@ struct Rules {
 pub struct Survey {
     reader: RecordReader,
     rules: Rules,
+    large_values: ValueCheck,
     /// The bytes that are no whole record yet, and how many the next one has at least.
     window: Vec<u8>,
     wanted: u64,
@@ -50,8 +54,9 @@ impl Survey {
         let rules = Rules { databases, limits, hasher: ahash::RandomState::new() };
         let groups = vec![KeyHashes::default(); GROUPS_COUNT];
         Survey {
-            reader,
+            reader: reader.in_portions(),
             rules,
+            large_values: ValueCheck::new(limits, Purpose::Check),
             window: Vec::new(),
             wanted: 0,
             groups,
@@ -81,6 +86,7 @@ impl Survey {
         let mut batch = self.reader.batch(&self.window);
         while let Some(record) = batch.next_unless_flat()? {
             match record {
+                Record::Key(key) if key.portion != Portion::Whole => self.large_values.take(&key)?,
                 Record::Function(code) => self.libraries.push(code.into_owned()),
                 Record::Aux { name, value } if *name == *b"used-mem" => {
                     self.writer_memory_bytes = parse_i64(&value).and_then(|bytes| u64::try_from(bytes).ok());
@@ -136,8 +142,11 @@ impl SurveyPart {
                 let reason = format!("a key of database {}, which this node does not have", key.db);
                 return Err(RdbError { offset: key.value_offset, reason: reason.into() });
             }
-            decode_value(key.kind, &key.value, &self.rules.limits).map_err(|error| error.shifted(key.value_offset))?;
-            hashes.push(self.rules.hasher.hash_one((key.db, &*key.key)));
+            if key.portion == Portion::Whole {
+                let value = decode_value(key.kind, &key.value, &self.rules.limits);
+                value.map_err(|error| error.shifted(key.value_offset))?;
+            }
+            hashes.extend(key.portion.is_last().then(|| self.rules.hasher.hash_one((key.db, &*key.key))));
         }
         Ok(KeyHashes(hashes))
     }

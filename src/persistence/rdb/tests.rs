@@ -205,14 +205,22 @@ fn keyspace() -> Keyspace {
 /// Reads a file in windows of about `step` bytes into a keyspace; returns it with the names of the other records.
 fn load(bytes: &[u8], step: usize) -> (Keyspace, Vec<String>) {
     let mut keyspace = keyspace();
-    let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: None });
+    let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: None }).in_portions();
     let (mut start, mut end, mut others) = (0, step.min(bytes.len()), Vec::new());
+    let mut open = None;
     while !reader.is_finished() {
         let mut batch = reader.batch(&bytes[start..end]);
         while let Some(record) = batch.next_record().unwrap() {
             match record {
                 Record::Key(record) => {
-                    let value = decode_value(record.kind, &record.value, &LIMITS).unwrap().unwrap();
+                    let purpose = Purpose::Load { stored_bytes_max: bytes.len() as u64 };
+                    let mut decoder =
+                        open.take().unwrap_or_else(|| ValueDecoder::new(record.kind, LIMITS, purpose).unwrap());
+                    let decoded = decoder.take(record.value.to_vec().into(), record.portion.is_last()).unwrap();
+                    let Step::Done(Some(value)) = decoded else {
+                        open = Some(decoder);
+                        continue;
+                    };
                     let key = Key::new(&record.key);
                     let db = usize::try_from(record.db).unwrap();
                     assert!(keyspace.load(db, key, value, record.expiry, record.access));
@@ -226,6 +234,44 @@ fn load(bytes: &[u8], step: usize) -> (Keyspace, Vec<String>) {
     }
     assert_eq!(start, bytes.len());
     (keyspace, others)
+}
+
+/// Whether a file can be loaded, if it is read in windows that grow by `step` bytes.
+fn is_sound(bytes: &[u8], step: usize, purpose: Purpose) -> bool {
+    let mut reader = RecordReader::new(ReaderOptions { checksum: false, total_bytes: None }).in_portions();
+    let (mut values, mut start) = (ValueCheck::new(LIMITS, purpose), 0);
+    for end in (step..bytes.len()).step_by(step).chain([bytes.len()]) {
+        let mut batch = reader.batch(&bytes[start..end]);
+        while let Some(record) = batch.next_record().transpose() {
+            if record.map_or(true, |record| matches!(record, Record::Key(key) if values.take(&key).is_err())) {
+                return false;
+            }
+        }
+        start += batch.end().consumed;
+    }
+    reader.is_finished()
+}
+
+#[test]
+fn a_large_value_is_never_whole_in_the_window() {
+    let mut list = List::large(LIMITS.list);
+    (0..2000).for_each(|number| list.push(End::Back, Incoming::copied(format!("element {number}").as_bytes())));
+    let text: Vec<u8> = (0..200_000_u32).flat_map(|number| (number / 3).to_le_bytes()).collect();
+    for (value, compress) in [(Owned::Object(Object::List(list)), false), (Owned::Bytes(text), true)] {
+        let mut bytes = b"REDIS0010".to_vec();
+        Encoder::new(compress).entry(b"key", value.value(), None, StoredAccess::Unknown, &mut bytes);
+        file::footer(None, &mut bytes);
+        let mut reader = RecordReader::new(ReaderOptions { checksum: false, total_bytes: None }).in_portions();
+        let mut start = 0;
+        for end in (0..bytes.len()).step_by(1000) {
+            let mut batch = reader.batch(&bytes[start..end]);
+            while batch.next_record().unwrap().is_some() {}
+            start += batch.end().consumed;
+            assert!(end - start < 20, "{start}..{end}");
+        }
+        let (mut keyspace, _) = load(&bytes, 1000);
+        assert_eq!(content(keyspace.peek_info(0, Key::new(b"key")).unwrap().value), content(value.value()));
+    }
 }
 
 proptest! {
@@ -289,6 +335,23 @@ proptest! {
             prop_assert_eq!(info.expiry, expiry.map(|ms| UnixMillis(ms.into())));
             prop_assert_eq!(content(info.value), content(value.value()));
         }
+    }
+
+    #[test]
+    fn a_damaged_file_gets_one_verdict_whole_and_in_portions(
+        values in proptest::collection::vec(any_value(), 1..3),
+        damage in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..3),
+        step in 1usize..100,
+        compress: bool,
+    ) {
+        let (mut bytes, mut encoder) = (b"REDIS0010".to_vec(), Encoder::new(compress));
+        values.iter().for_each(|value| encoder.entry(b"key", value.value(), None, StoredAccess::Unknown, &mut bytes));
+        file::footer(None, &mut bytes);
+        damage.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
+        let stored_bytes_max = bytes.len() as u64;
+        let whole = is_sound(&bytes, bytes.len(), Purpose::Check);
+        prop_assert_eq!(is_sound(&bytes, step, Purpose::Check), whole);
+        prop_assert_eq!(is_sound(&bytes, step, Purpose::Load { stored_bytes_max }), whole);
     }
 
     #[test]

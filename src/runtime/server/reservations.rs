@@ -5,16 +5,19 @@
 
 use super::CoreServer;
 use crate::base::consumers::Consumer;
+use crate::engine::memory::LARGE_WORK_BYTES;
 use crate::engine::{memory_limit, tracking};
 
 /// Comes at each tick, and after each turn in which the node's memory has changed much.
 pub fn renew(CoreServer { core, mesh, limits, merging, .. }: &mut CoreServer) {
     let node = core.node.as_ref();
+    // A copy has its own list of parts, so all cores learn that there is one.
+    let lists_bytes = if core.keyspace.has_snapshot_copies() { LARGE_WORK_BYTES as u64 } else { 0 };
     let held = [
         (Consumer::LongReads, core.running.long_reads.memory_bytes() as u64),
         (Consumer::TrackedKeys, tracking::memory_bytes(core) as u64),
         (Consumer::Backlog, node.map_or(0, |node| node.replication.log.memory_bytes() as u64)),
-        (Consumer::SnapshotCopies, core.keyspace.kept_for_snapshot_bytes()),
+        (Consumer::SnapshotCopies, core.keyspace.kept_for_snapshot_bytes() + lists_bytes),
         (Consumer::Indexing, node.map_or(0, |node| node.search.indexes.backlogs_bytes() as u64)),
         (Consumer::SyncBuffer, node.map_or(0, |node| node.replication.replicas.syncs.memory_bytes())),
         (Consumer::WriteLog, core.recording_bytes()),

@@ -11,6 +11,7 @@
 mod batch;
 mod container;
 mod editor;
+mod loader;
 mod location;
 mod number;
 mod packed;
@@ -207,6 +208,6 @@ impl ModuleType for Document {
         let mut fields = Fields(fields.iter());
         let text_bytes = fields.blob()?;
         fields.finish()?;
-        Ok(Box::new(parser::Parser::new(text_bytes, Strictness::Stored)))
+        Ok(Box::new(loader::TextLoader::new(text_bytes)))
     }
 }

@@ -9,8 +9,7 @@ use super::number::parse_float;
 use super::packed::{self, HEADER_BYTES};
 use super::strings::{EscapeError, control_character, push_escaped, read_unicode_escape};
 use super::{Document, Form, PACKED_BYTES_MAX};
-use crate::keyspace::modules::{BlobAt, Damage, Loader};
-use crate::keyspace::{Collection, Object};
+use crate::keyspace::modules::Damage;
 
 const END_IN_VALUE: &str = "EOF while parsing a value";
 const END_IN_STRING: &str = "EOF while parsing a string";
@@ -89,19 +88,12 @@ struct Frame {
 pub(super) struct Parser {
     strictness: Strictness,
     /// How much of the text has been read. After an error, that includes the wrong byte.
-    at: usize,
+    pub at: usize,
     out: Vec<u8>,
     frames: Vec<Frame>,
     /// The hashes of the packed members' names in all open objects, to find a name that comes twice.
     name_hashes: Vec<u32>,
     depth: usize,
-}
-
-impl Loader for Parser {
-    fn go_on(&mut self, blob_at: BlobAt<'_>, budget_bytes: usize) -> Result<Option<Object>, Damage> {
-        let document = self.run(blob_at(0).unwrap_or_default(), self.at.saturating_add(budget_bytes));
-        Ok(document.map_err(|_| "a JSON document is not well-formed")?.map(Document::into_object))
-    }
 }
 
 impl Parser {
@@ -111,7 +103,7 @@ impl Parser {
     }
 
     /// Reads values until the text ends, or one begins at or behind `until`.
-    fn run(&mut self, text: &[u8], until: usize) -> Result<Option<Document>, Damage> {
+    pub fn run(&mut self, text: &[u8], until: usize) -> Result<Option<Document>, Damage> {
         while self.at < until {
             // A value is at the end of the output, unless it is large.
             let (start, mut large) = (self.out.len(), None);

@@ -295,7 +295,7 @@ impl RecordLoader for SuggestionsLoader {
             let score = Some(source.double()? as f32).filter(|score| !score.is_nan()).ok_or(UNSOUND)?;
             // Redis writes any byte behind a payload.
             self.all.add(text, score, false, Some(source.blob()?.split_last().ok_or(UNSOUND)?.1));
-            budget_bytes = budget_bytes.saturating_sub(RECORD_EFFORT_BYTES + before_bytes - source.rest_bytes());
+            budget_bytes = budget_bytes.saturating_sub(RECORD_EFFORT_BYTES + (before_bytes - source.rest_bytes()));
         }
         source.end()?;
         Ok(Some(std::mem::take(&mut self.all).into_object()))

@@ -12,7 +12,7 @@ use super::{Centroid, OBSERVATIONS_MAX, TDigest};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::modules::stored::Fields;
-use crate::keyspace::modules::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use crate::keyspace::modules::{Blob, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::keyspace::{Collection, Object};
 
 /// Two doubles with their tags.
@@ -124,7 +124,7 @@ fn positive_integer(number: f64, max: u64) -> Result<u64, Damage> {
 struct Loaded(Option<TDigest>);
 
 impl Loader for Loaded {
-    fn go_on(&mut self, _: BlobAt<'_>, _: usize) -> Result<Option<Object>, Damage> {
+    fn go_on(&mut self, _: &mut [Blob<'_>], _: usize) -> Result<Option<Object>, Damage> {
         Ok(self.0.take().map(TDigest::into_object))
     }
 }

@@ -15,7 +15,7 @@ use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::modules::pages::Pages;
 use crate::keyspace::modules::stored::{Fields, write_terminated};
-use crate::keyspace::modules::{BlobAt, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use crate::keyspace::modules::{Blob, BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
 use crate::keyspace::trail::Trail;
 use crate::keyspace::{Collection, Object};
 
@@ -152,19 +152,19 @@ fn write_heap(sketch: &TopK, place: &mut BlobPlace, end: usize, out: &mut Vec<u8
 struct TopKLoader(Option<TopK>);
 
 impl Loader for TopKLoader {
-    fn go_on(&mut self, blob_at: BlobAt<'_>, mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
+    fn go_on(&mut self, blobs: &mut [Blob<'_>], mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
         /// Loading a leader takes as long as copying so many bytes.
         const LEADER_EFFORT_BYTES: usize = 256;
         let sketch = self.0.as_mut().expect("a loader is not used after its end");
-        let [buckets, heap] = [0, 1].map(|number| blob_at(number).expect("the fields have been checked"));
+        let [buckets, heap, items @ ..] = blobs else { unreachable!("the fields have been checked") };
         if !sketch.buckets.load(buckets, &mut budget_bytes) {
             return Ok(None);
         }
-        let items = (2 + sketch.heap.len()..).map_while(blob_at);
-        for (place, item) in heap.as_chunks::<PLACE_BYTES>().0[sketch.heap.len()..].iter().zip(items) {
+        for item in &mut items[sketch.heap.len()..] {
             if budget_bytes == 0 {
                 return Ok(None);
             }
+            let (place, item) = (heap.take(PLACE_BYTES), item.take(usize::MAX));
             let word = |number: usize| u32::from_le_bytes(place.as_chunks().0[number]);
             if sketch.heap.is_empty() {
                 sketch.additions_count = word(PADDING_WORD);

@@ -121,7 +121,7 @@ impl RecordLoader for SetLoader {
             }
             let before_bytes = source.rest_bytes();
             self.read_record(&mut set, source)?;
-            left_bytes = left_bytes.saturating_sub(RECORD_EFFORT_BYTES + before_bytes - source.rest_bytes());
+            left_bytes = left_bytes.saturating_sub(RECORD_EFFORT_BYTES + (before_bytes - source.rest_bytes()));
         }
         source.end()?;
         set.insertions_count = self.elements_count.into();
@@ -140,7 +140,8 @@ impl SetLoader {
         let flags =
             Some(source.unsigned()?).filter(|flags| *flags <= HAS_PROJECTION | HAS_ATTRIBUTES).ok_or(UNSOUND)?;
         self.has_attributes = flags & HAS_ATTRIBUTES != 0;
-        self.rows_by_id.reserve(self.elements_count as usize);
+        // The count may be damaged, and the size of the value unknown.
+        self.rows_by_id.reserve((self.elements_count as usize).min(1 << 22));
         let mut set = VectorSet::new(Shape { dimensions, quantization, links_count }, None);
         if flags & HAS_PROJECTION != 0 {
             let input_dimensions = positive(source.unsigned()?, DIMENSIONS_MAX)?;

@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use super::{LoadLimits, listpack};
+use super::{LoadLimits, MANY_ELEMENTS, are_distinct, large_map, listpack};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::hash::{Hash, HashLimits};
 use crate::persistence::rdb::cursor::Cursor;
@@ -23,13 +23,13 @@ const BAD_EXPIRY: &str = "a field of a hash has an invalid expiry";
 
 /// Where the expiry of each field stands.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Layout {
+enum Layout {
     NoExpiries,
     TimeBehind,
     OffsetInFront { earliest: i64 },
 }
 
-pub(super) struct Field<'a> {
+struct Field<'a> {
     name: Cow<'a, [u8]>,
     value: Cow<'a, [u8]>,
     expiry: Option<UnixMillis>,
@@ -79,12 +79,22 @@ pub(super) fn hash(kind: u8, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Re
     let whole = cursor.clone();
     let layout = Layout::read(kind, cursor)?;
     let count = cursor.count(2)?;
-    let hash = if count as u64 > limits.hash.entries {
-        let mut hash = Hash::large();
+    if cursor.only_checks() {
+        let is_sound = are_distinct(cursor, count, |cursor| Ok(layout.field(cursor)?.name))?;
+        return is_sound.then_some(None).ok_or_else(|| whole.error(FIELD_TWICE));
+    }
+    let is_large = count as u64 > limits.hash.entries;
+    let hash = if is_large && count >= MANY_ELEMENTS && matches!(layout, Layout::NoExpiries) {
+        let map = large_map(cursor, count, |cursor, builder| Ok(builder.add(&cursor.string()?, &cursor.string()?)))?;
+        Hash::from_map(map.ok_or_else(|| whole.error(FIELD_TWICE))?)
+    } else if is_large || cursor.can_pause() {
+        // Few values may be large, and must not all be in memory twice.
+        let mut hash = if is_large { Hash::large() } else { Hash::default() };
         for _ in 0..count {
             if !layout.field(cursor)?.add_to(&mut hash, limits.hash) {
                 return Err(whole.error(FIELD_TWICE));
             }
+            cursor.count_element();
         }
         hash
     } else {

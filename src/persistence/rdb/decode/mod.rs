@@ -4,13 +4,16 @@
 //! out in the form that Redis gives it when it loads it: what is packed stays packed unless it has too many elements for the
 //! configuration of today, what was stored element by element is packed if it is small.
 //!
-//! Strings and most collections are read here, `hashes` has those with expiries, `packed` the formats of old versions, `stream` streams, `sliced` what is too large to be
-//! made at once.
+//! Strings and most collections are read here, `hashes` has those with expiries, `packed` the formats of old versions, and `stream` streams.
+//! `resumable` runs the same functions in steps, so a loop that can be long counts its elements at the cursor.
 
+mod distinct;
 mod hashes;
 mod packed;
-mod sliced;
+mod resumable;
 mod stream;
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 
@@ -25,11 +28,16 @@ use crate::keyspace::hash::{Hash, HashLimits};
 use crate::keyspace::intset::IntSet;
 use crate::keyspace::list::{End, Incoming, List, ListLimits};
 use crate::keyspace::listpack::{Digits, Element, Listpack};
+use crate::keyspace::packed_map::{MapBuilder, PackedMap};
 use crate::keyspace::set::{Set, SetLimits};
-use crate::keyspace::sorted_set::{Limits as SortedSetLimits, SortedSet};
+use crate::keyspace::sorted_set::{AddRules, Added, Limits as SortedSetLimits, SortedSet};
 use crate::keyspace::{Collection, LoadedValue};
 
-pub use sliced::Sliced;
+use distinct::Distinct;
+pub use resumable::{Step, ValueDecoder};
+
+/// A hash or set with so many elements is worth a [`MapBuilder`].
+const MANY_ELEMENTS: usize = 2048;
 
 /// When collections leave their small forms, by the configuration.
 #[derive(Clone, Copy, Debug)]
@@ -66,12 +74,25 @@ impl LoadLimits {
 #[inline]
 pub fn decode_value<'a>(kind: u8, bytes: &'a [u8], limits: &LoadLimits) -> Result<Option<LoadedValue<'a>>, RdbError> {
     let _scope = Account::Data.enter();
-    let mut cursor = Cursor::new(bytes);
-    let value = if kind == STRING { Some(string(&mut cursor)?) } else { collection(kind, &mut cursor, limits)? };
+    whole_value(kind, &mut Cursor::new(bytes), limits)
+}
+
+#[inline(always)]
+fn whole_value<'a>(
+    kind: u8,
+    cursor: &mut Cursor<'a>,
+    limits: &LoadLimits,
+) -> Result<Option<LoadedValue<'a>>, RdbError> {
+    let value = match kind {
+        STRING if cursor.only_checks() => cursor.skip_string().map(|()| None)?,
+        STRING => Some(string(cursor)?),
+        _ => collection(kind, cursor, limits)?,
+    };
     cursor.finish()?;
     Ok(value)
 }
 
+#[inline]
 fn string<'a>(cursor: &mut Cursor<'a>) -> Result<LoadedValue<'a>, RdbError> {
     Ok(match cursor.text()? {
         Text::Integer(integer) => LoadedValue::Integer(integer.into()),
@@ -88,7 +109,7 @@ fn collection(
         collection.map(|collection| LoadedValue::Object(collection.into_object()))
     }
     Ok(match kind {
-        LIST => loaded(list(cursor, limits)?),
+        LIST => loaded(list(cursor, limits, list_element)?),
         SET => loaded(set(cursor, limits)?),
         SORTED_SET => loaded(sorted_set(cursor, score_of_text, limits)?),
         SORTED_SET_2 => loaded(sorted_set(cursor, |cursor| cursor.array().map(f64::from_le_bytes), limits)?),
@@ -103,7 +124,8 @@ fn collection(
         SET_INTSET => loaded(Some(set_of_intset(cursor, limits)?)),
         SORTED_SET_ZIPLIST => loaded(sorted_set_of(listpack_of_ziplist(cursor)?, cursor, limits)?),
         HASH_ZIPLIST => loaded(hash_of(listpack_of_ziplist(cursor)?, cursor, limits)?),
-        LIST_QUICKLIST | LIST_QUICKLIST_2 => loaded(quicklist(kind, cursor, limits)?),
+        LIST_QUICKLIST => loaded(list(cursor, limits, list_node_of_ziplist)?),
+        LIST_QUICKLIST_2 => loaded(list(cursor, limits, list_node)?),
         HASH_LISTPACK => loaded(hash_of(listpack(cursor)?, cursor, limits)?),
         SORTED_SET_LISTPACK => loaded(sorted_set_of(listpack(cursor)?, cursor, limits)?),
         SET_LISTPACK => loaded(set_of_listpack(listpack(cursor)?, cursor, limits)?),
@@ -116,55 +138,126 @@ fn collection(
 
 // ---- stored element by element --------------------------------------------------------------------------------------
 
-fn list(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<List>, RdbError> {
-    let count = cursor.count(1)?;
+/// A list of elements or nodes, each of which `append` reads.
+fn list(
+    cursor: &mut Cursor<'_>,
+    limits: &LoadLimits,
+    append: fn(&mut Cursor<'_>, &mut List) -> Result<(), RdbError>,
+) -> Result<Option<List>, RdbError> {
     let mut list = List::large(limits.list);
-    for _ in 0..count {
-        list.push(End::Back, Incoming::copied(&cursor.string()?));
+    for _ in 0..cursor.count(1)? {
+        if cursor.only_checks() {
+            list = List::large(limits.list);
+        }
+        append(cursor, &mut list)?;
+        cursor.count_element();
     }
     list.built(limits.list);
-    Ok((count > 0).then_some(list))
+    Ok((!list.is_empty()).then_some(list))
+}
+
+fn list_element(cursor: &mut Cursor<'_>, list: &mut List) -> Result<(), RdbError> {
+    list.push(End::Back, Incoming::copied(&cursor.string()?));
+    Ok(())
 }
 
 const MEMBER_TWICE: &str = "a member stands twice in a set";
 
+/// Reads so many elements with `read`, which returns their names. Returns false if a name occurs twice.
+fn are_distinct<'a>(
+    cursor: &mut Cursor<'a>,
+    count: usize,
+    mut read: impl FnMut(&mut Cursor<'a>) -> Result<Cow<'a, [u8]>, RdbError>,
+) -> Result<bool, RdbError> {
+    let mut names = Distinct::new();
+    for _ in 0..count {
+        names.add(read(cursor)?);
+        cursor.count_element();
+    }
+    Ok(!names.has_duplicate())
+}
+
+/// Reads so many entries with `add`, which returns what [`MapBuilder::add`] does. `None` if a key occurs twice.
+fn large_map<'a>(
+    cursor: &mut Cursor<'a>,
+    count: usize,
+    add: impl Fn(&mut Cursor<'a>, &mut MapBuilder) -> Result<bool, RdbError>,
+) -> Result<Option<PackedMap>, RdbError> {
+    let mut builder = MapBuilder::new(count);
+    for _ in 0..count {
+        if !add(cursor, &mut builder)? {
+            return Ok(None);
+        }
+        cursor.count_element();
+    }
+    while builder.fill_next() {
+        cursor.pause();
+    }
+    Ok(builder.finish())
+}
+
 fn set(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<Set>, RdbError> {
     let whole = cursor.clone();
+    let twice = || whole.error(MEMBER_TWICE);
     let count = cursor.count(1)?;
-    let set = if count as u64 > limits.set.intset_entries {
-        let mut set = Set::large_for(count);
+    if cursor.only_checks() {
+        return are_distinct(cursor, count, Cursor::string)?.then_some(None).ok_or_else(twice);
+    }
+    let set = if count >= MANY_ELEMENTS && count as u64 > limits.set.intset_entries.max(limits.set.listpack_entries) {
+        let map = large_map(cursor, count, |cursor, builder| Ok(builder.add(&cursor.string()?, &[])))?;
+        Set::from_map(map.ok_or_else(twice)?)
+    } else if count as u64 > limits.set.intset_entries || cursor.can_pause() {
+        // Few members may be large, and must not all be in memory twice.
+        let mut set = if count as u64 > limits.set.intset_entries { Set::large_for(count) } else { Set::default() };
         for _ in 0..count {
             if !set.add(Element::Bytes(&cursor.string()?), limits.set) {
-                return Err(whole.error(MEMBER_TWICE));
+                return Err(twice());
             }
+            cursor.count_element();
         }
         set
     } else {
         let members = (0..count).map(|_| cursor.string()).collect::<Result<Vec<_>, _>>()?;
-        let set = Set::from_members(members.iter().map(|member| &**member), limits.set);
-        set.ok_or_else(|| whole.error(MEMBER_TWICE))?
+        Set::from_members(members.iter().map(|member| &**member), limits.set).ok_or_else(twice)?
     };
     Ok((count > 0).then_some(set))
 }
 
-fn sorted_set(
-    cursor: &mut Cursor<'_>,
-    mut score: impl FnMut(&mut Cursor<'_>) -> Result<f64, RdbError>,
+fn sorted_set<'a>(
+    cursor: &mut Cursor<'a>,
+    score: impl Fn(&mut Cursor<'_>) -> Result<f64, RdbError>,
     limits: &LoadLimits,
 ) -> Result<Option<SortedSet>, RdbError> {
     let whole = cursor.clone();
+    let twice = || whole.error(MEMBER_TWICE);
     let count = cursor.count(2)?;
-    let mut entries = Vec::with_capacity(count);
-    for _ in 0..count {
+    let entry = |cursor: &mut Cursor<'a>| {
         let member = cursor.string()?;
         let start = cursor.clone();
         let score = score(cursor)?;
-        if score.is_nan() {
-            return Err(start.error("a score is not a number"));
-        }
-        entries.push((score, member));
+        if score.is_nan() { Err(start.error("a score is not a number")) } else { Ok((score, member)) }
+    };
+    if cursor.only_checks() {
+        return are_distinct(cursor, count, |cursor| Ok(entry(cursor)?.1))?.then_some(None).ok_or_else(twice);
     }
-    let set = SortedSet::from_stored(entries, limits.sorted_set).ok_or_else(|| whole.error(MEMBER_TWICE))?;
+    // Sorting all entries at once is faster, but needs a copy of them.
+    if cursor.can_pause() && count > 0 {
+        let mut set = SortedSet::default();
+        set.expect(count, 0, limits.sorted_set);
+        for _ in 0..count {
+            let (score, member) = entry(cursor)?;
+            if !matches!(set.add(score, &member, AddRules::default(), limits.sorted_set), Ok(Added::New(_))) {
+                return Err(twice());
+            }
+            cursor.count_element();
+        }
+        return Ok(Some(set));
+    }
+    let mut entries = Vec::with_capacity(count);
+    for _ in 0..count {
+        entries.push(entry(cursor)?);
+    }
+    let set = SortedSet::from_stored(entries, limits.sorted_set).ok_or_else(twice)?;
     Ok((count > 0).then_some(set))
 }
 
@@ -177,7 +270,7 @@ fn score_of_text(cursor: &mut Cursor<'_>) -> Result<f64, RdbError> {
         SCORE_NEGATIVE_INFINITY => f64::NEG_INFINITY,
         length => {
             let text = cursor.take(length.into())?;
-            parse_f64(text).ok_or_else(|| start.error("a score is not a number"))?
+            parse_f64(&text).ok_or_else(|| start.error("a score is not a number"))?
         }
     })
 }
@@ -302,17 +395,9 @@ fn list_of_ziplist(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Optio
     Ok((!listpack.is_empty()).then_some(list))
 }
 
-fn quicklist(kind: u8, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<List>, RdbError> {
-    let count = cursor.count(1)?;
-    let mut list = List::large(limits.list);
-    for _ in 0..count {
-        match kind {
-            LIST_QUICKLIST => list.append_part(listpack_of_ziplist(cursor)?),
-            _ => list_node(cursor, &mut list)?,
-        }
-    }
-    list.built(limits.list);
-    Ok((!list.is_empty()).then_some(list))
+fn list_node_of_ziplist(cursor: &mut Cursor<'_>, list: &mut List) -> Result<(), RdbError> {
+    list.append_part(listpack_of_ziplist(cursor)?);
+    Ok(())
 }
 
 /// Appends a node that says whether it is a listpack or one plain element.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::distinct::Distinct;
 use crate::keyspace::listpack::Listpack;
-use crate::keyspace::stream::{Group, Groups, Log, Pending, Stream, StreamId};
+use crate::keyspace::stream::{Group, Log, Pending, Stream, StreamId};
 use crate::persistence::rdb::active_times;
-use crate::persistence::rdb::cursor::Cursor;
+use crate::persistence::rdb::cursor::{BYTES_BEHIND, Cursor};
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::stream_state;
-use crate::persistence::rdb::types::{ENTRIES_READ_UNKNOWN, STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+use crate::persistence::rdb::types::{ENTRIES_READ_UNKNOWN, OP_AUX, STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 
 /// Bytes of an id where it is stored as such: milliseconds and sequence, big-endian, in the order of the ids.
 const ID_BYTES: usize = 16;
@@ -19,18 +20,30 @@ type Waiting = BTreeMap<StreamId, (i64, i64, bool)>;
 /// A stream of any type. One without entries is a value all the same.
 pub(super) fn stream(kind: u8, cursor: &mut Cursor<'_>) -> Result<Stream, RdbError> {
     let start = cursor.clone();
-    let count = cursor.count(2)?;
-    let nodes = (0..count).map(|_| node(cursor)).collect::<Result<Vec<_>, _>>()?;
-    let log = Log::from_nodes(nodes).map_err(|_| start.error(NODE_DAMAGED))?;
-    let mut stream = Stream { log: Box::new(log), groups: Groups::default() };
+    let mut stream = Stream::default();
+    // Of the nodes that a check has dropped.
+    let mut dropped_ids = cursor.only_checks().then(Distinct::new);
+    for _ in 0..cursor.count(2)? {
+        let (id, listpack) = node(cursor)?;
+        stream.log.take_node(id, listpack).map_err(|_| start.error(NODE_DAMAGED))?;
+        if let Some(ids) = dropped_ids.as_mut().filter(|_| stream.log.stored_nodes_count() > 1) {
+            ids.add(stream.log.forget_first_node().map(|id| (id.ms, id.seq)));
+        }
+        cursor.count_element();
+    }
+    // The node that is left has the greatest id, so it differs from all dropped ones.
+    if dropped_ids.is_some_and(Distinct::has_duplicate) {
+        return Err(start.error(NODE_DAMAGED));
+    }
+    stream.log.nodes_taken();
     tail(kind, cursor, &mut stream)?;
     Ok(stream)
 }
 
-pub(super) const NODE_DAMAGED: &str = "a node of a stream is damaged or there twice";
+const NODE_DAMAGED: &str = "a node of a stream is damaged or there twice";
 
 /// What stands behind the nodes: counters, groups, and what `stream_state` describes.
-pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
+fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
     counters(kind, cursor, &mut stream.log)?;
     for _ in 0..cursor.count(4)? {
         let start = cursor.clone();
@@ -40,8 +53,7 @@ pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Re
         }
     }
     if kind == STREAM_2 {
-        stream_state::read_appended(cursor, stream)?;
-        active_times::read_appended(cursor, stream)?;
+        appended_facts(cursor, stream)?;
     } else if kind >= STREAM_4 {
         // Redis 8 writes this part for every stream.
         let state = stream_state::read_idempotency(cursor)?;
@@ -52,7 +64,23 @@ pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Re
     Ok(())
 }
 
-pub(super) fn node(cursor: &mut Cursor<'_>) -> Result<(StreamId, Listpack), RdbError> {
+/// Reads what may follow a stream of type 19: the fact of `stream_state`, and in a payload then that of `active_times`.
+fn appended_facts(cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
+    let mut names = [stream_state::FACT, active_times::FACT].into_iter();
+    while !cursor.is_at_end() {
+        let start = cursor.clone();
+        let name = (cursor.byte() == Ok(OP_AUX)).then(|| cursor.string().ok()).flatten().unwrap_or_default();
+        match names.find(|known| *known.as_bytes() == *name) {
+            None => return Err(start.error(BYTES_BEHIND)),
+            Some(active_times::FACT) => active_times::restore(stream, &String::from_utf8_lossy(&cursor.string()?)),
+            Some(_) => stream_state::restore(stream, &cursor.string()?)
+                .map_err(|error| RdbError { reason: error.reason, ..start.error("") })?,
+        }
+    }
+    Ok(())
+}
+
+fn node(cursor: &mut Cursor<'_>) -> Result<(StreamId, Listpack), RdbError> {
     let start = cursor.clone();
     let id = cursor.string()?;
     let id = <&[u8; ID_BYTES]>::try_from(&*id).map_err(|_| start.error("the id of a node does not have 16 bytes"))?;
@@ -108,6 +136,7 @@ fn group(kind: u8, cursor: &mut Cursor<'_>, log: &Log) -> Result<Group, RdbError
         if waiting.insert(id, (delivered_ms, deliveries, false)).is_some() {
             return Err(start.error("an entry waits twice in a group"));
         }
+        cursor.count_element();
     }
     for _ in 0..cursor.count(10)? {
         consumer(kind, cursor, &mut group, &mut waiting)?;
@@ -146,6 +175,7 @@ fn consumer(kind: u8, cursor: &mut Cursor<'_>, group: &mut Group, waiting: &mut 
             }
             _ => return Err(start.error("an entry waits for a consumer and not in its group, or for two")),
         }
+        cursor.count_element();
     }
     Ok(())
 }

@@ -161,11 +161,13 @@ pub fn expect_waste(host: &mut impl Host) {
 pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
     let idle_percent = host.core().view.config.active_defrag_cycle_max;
-    // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
-    (!host.core().keyspace.is_snapshot_awaited()).then_some(match is_braked(host.core()) {
-        true => Urgency::Urgent,
-        false => Urgency::Configured { busy_percent, idle_percent },
-    })
+    // Parts that a snapshot shares could not move, and the round would seem fruitless.
+    match is_braked(host.core()) {
+        true => Some(Urgency::Urgent),
+        false => {
+            (!host.core().keyspace.has_snapshot_copies()).then_some(Urgency::Configured { busy_percent, idle_percent })
+        }
+    }
 }
 
 pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use super::{Feature, Host};
 use crate::engine::attention;
 use crate::engine::core::Core;
-use crate::engine::key_locks::Restore;
+use crate::engine::key_locks::{Decoding, Restore};
 use crate::engine::key_moves::{self, LinkEvent, Mover};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::KeyScope;
@@ -24,6 +24,7 @@ use links::Links;
 pub struct KeyMovesDriver {
     mover: Mover<Links>,
     links: Links,
+    decoding: Decoding,
 }
 
 impl Feature for KeyMovesDriver {
@@ -102,7 +103,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
     if host.state::<KeyMovesDriver>().links.waker.is_none() {
         host.state_mut::<KeyMovesDriver>().links.waker = Some(host.waker());
     }
-    let (core, KeyMovesDriver { mover, links }) = host.split();
+    let (core, KeyMovesDriver { mover, links, .. }) = host.split();
     links.dialer = Dialer::new(core, core.view.config.tls_cluster).with_any_source();
     if may_begin(core) {
         core.key_users.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
@@ -137,7 +138,7 @@ pub fn dump_urgency(host: &impl Host) -> Option<Urgency> {
 
 /// Dumps keys for MIGRATE. The poll of this turn sends them.
 pub fn dump(host: &mut impl Host, slice: TimeSlice) {
-    let (core, KeyMovesDriver { mover, links }) = host.split();
+    let (core, KeyMovesDriver { mover, links, .. }) = host.split();
     while mover.dump_step(core, links) && slice.lasts(&core.time.nanos) {}
     // Keys may have been found to have expired.
     attention::settle_background(core);
@@ -155,8 +156,8 @@ pub fn restore_urgency(host: &impl Host) -> Option<Urgency> {
 /// Goes on with the values that RESTORE is making, and answers the clients of those that are complete.
 pub fn restore(host: &mut impl Host, slice: TimeSlice) {
     let mut made = Vec::new();
-    let core = host.core_mut();
-    while Restore::go_on(&mut core.key_users.key_moves).map(|restore| made.extend(restore)).is_some()
+    let (core, own) = host.split::<KeyMovesDriver>();
+    while Restore::go_on(&mut core.key_users.key_moves, &mut own.decoding).map(|restore| made.extend(restore)).is_some()
         && slice.lasts(&core.time.nanos)
     {}
     if made.is_empty() {

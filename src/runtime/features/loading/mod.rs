@@ -13,6 +13,7 @@
 mod commands;
 mod index;
 mod job;
+mod large_value;
 mod parcel;
 mod part;
 mod plan;

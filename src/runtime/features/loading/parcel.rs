@@ -19,8 +19,9 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::table::CommandId;
-use crate::keyspace::StoredAccess;
+use crate::keyspace::{Key, StoredAccess};
 use crate::persistence::aof::orders::AppendFile;
+use crate::persistence::rdb::Portion;
 use crate::replication::history::HistoryFacts;
 use crate::resp::Span;
 use crate::runtime::features::aof::Folder;
@@ -138,6 +139,7 @@ pub struct KeyItem {
     pub value: ChunkSpan,
     /// The same for the value: a hash with a template.
     pub is_expanded: bool,
+    pub portion: Portion,
     pub expiry: Option<UnixMillis>,
     pub access: StoredAccess,
 }
@@ -180,6 +182,11 @@ pub struct Parcel {
 }
 
 impl Parcel {
+    #[inline]
+    pub fn key_of(&self, item: &KeyItem) -> Key<'_> {
+        Key { bytes: item.key.of(if item.is_unpacked { &self.unpacked } else { &self.chunk.bytes }), slot: item.slot }
+    }
+
     /// The bytes of the value of one of its keys.
     #[inline]
     pub fn value_of(&self, item: &KeyItem) -> &[u8] {

@@ -1,12 +1,10 @@
 //! A core's part in loading: it takes parcels between its turns, a slice at a time.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
-use super::parcel::{Chunk, Inbox, KeyItem, Parcel};
+use super::large_value::{LargeValue, Progress, ValueOrigin};
+use super::parcel::{Inbox, KeyItem, Parcel};
 use crate::base::client_ref::ClientRef;
 use crate::base::user_data;
 use crate::engine::call::{Call, Caller};
@@ -19,13 +17,11 @@ use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
 use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
 use crate::keyspace::{Disposal, Key, LoadedValue, Lookup, Object};
-use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
+use crate::persistence::rdb::{LoadLimits, RdbError, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
 
 /// Items whose memory is fetched at once.
 const GROUP_ITEMS: usize = 16;
-/// A large value is decoded in steps of so many elements.
-const STEP_ELEMENTS: usize = 128;
 /// Empty keys that are named in the log.
 const EMPTY_NAMED_MAX: u64 = 10;
 
@@ -54,6 +50,7 @@ pub struct Part {
     rules: KeyRules,
     limits: LoadLimits,
     current: Option<Current>,
+    large: LargeValue,
     scratch: ReplyBuffer,
 }
 
@@ -64,24 +61,20 @@ struct Current {
     next: usize,
     /// Where its words begin.
     spans_begin: usize,
-    /// The value of the next key, if it is large and has been begun.
-    large: Option<Box<Sliced>>,
     /// The next command, if it is a slow script and has been begun.
     script: Option<Box<ReplayedScript>>,
 }
 
-/// Lets a value that is decoded in steps refer to its chunk.
-struct ChunkBytes(Arc<Chunk>);
-
-impl AsRef<[u8]> for ChunkBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.0.bytes
-    }
-}
-
 impl Part {
     pub fn new(inbox: Inbox, rules: KeyRules, core: &Core) -> Part {
-        Part { inbox, rules, limits: LoadLimits::of(&core.view.config), current: None, scratch: ReplyBuffer::new() }
+        Part {
+            inbox,
+            rules,
+            limits: LoadLimits::of(&core.view.config),
+            current: None,
+            large: LargeValue::default(),
+            scratch: ReplyBuffer::new(),
+        }
     }
 
     /// Whether there is something to do at once.
@@ -108,7 +101,7 @@ impl Part {
                         self.inbox.give_back(parcel);
                         return Slice::Ended;
                     }
-                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0, large: None, script: None },
+                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0, script: None },
                 },
             };
             came_to = Slice::Worked;
@@ -128,7 +121,7 @@ impl Part {
     fn group(&mut self, core: &mut Core, current: &mut Current) -> u64 {
         if self.inbox.shared.failure.get().is_some() {
             // What is given up is given back.
-            (current.next, current.large, current.script) = (usize::MAX, None, None);
+            (current.next, self.large, current.script) = (usize::MAX, LargeValue::default(), None);
             return 0;
         }
         let codes = std::mem::take(&mut current.parcel.libraries);
@@ -149,76 +142,66 @@ impl Part {
     }
 
     fn keys(&mut self, core: &mut Core, current: &mut Current) -> u64 {
-        let ControlFlow::Break(mut decoded) = self.step_large(current) else { return 0 };
         let Current { parcel, next, .. } = current;
         let items = &parcel.keys[*next..];
-        // Only the first value of a group may be large.
-        let small =
-            items[1..].iter().take(GROUP_ITEMS - 1).take_while(|item| !Sliced::may_pay(item.kind, item.value.length));
-        let items = &items[..=small.count()];
+        let items = &items[..items.iter().take(GROUP_ITEMS).take_while(|item| !LargeValue::takes(item)).count()];
+        let Some(first) = items.first() else { return self.large_key(core, parcel, next) };
         *next += items.len();
-        let key_of = |item: &KeyItem| -> &[u8] {
-            item.key.of(if item.is_unpacked { &parcel.unpacked } else { &parcel.chunk.bytes })
-        };
-        let db = items.first().map_or(0, |item| usize::from(item.db));
-        let mut keys = [Key { bytes: &[], slot: items[0].slot }; GROUP_ITEMS];
-        for (key, item) in keys.iter_mut().zip(items) {
-            *key = Key { bytes: key_of(item), slot: item.slot };
-        }
-        core.keyspace.prefetch(db, keys[..items.len()].iter().copied());
+        core.keyspace.prefetch(usize::from(first.db), items.iter().map(|item| parcel.key_of(item)));
         let (mut loaded, mut expired, mut bytes) = (0, 0, 0);
-        for (item, key) in items.iter().zip(keys) {
-            bytes += (key.bytes.len() + item.value.length) as u64;
-            match self.key(core, parcel, item, key, decoded.take()) {
+        for item in items {
+            bytes += (item.key.length + item.value.length) as u64;
+            let decoded = decode_value(item.kind, parcel.value_of(item), &self.limits);
+            match self.key(core, parcel, item, decoded, || ValueOrigin::of(parcel, item)) {
                 Fate::Loaded => loaded += 1,
                 Fate::Expired => expired += 1,
                 Fate::LeftOut => {}
             }
         }
-        let shared = &self.inbox.shared;
-        shared.keys.loaded.fetch_add(loaded, Ordering::Relaxed);
-        if expired > 0 {
-            shared.keys.expired.fetch_add(expired, Ordering::Relaxed);
-        }
+        self.count_keys(loaded, expired);
         bytes
     }
 
-    /// Decodes some elements of the next value. Ends with the value, or with `None` if it must be decoded at once: it is
-    /// small, or something is wrong with it, which that reports.
-    fn step_large(&self, current: &mut Current) -> ControlFlow<Option<LoadedValue<'static>>> {
-        let KeyItem { kind, value, is_expanded, .. } = current.parcel.keys[current.next];
-        if current.large.is_none() && Sliced::may_pay(kind, value.length) && !is_expanded {
-            let chunk = Bytes::from_owner(ChunkBytes(current.parcel.chunk.clone()));
-            current.large = Sliced::begin(kind, chunk.slice_ref(value.of(&chunk)), &self.limits).map(Box::new);
-        }
-        let Some(mut large) = current.large.take() else { return ControlFlow::Break(None) };
-        match large.go_on(STEP_ELEMENTS) {
-            Ok(true) => {
-                current.large = Some(large);
-                ControlFlow::Continue(())
+    /// Does one step with the item `next`, which is a large value or a portion of one.
+    fn large_key(&mut self, core: &mut Core, parcel: &Parcel, next: &mut usize) -> u64 {
+        let item = &parcel.keys[*next];
+        match self.large.step(parcel, item, self.limits, self.inbox.shared.total_bytes) {
+            Progress::Paused => return 0,
+            Progress::NeedsNextItem => {}
+            Progress::Ended(decoded, origin) => {
+                let fate = self.key(core, parcel, item, decoded, || origin);
+                self.count_keys(matches!(fate, Fate::Loaded).into(), matches!(fate, Fate::Expired).into());
             }
-            Ok(false) => ControlFlow::Break(large.finish().ok()),
-            Err(_) => ControlFlow::Break(None),
+        }
+        *next += 1;
+        item.value.length as u64
+    }
+
+    #[inline]
+    fn count_keys(&self, loaded_count: u64, expired_count: u64) {
+        let keys = &self.inbox.shared.keys;
+        keys.loaded.fetch_add(loaded_count, Ordering::Relaxed);
+        if expired_count > 0 {
+            keys.expired.fetch_add(expired_count, Ordering::Relaxed);
         }
     }
 
+    /// Stores the value of an item, or reports its damage.
     #[inline]
     fn key(
         &self,
         core: &mut Core,
         parcel: &Parcel,
         item: &KeyItem,
-        key: Key<'_>,
-        decoded: Option<LoadedValue<'static>>,
+        decoded: Result<Option<LoadedValue<'_>>, RdbError>,
+        origin: impl FnOnce() -> ValueOrigin,
     ) -> Fate {
-        let (bytes, db) = (parcel.value_of(item), usize::from(item.db));
-        let offset = parcel.chunk.offset + if item.is_expanded { 0 } else { item.value.start as u64 };
-        let decoded = if decoded.is_some() { Ok(decoded) } else { decode_value(item.kind, bytes, &self.limits) };
+        let (key, db) = (parcel.key_of(item), usize::from(item.db));
         let mut value = match decoded {
             Ok(Some(value)) => value,
             Ok(None) => return self.empty(key),
             Err(error) => {
-                let error = error.shifted(offset);
+                let error = error.shifted(origin().offset);
                 let line = format!(
                     "Internal error in RDB reading offset {} of {}: {} integrity check failed: {}",
                     error.offset,
@@ -231,9 +214,9 @@ impl Part {
         };
         if let LoadedValue::Object(object) = &mut value
             && let Object::Stream(stream) = object
-            && let Some(fact) = parcel.chunk.active_times.get(&offset)
+            && let Some(fact) = origin().active_times
         {
-            active_times::restore(stream, fact);
+            active_times::restore(stream, &fact);
         }
         if self.rules.drops_expired && item.expiry.is_some_and(|expiry| expiry < core.keyspace.now()) {
             // With DEBUG RELOAD NOFLUSH there may be another.

@@ -23,8 +23,10 @@ pub enum Source {
 #[derive(Clone, Debug)]
 pub enum Location {
     Path(PathBuf),
-    /// An anonymous file in memory (`repl-diskless-load`), or a file whose name may pass to another one meanwhile.
+    /// A file whose name may pass to another one meanwhile.
     Open(Arc<File>),
+    /// An anonymous file in memory (`repl-diskless-load`).
+    Memory(Arc<File>),
 }
 
 impl Location {
@@ -40,7 +42,9 @@ impl Location {
     pub fn open(&self) -> io::Result<File> {
         match self {
             Location::Path(path) => File::open(path),
-            Location::Open(file) => file.try_clone().and_then(|mut file| file.rewind().map(|()| file)),
+            Location::Open(file) | Location::Memory(file) => {
+                file.try_clone().and_then(|mut file| file.rewind().map(|()| file))
+            }
         }
     }
 }

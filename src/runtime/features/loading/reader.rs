@@ -108,7 +108,11 @@ impl FileReader {
             }
             None => {
                 let snapshot = &files[0];
-                self.records(&mut self.pool("sorting"), &mut Window::open(snapshot, "RDB")?)?;
+                let mut window = Window::open(snapshot, "RDB")?;
+                if self.folder.is_none() {
+                    window.read_once();
+                }
+                self.records(&mut self.pool("sorting"), &mut window)?;
                 tracing::info!("DB loaded from disk: {:.3} seconds", begun.elapsed().as_secs_f64());
                 if begins_files {
                     let name = &snapshot.name;

@@ -35,7 +35,7 @@ impl<'a> RecordCutter<'a> {
     /// The RDB file begins where the window does. In the end, the window stands behind it.
     pub fn new(window: &'a mut Window, settings: ReaderSettings, shared: &'a Shared) -> RecordCutter<'a> {
         let options = ReaderOptions { checksum: settings.checksum, total_bytes: Some(window.file.bytes) };
-        let reader = RecordReader::new(options).with_version_check(settings.version_check);
+        let reader = RecordReader::new(options).with_version_check(settings.version_check).in_portions();
         let notes = Notes { shared, defers_libraries: settings.defers_libraries, active_times: None };
         RecordCutter { window, reader, notes }
     }

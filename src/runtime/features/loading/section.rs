@@ -93,7 +93,7 @@ impl Sorted {
         while let Some(record) = batch.next_record().map_err(|error| damage(&self.file, error.offset, &error.reason))? {
             if let Record::Key(key) = record {
                 add_key(&key, &self.chunk.bytes, routes, &mut self.parcels)?;
-                self.items_count += 1;
+                self.items_count += u64::from(key.portion.is_last());
             }
         }
         Ok(())
@@ -131,8 +131,8 @@ fn add_key(record: &KeyRecord<'_>, chunk: &[u8], routes: &Routes, parcels: &mut 
         }
     };
     let ((key, is_unpacked), (value, is_expanded)) = (store(&record.key), store(&record.value));
-    let KeyRecord { kind, expiry, access, .. } = *record;
-    parcel.keys.push(KeyItem { key, is_unpacked, kind, db, slot, value, is_expanded, expiry, access });
+    let KeyRecord { kind, portion, expiry, access, .. } = *record;
+    parcel.keys.push(KeyItem { key, is_unpacked, kind, db, slot, value, is_expanded, portion, expiry, access });
     Ok(())
 }
 

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 
-use super::plan::PlannedFile;
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use super::plan::{Location, PlannedFile};
 use super::section::{Content, Section};
 use crate::persistence::aof::format::begins_with_snapshot;
 
@@ -19,6 +21,8 @@ pub struct Window {
     pub offset: u64,
     /// The file has no more.
     pub is_at_end: bool,
+    /// What has been read is removed from the file.
+    is_consuming: bool,
 }
 
 impl Window {
@@ -31,8 +35,14 @@ impl Window {
         let opened = file.location.open().map_err(refused)?;
         // Advice: it may be refused.
         let _ = nix::fcntl::posix_fadvise(&opened, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
-        let mut window = Window { opened, file: file.clone(), bytes: Vec::new(), offset: 0, is_at_end: false };
+        let mut window =
+            Window { opened, file: file.clone(), bytes: Vec::new(), offset: 0, is_at_end: false, is_consuming: false };
         window.fill(0).map(|()| window)
+    }
+
+    /// Says that nobody reads the file again. One that is in memory then shrinks while the data grow.
+    pub fn read_once(&mut self) {
+        self.is_consuming = matches!(self.file.location, Location::Memory(_));
     }
 
     /// Whether an RDB file begins here.
@@ -60,6 +70,11 @@ impl Window {
         let bytes = std::mem::replace(&mut self.bytes, buffer);
         let offset = self.offset;
         self.offset += length as u64;
+        if self.is_consuming {
+            let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            // From the beginning, so that no page stays between two holes. A failure only costs memory.
+            _ = fallocate(&self.opened, flags, 0, self.offset.cast_signed());
+        }
         Section { file: self.file.clone(), offset, length, progress_bytes: length as u64, bytes, content }
     }
 }

@@ -254,7 +254,8 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
         },
         folder: config.dir.clone().into(),
         file_name: config.dbfilename.clone(),
-        in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
+        // Append-only files need the snapshot as their base, so it could not be freed while it is loaded.
+        in_memory: config.repl_diskless_load != DisklessLoad::Disabled && !config.appendonly,
         has_files: config.appendonly,
         checksum: config.rdbchecksum,
         version_check: config.rdb_version_check,
@@ -520,7 +521,7 @@ fn is_input_held(host: &impl Host) -> bool {
 /// Whether a core keeps so much for its append-only file that nothing more must be received.
 #[inline]
 pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
-    host.node().persistence.append_only.has_full_buffer()
+    host.node().persistence.append_only.has_full_buffer() || snapshots::lacks_room(host)
 }
 
 /// Receives nothing from the primary for now.

@@ -36,7 +36,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::memory::CutContents;
+use crate::engine::memory::{CutContents, SnapshotRoom, SnapshotShortage};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::rdb::Dialect;
@@ -110,8 +110,14 @@ impl Feature for SnapshotsDriver {
             SnapshotMessage::Chunk(chunk) => {
                 host.on_first(|host| step(host, |machine, cx| machine.chunk_came(cx, from, chunk)))
             }
-            SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
-            SnapshotMessage::Abandon { number } => walk.abandon(core, number),
+            SnapshotMessage::Written { number, buffer } => {
+                walk.written(number, buffer);
+                reserve_buffers(host);
+            }
+            SnapshotMessage::Abandon { number } => {
+                walk.abandon(core, number);
+                reserve_buffers(host);
+            }
             SnapshotMessage::AwaitFlush { client, waits } => flush::hold_output(host, client, waits),
             SnapshotMessage::CoreFlushed if core.view.config.save.is_empty() => {}
             SnapshotMessage::CoreFlushed => host.on_first(|host| host.node_mut().persistence.saving.schedule()),
@@ -206,6 +212,9 @@ impl Feature for SnapshotsDriver {
             let (core, own) = host.split::<Self>();
             let chunks = own.walk.take_full_chunks(core);
             send_chunks(host, chunks);
+            follow_room(host);
+        } else if state(host).target.is_some() {
+            follow_room(host);
         }
     }
 }
@@ -266,9 +275,33 @@ pub fn is_walk_under_way(host: &impl Host) -> bool {
     state(host).walk.is_under_way()
 }
 
+/// Lets writes go on when the snapshot has room again. While it has none, no slow replica holds it up.
+fn follow_room(host: &mut impl Host) {
+    let (core, own) = host.split::<SnapshotsDriver>();
+    let is_short = SnapshotRoom::shortage(&core.memory, &core.view).is_some();
+    if !is_short {
+        core.keyspace.end_snapshot_waits();
+    }
+    own.target.iter().for_each(|target| target.set_spilling(is_short));
+}
+
+/// Whether the primary's stream must wait, because the snapshot lacks room for what its writes would leave (core 0).
+pub fn lacks_room(host: &impl Host) -> bool {
+    let core = host.core();
+    state(host).target.is_some()
+        && SnapshotRoom::shortage(&core.memory, &core.view).is_some_and(|shortage| {
+            shortage == SnapshotShortage::Buffers || core.memory.reservations()[Consumer::SnapshotCopies] > 0
+        })
+}
+
+fn reserve_buffers(host: &mut impl Host) {
+    let (core, own) = host.split::<SnapshotsDriver>();
+    let held_bytes = own.walk.memory_bytes(core);
+    core.memory.hold(Consumer::SnapshotBuffers, held_bytes as i64);
+}
+
 fn send_chunks(host: &mut impl Host, chunks: Vec<Chunk<Uncounted>>) {
-    let held_bytes = state(host).walk.memory_bytes();
-    host.core_mut().memory.hold(Consumer::SnapshotBuffers, held_bytes as i64);
+    reserve_buffers(host);
     for chunk in chunks {
         SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
     }

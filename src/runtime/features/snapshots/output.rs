@@ -1,12 +1,11 @@
 //! What the walk of a snapshot hands out, as bytes of the file.
 //!
 //! [`Recorder`] is the keyspace's sink. It encodes what it is handed at once, so that nothing is held but bytes. In the
-//! file, the parts of an entry must follow each other. So while an entry is open in turn, all other entries wait behind
-//! it. An entry that is handed out ahead is collected by itself, and joins the others when it is complete.
+//! file, the parts of an entry must follow each other. So while an entry is open, those that writes hand out wait behind it.
 
 use crate::base::assertions::test_assert;
-use crate::keyspace::{Lane, SnapshotEntry, SnapshotSink, StoredAccess, Value};
-use crate::persistence::rdb::{Encoder, Parts, file};
+use crate::keyspace::{OldPages, SnapshotEntry, SnapshotSink, StoredAccess, Value};
+use crate::persistence::rdb::{Encoder, Parts, StringParts, file};
 use crate::persistence::snapshots::cut::{CutPlan, KeptAccess};
 use crate::runtime::process::allocator::Uncounted;
 
@@ -29,6 +28,8 @@ pub struct Piece {
 #[derive(Default)]
 struct Pieces {
     full: Vec<Piece>,
+    /// The memory of those.
+    full_bytes: usize,
     last: Piece,
 }
 
@@ -36,10 +37,8 @@ struct Pieces {
 #[derive(Default)]
 pub struct Output {
     ready: Pieces,
-    /// What waits for the end of the entry that is open in turn.
+    /// What waits for the end of the open entry.
     behind: Pieces,
-    /// The entry that is open in the other lane.
-    ahead: Pieces,
     /// How many entries have been begun.
     keys: u64,
 }
@@ -49,8 +48,13 @@ pub struct Recorder {
     pub output: Output,
     encoder: Encoder,
     access: KeptAccess,
-    /// By lane: where its open entry stands.
-    parts: [Option<Parts>; 2],
+    open: Option<OpenEntry>,
+}
+
+/// Where the open entry stands.
+enum OpenEntry {
+    Collection(Parts),
+    String(StringParts),
 }
 
 impl Pieces {
@@ -60,7 +64,10 @@ impl Pieces {
         // Between entries the pieces of other cores may come, and select other databases.
         let next = Piece { bytes: buffer, keys: 0, is_open, db: self.last.db.filter(|_| is_open) };
         let last = std::mem::replace(&mut self.last, next);
-        self.full.extend((!last.bytes.is_empty()).then_some(last));
+        if !last.bytes.is_empty() {
+            self.full_bytes += last.bytes.capacity();
+            self.full.push(last);
+        }
     }
 
     /// Appends to the last piece, or to a new one if that is full. Returns how many bytes that made.
@@ -80,11 +87,12 @@ impl Pieces {
         }
         self.cut(Uncounted::default());
         self.full.extend(other.full);
+        self.full_bytes += other.full_bytes;
         self.last = other.last;
     }
 
     fn memory_bytes(&self) -> usize {
-        self.full.iter().chain([&self.last]).map(|piece| piece.bytes.capacity()).sum()
+        self.full_bytes + self.last.bytes.capacity()
     }
 }
 
@@ -118,6 +126,7 @@ impl Output {
     /// Takes what can be sent off, in order. What follows is written to `buffer`.
     pub fn take(&mut self, buffer: Uncounted) -> Vec<Piece> {
         self.ready.cut(buffer);
+        self.ready.full_bytes = 0;
         std::mem::take(&mut self.ready.full)
     }
 
@@ -126,29 +135,26 @@ impl Output {
         if self.ready.last.is_open { &mut self.behind } else { &mut self.ready }
     }
 
-    fn of_lane(&mut self, lane: Lane) -> &mut Pieces {
-        match lane {
-            Lane::InTurn => &mut self.ready,
-            Lane::Ahead => &mut self.ahead,
-        }
+    /// The memory of what waits for the end of the open entry.
+    pub fn behind_bytes(&self) -> usize {
+        self.behind.memory_bytes()
     }
 
-    /// The entry that was open in a lane is complete.
-    fn close(&mut self, lane: Lane) {
-        self.of_lane(lane).last.is_open = false;
-        if lane == Lane::InTurn && self.ready.last.keys == 0 {
+    /// The open entry is complete.
+    fn close(&mut self) {
+        self.ready.last.is_open = false;
+        if self.ready.last.keys == 0 {
             // It has begun in an earlier piece. The chunks of all other cores wait for one that ends between entries.
             self.ready.cut(Uncounted::default());
         }
-        let waiting = std::mem::take(if lane == Lane::InTurn { &mut self.behind } else { &mut self.ahead });
-        self.for_whole().append(waiting);
+        self.ready.append(std::mem::take(&mut self.behind));
     }
 }
 
 impl Recorder {
     pub fn new(plan: &CutPlan) -> Recorder {
         let encoder = Encoder::new(plan.compress).with_dialect(plan.dialect);
-        Recorder { output: Output::default(), encoder, access: plan.access, parts: [None, None] }
+        Recorder { output: Output::default(), encoder, access: plan.access, open: None }
     }
 
     fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {
@@ -172,38 +178,47 @@ impl SnapshotSink for Recorder {
     }
 
     fn is_large(&self, value: Value<'_>) -> bool {
-        Encoder::is_large(value)
+        Encoder::is_large(value) || StringParts::bytes_of(value).is_some()
     }
 
-    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
-        let access = self.access(entry);
-        let output = &mut self.output;
+    fn begin(&mut self, entry: &SnapshotEntry<'_>) {
+        let (access, SnapshotEntry { key, value, expiry, .. }) = (self.access(entry), *entry);
+        let Recorder { output, encoder, open, .. } = self;
         output.keys += 1;
-        output.of_lane(lane).write(|piece| {
+        output.ready.write(|piece| {
             piece.begin_entry(entry.db);
-            let begin = |bytes: &mut Vec<u8>| self.encoder.begin(entry.key, entry.value, entry.expiry, access, bytes);
-            (self.parts[lane as usize], piece.is_open) = (piece.bytes.change(begin), true);
+            piece.is_open = true;
+            *open = Some(piece.bytes.change(|bytes| {
+                match StringParts::begin(encoder, key, value, expiry, access, bytes) {
+                    Some(parts) => OpenEntry::String(parts),
+                    None => OpenEntry::Collection(encoder.begin_large(key, value, expiry, access, bytes)),
+                }
+            }));
         });
     }
 
-    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let output = &mut self.output;
-        let Some(parts) = &mut self.parts[lane as usize] else { unreachable!("it has begun with an entry") };
-        let (budget, mut more) = (budget.unwrap_or(usize::MAX), false);
-        let made = output.of_lane(lane).write(|piece| {
-            more = piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
+    fn part(&mut self, value: Value<'_>, pages: &OldPages, budget: usize) -> (usize, bool) {
+        let Recorder { output, encoder, open: Some(open), .. } = self else { unreachable!("it has begun an entry") };
+        let (mut extra_bytes, mut has_more) = (0, false);
+        let made_bytes = output.ready.write(|piece| {
+            (extra_bytes, has_more) = piece.bytes.change(|bytes| match open {
+                OpenEntry::String(parts) => parts.go_on(encoder, value, pages, budget, bytes),
+                OpenEntry::Collection(parts) => {
+                    let has_more = encoder.go_on(value, parts, budget, bytes);
+                    (parts.extra_work_bytes(), has_more)
+                }
+            });
         });
-        let work_bytes = made + parts.extra_work_bytes();
-        if !more {
-            test_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
-            self.parts[lane as usize] = None;
-            output.close(lane);
+        if !has_more {
+            test_assert!(made_bytes > 0, "an empty piece is not sent, so it cannot close an entry");
+            output.close();
+            self.open = None;
         }
-        (work_bytes, more)
+        (made_bytes + extra_bytes, has_more)
     }
 
     fn held_bytes(&self) -> usize {
-        self.output.behind.memory_bytes() + self.output.ahead.memory_bytes()
+        self.output.behind_bytes()
     }
 }
 
@@ -254,8 +269,8 @@ mod tests {
         let large = Value::Object(&object);
         let mut recorder = Recorder::new(&CutPlan::of(&Config::default()));
         for key in [b"a", b"b"] {
-            recorder.begin(Lane::InTurn, &entry(0, key, large));
-            while recorder.part(Lane::InTurn, large, Some(10_000)).1 {}
+            recorder.begin(&entry(0, key, large));
+            while recorder.part(large, OldPages::NONE, 10_000).1 {}
         }
         let pieces = recorder.output.take(Uncounted::default());
         assert_eq!(pieces.iter().map(|piece| piece.is_open).collect::<Vec<_>>(), [true, false, true, false]);
@@ -268,27 +283,24 @@ mod tests {
         let mut recorder = Recorder::new(&CutPlan::of(&Config::default()));
         let take = |recorder: &mut Recorder| recorder.output.take(Uncounted::default());
         recorder.entry(&entry(0, b"first", SMALL));
-        recorder.begin(Lane::InTurn, &entry(0, b"in turn", large));
-        assert!(recorder.part(Lane::InTurn, large, Some(100)).1);
+        recorder.begin(&entry(0, b"in turn", large));
+        assert!(recorder.part(large, OldPages::NONE, 100).1);
         let mut pieces = take(&mut recorder);
-        recorder.begin(Lane::Ahead, &entry(2, b"ahead", large));
         recorder.entry(&entry(3, b"meanwhile", SMALL));
-        while recorder.part(Lane::Ahead, large, Some(10_000)).1 {}
-        assert!(take(&mut recorder).is_empty() && recorder.held_bytes() > CHUNK_BYTES);
-        assert!(!recorder.part(Lane::InTurn, large, None).1);
+        assert!(take(&mut recorder).is_empty() && recorder.held_bytes() > 0);
+        assert!(!recorder.part(large, OldPages::NONE, usize::MAX).1);
         recorder.entry(&entry(2, b"last", SMALL));
         pieces.extend(take(&mut recorder));
 
         let shapes: Vec<_> = pieces.iter().map(|piece| (piece.keys, piece.is_open)).collect();
-        assert_eq!(shapes, [(2, true), (0, false), (1, false), (1, true), (1, false)]);
+        assert_eq!(shapes, [(2, true), (0, false), (2, false)]);
         let expected = encoded(&[
             (Some(0), b"first", SMALL),
             (None, b"in turn", large),
             (Some(3), b"meanwhile", SMALL),
-            (Some(2), b"ahead", large),
-            (None, b"last", SMALL),
+            (Some(2), b"last", SMALL),
         ]);
         assert!(pieces.iter().flat_map(|piece| piece.bytes.iter()).eq(&expected));
-        assert_eq!((recorder.held_bytes(), recorder.output.keys()), (0, 5));
+        assert_eq!((recorder.held_bytes(), recorder.output.keys()), (0, 4));
     }
 }

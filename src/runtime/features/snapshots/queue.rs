@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError};
 
 use super::target::{Job, Written};
@@ -41,10 +42,13 @@ pub(super) struct Queue<'a> {
     file: SpillFile,
     memory_bytes: u64,
     reserve_bytes: u64,
+    /// The node is short of memory, and its writes may wait for the scan.
+    spills_all: &'a AtomicBool,
 }
 
-impl Queue<'_> {
-    pub fn new(channel: &Receiver<Job>, SpillRules { folder, memory_bytes, reserve_bytes }: SpillRules) -> Queue<'_> {
+impl<'a> Queue<'a> {
+    pub fn new(channel: &'a Receiver<Job>, rules: SpillRules, spills_all: &'a AtomicBool) -> Queue<'a> {
+        let SpillRules { folder, memory_bytes, reserve_bytes } = rules;
         let (spilled, received) = Default::default();
         Queue {
             channel,
@@ -54,6 +58,7 @@ impl Queue<'_> {
             file: SpillFile::in_folder(folder),
             memory_bytes,
             reserve_bytes,
+            spills_all,
         }
     }
 
@@ -76,7 +81,8 @@ impl Queue<'_> {
             }
         }
         // What stays in memory keeps the scan waiting, so only what writes hand out goes to the disk.
-        while self.received_bytes > self.memory_bytes
+        let memory_bytes = if self.spills_all.load(Ordering::Relaxed) { 0 } else { self.memory_bytes };
+        while self.received_bytes > memory_bytes
             && let Some(Job::Write(_, bytes)) = self.received.front()
             && let Ok(extent) = self.file.store(bytes, self.reserve_bytes)
             && let Some(Job::Write(core, bytes)) = self.received.pop_front()

@@ -37,10 +37,11 @@ pub fn begin(settings: StreamSettings, sinks: Vec<Sink>, waker: Waker) -> Result
     let now = Instant::now();
     let targets = sinks.into_iter().map(|sink| Target { sink, preface: Vec::new(), taken: 0, moved: now }).collect();
     let is_at_end = Arc::<AtomicBool>::default();
-    let destination = Destination::Replicas { is_at_end: is_at_end.clone() };
+    let spills_all = Arc::<AtomicBool>::default();
+    let destination = Destination::Replicas { is_at_end: is_at_end.clone(), spills_all: spills_all.clone() };
     let started = SnapshotTarget::begin(destination, waker, move |jobs, reporter| {
         let StreamSettings { checksum, patience, mark, spill } = settings;
-        let mut fan = Fan { targets, queue: Queue::new(jobs, spill), patience, reporter };
+        let mut fan = Fan { targets, queue: Queue::new(jobs, spill, &spills_all), patience, reporter };
         let line = match fan.run(checksum.then(Checksum::new), &mark, &is_at_end) {
             Ok(()) => return fan.reporter.tell(Written::End(Ok(()))),
             Err(Stop::Cancelled) => return,

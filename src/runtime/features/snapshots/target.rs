@@ -49,7 +49,7 @@ pub enum Written {
 /// Where the bytes of a snapshot go.
 pub(super) enum Destination {
     File { temporary: PathBuf, fate: Arc<OnceLock<Fate>> },
-    Replicas { is_at_end: Arc<AtomicBool> },
+    Replicas { is_at_end: Arc<AtomicBool>, spills_all: Arc<AtomicBool> },
 }
 
 /// Core 0's hold of the thread that writes a snapshot.
@@ -93,7 +93,14 @@ impl SnapshotTarget {
 
     /// Whether a replica may have received the closing mark. It can answer before the thread has reported the end.
     pub fn is_stream_at_end(&self) -> bool {
-        matches!(&self.destination, Destination::Replicas { is_at_end } if is_at_end.load(Ordering::Acquire))
+        matches!(&self.destination, Destination::Replicas { is_at_end, .. } if is_at_end.load(Ordering::Acquire))
+    }
+
+    /// Sets whether all bytes that replicas do not take at once go to the disk.
+    pub fn set_spilling(&self, is_on: bool) {
+        if let Destination::Replicas { spills_all, .. } = &self.destination {
+            spills_all.store(is_on, Ordering::Relaxed);
+        }
     }
 
     /// Gives a file up. If the writer is about to rename it, returns its name. It cannot replace the old file once

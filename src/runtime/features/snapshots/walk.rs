@@ -8,6 +8,7 @@ use std::mem::take;
 use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
 use crate::base::consumers::Consumer;
 use crate::engine::core::Core;
+use crate::engine::memory::SnapshotRoom;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
 use crate::runtime::process::allocator::Uncounted;
@@ -59,6 +60,8 @@ impl CoreWalk {
             begun_us,
             ..CoreWalk::default()
         };
+        // A walk ends its last chunk, and a piece waits behind an open entry.
+        SnapshotRoom::begin(&mut core.memory, (window_bytes + 2 * CHUNK_BYTES) * core.view.owners.cores_count());
         core.keyspace.begin_snapshot(Box::new(Recorder::new(&cut.plan)));
         AtCut::of(&core.keyspace)
     }
@@ -67,20 +70,22 @@ impl CoreWalk {
         self.is_under_way
     }
 
-    /// `None` if a slice would not get on. A slow reader does not hold up the values for which writes wait.
+    /// `None` if a slice would not get on.
     #[inline]
     pub fn urgency(&self, core: &Core) -> Option<Urgency> {
         match () {
             () if !self.is_under_way => None,
+            () if self.unwritten_bytes >= self.window_bytes => None,
             () if core.keyspace.is_snapshot_awaited() => Some(Urgency::Urgent),
-            () if self.is_delayed || self.unwritten_bytes >= self.window_bytes => None,
+            () if self.is_delayed => None,
             () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::High }),
         }
     }
 
     /// The memory of the encoded keys that are not written yet, and of the buffers for the next ones.
-    pub fn memory_bytes(&self) -> usize {
-        if self.is_under_way { self.unwritten_bytes + self.spare.len() * self.chunk_bytes } else { 0 }
+    pub fn memory_bytes(&self, core: &mut Core) -> usize {
+        let behind_bytes = output(core).map_or(0, |output| output.behind_bytes());
+        self.unwritten_bytes + self.spare.len() * self.chunk_bytes + behind_bytes
     }
 
     /// From now on somebody waits for the end.
@@ -90,9 +95,12 @@ impl CoreWalk {
 
     /// The snapshot is given up: what is left to do is to clear it away, which takes slices too.
     pub fn abandon(&mut self, core: &mut Core, number: u64) {
+        if self.number == number {
+            self.unwritten_bytes = 0;
+        }
         if self.is_under_way && self.number == number {
             core.keyspace.abandon_snapshot();
-            (self.unwritten_bytes, self.is_delayed, self.is_abandoned) = (0, false, true);
+            (self.is_delayed, self.is_abandoned) = (false, true);
             self.is_hurried = true;
             self.spare = Vec::new();
         }
@@ -116,14 +124,9 @@ impl CoreWalk {
         output(core).filter(|output| output.has_any()).map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
-    /// Encodes the values for which writes wait, or else walks on. Returns what there is to send off.
+    /// Walks on. Returns what there is to send off.
     pub fn work(&mut self, core: &mut Core, slice: TimeSlice) -> Vec<Chunk<Uncounted>> {
-        if core.keyspace.is_snapshot_awaited() {
-            slice.repeat(&core.time.nanos, || {
-                core.keyspace.snapshot_slice(STEP_BYTES);
-                core.keyspace.is_snapshot_awaited()
-            });
-        } else if let Some(mut rest) = self.walk(core, slice) {
+        if let Some(mut rest) = self.walk(core, slice) {
             self.is_under_way = false;
             return self.take_chunks(&mut rest, true);
         }
@@ -139,8 +142,9 @@ impl CoreWalk {
 
     /// Walks for one slice. If the walk ends, returns the output that has not been sent off.
     fn walk(&mut self, core: &mut Core, slice: TimeSlice) -> Option<Output> {
-        let delay_us = if self.is_abandoned { 0 } else { i64::from(core.view.config.rdb_key_save_delay) };
         loop {
+            let is_hurried = self.is_abandoned || core.keyspace.is_snapshot_awaited();
+            let delay_us = if is_hurried { 0 } else { i64::from(core.view.config.rdb_key_save_delay) };
             self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
             if self.is_delayed {
                 return None;

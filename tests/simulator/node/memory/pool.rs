@@ -239,7 +239,10 @@ fn writes_wait_while_waste_fills_the_container_and_reads_go_on() {
 
 #[test]
 fn waste_that_never_returns_holds_writes_for_half_a_second_once() {
-    let mut cache = full_cache_in(1, 128);
+    // It cannot evict.
+    let mut cache = node_in(1, 128);
+    cache.must("CONFIG SET maxmemory 0");
+    cache.must("DEBUG POPULATE 10000 old 4000");
     cache.must("CONFIG SET activedefrag yes");
     let writer = cache.connect(1)[0];
     cache.node.set_resident_waste_bytes(90 << 20);
@@ -270,7 +273,7 @@ fn a_cache_evicts_below_maxmemory_only_while_waste_keeps_its_container_full() {
 
 #[test]
 fn a_script_with_many_keys_evicts_ahead_only_if_the_container_lacks_room() {
-    for (container_mib, evicts) in [(72, true), (160, false)] {
+    for (container_mib, evicts) in [(64, true), (160, false)] {
         let mut cache = full_cache_in(2, container_mib);
         cache.node.set_resident_waste_bytes(1 << 20);
         let client = cache.connect(1)[0];

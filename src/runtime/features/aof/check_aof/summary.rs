@@ -7,7 +7,7 @@ use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
 use crate::persistence::aof::format::{Coverage, begins_with_snapshot, timestamp_in};
-use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
+use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, Purpose, ReaderOptions, Record, RecordReader, ValueCheck};
 use crate::runtime::features::aof::contents::{Flaw, Item, ScanWindow, Scanner};
 
 /// What a file has, up to its first flaw or to a given time.
@@ -85,16 +85,14 @@ pub fn summarize(
 pub fn check_snapshot(window: &mut ScanWindow, size_bytes: u64) -> Result<Option<i64>, String> {
     let mut created_s = None;
     let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(size_bytes) })
-        .with_version_check(RdbVersionCheck::Relaxed);
-    let limits = LoadLimits::of(&Config::default());
+        .with_version_check(RdbVersionCheck::Relaxed)
+        .in_portions();
+    let mut values = ValueCheck::new(LoadLimits::of(&Config::default()), Purpose::Check);
     loop {
         let mut batch = reader.batch(&window.bytes);
         while let Some(record) = batch.next_record().map_err(|error| error.to_string())? {
             match record {
-                Record::Key(key) => {
-                    let value = decode_value(key.kind, &key.value, &limits);
-                    value.map_err(|error| error.shifted(key.value_offset).to_string())?;
-                }
+                Record::Key(key) => values.take(&key).map_err(|error| error.to_string())?,
                 Record::Aux { name, value } if *name == *b"ctime" => created_s = parse_i64(&value),
                 Record::End(ChecksumVerdict::Differs { .. }) => return Err("RDB CRC error".to_owned()),
                 _ => {}

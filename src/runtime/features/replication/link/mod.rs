@@ -318,7 +318,7 @@ impl Attempt {
                 }
             };
         let location = match self.settings.in_memory {
-            true => Location::Open(Arc::new(target.file)),
+            true => Location::Memory(Arc::new(target.file)),
             false => Location::Path(self.temporary.clone()),
         };
         Ok(Report::Received(Box::new(Received { location, bytes: target.bytes, by_mark, libraries, id, place })))

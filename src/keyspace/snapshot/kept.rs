@@ -1,0 +1,191 @@
+//! The old states of large values that a snapshot has yet to save, and what they cost.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::large::Name;
+use super::old_pages::OldPages;
+use crate::base::account::{CopyCost, CopyCosts};
+use crate::base::sharing::Share;
+use crate::base::slot::Slot;
+use crate::keyspace::entry::{EntryBox, NewValue};
+use crate::keyspace::garbage::entry_bytes;
+use crate::keyspace::{StringValue, Value};
+
+/// An entry as it was at the cut, outside of any table.
+pub(super) struct Kept {
+    /// The number of its database at the cut.
+    pub db: usize,
+    pub slot: Slot,
+    pub entry: EntryBox,
+    pub pages: OldPages,
+    cost: Cost,
+}
+
+enum Cost {
+    /// It has left its table, and takes so many bytes.
+    Removed(u64),
+    /// A copy that shares the parts of a collection.
+    Parts(CopyCost),
+    /// A copy that shares the buffer of a string.
+    Buffer,
+}
+
+/// The entries that one walk keeps. It saves the copies first, because writes make them grow.
+#[derive(Default)]
+pub(super) struct KeptEntries {
+    /// The one that is being saved.
+    pub open: Option<Kept>,
+    strings: VecDeque<Kept>,
+    collections: VecDeque<Kept>,
+    removed: VecDeque<Kept>,
+    /// The keys of the copies.
+    copied: hashbrown::HashSet<Name, ahash::RandomState>,
+    removed_bytes: u64,
+    pages_bytes: u64,
+    parts: CopyCosts,
+}
+
+impl Kept {
+    fn name(&self) -> Name {
+        Name { db: self.db, slot: self.slot, key: self.entry.borrow().key().into() }
+    }
+
+    /// The buffer, while a key may have it too.
+    fn shared_buffer(&self) -> Option<&Bytes> {
+        match (&self.cost, self.entry.borrow().plain()?) {
+            (Cost::Buffer, Value::String(StringValue::Shared(bytes))) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// Whether it is the copy of a string that its key has replaced.
+    fn has_own_buffer(&self) -> bool {
+        matches!(self.cost, Cost::Buffer) && self.shared_buffer().is_none_or(Bytes::is_unique)
+    }
+}
+
+impl KeptEntries {
+    /// The memory of the entries that have left their tables.
+    pub fn removed_bytes(&self) -> u64 {
+        self.removed_bytes
+    }
+
+    /// About the memory that only the copies have.
+    pub fn copies_bytes(&self) -> u64 {
+        let replaced = self.open.iter().chain(&self.strings).filter(|kept| kept.has_own_buffer());
+        self.parts.bytes() + self.pages_bytes + replaced.map(|kept| entry_bytes(kept.entry.borrow())).sum::<u64>()
+    }
+
+    pub fn has_copies(&self) -> bool {
+        !self.copied.is_empty()
+    }
+
+    /// Whether a write to this key would change what a copy shares.
+    pub fn has_copy_of(&self, name: &Name) -> bool {
+        self.copied.contains(name)
+    }
+
+    /// Keeps an entry that has left its table. With `is_open`, the sink has a part of it.
+    pub fn take_over(&mut self, db: usize, slot: Slot, entry: EntryBox, is_open: bool) {
+        let bytes = entry_bytes(entry.borrow());
+        self.removed_bytes += bytes;
+        self.add(Kept { db, slot, entry, pages: OldPages::default(), cost: Cost::Removed(bytes) }, is_open);
+    }
+
+    /// Keeps a copy of an entry that is about to change.
+    pub fn copy(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, is_open: bool) {
+        let (entry, cost) = match entry.object_mut().is_some() {
+            true => {
+                let (copy, counted) = self.parts.count(entry_bytes(entry.borrow()), || entry.share());
+                (copy, Cost::Parts(counted))
+            }
+            false => {
+                self.settle_strings();
+                (entry.share(), Cost::Buffer)
+            }
+        };
+        let kept = Kept { db, slot, entry, pages: OldPages::default(), cost };
+        self.copied.insert(kept.name());
+        self.add(kept, is_open);
+    }
+
+    fn add(&mut self, kept: Kept, is_open: bool) {
+        match kept.cost {
+            _ if is_open => self.open = Some(kept),
+            Cost::Removed(_) => self.removed.push_back(kept),
+            Cost::Parts(_) => self.collections.push_back(kept),
+            Cost::Buffer => self.strings.push_back(kept),
+        }
+    }
+
+    /// Counts the strings as removed that their keys have replaced. That keeps the list short which writes search.
+    fn settle_strings(&mut self) {
+        for _ in 0..self.strings.len() {
+            let Some(mut kept) = self.strings.pop_front() else { return };
+            if kept.has_own_buffer() {
+                let bytes = entry_bytes(kept.entry.borrow());
+                self.removed_bytes += bytes;
+                self.copied.remove(&kept.name());
+                kept.cost = Cost::Removed(bytes);
+            }
+            self.add(kept, false);
+        }
+    }
+
+    /// Opens the next copy, or with `takes_removed` any entry. None may be open.
+    pub fn open_next(&mut self, takes_removed: bool) -> Option<&Kept> {
+        let copy = self.strings.pop_front().or_else(|| self.collections.pop_front());
+        self.open = copy.or_else(|| self.removed.pop_front_if(|_| takes_removed));
+        self.open.as_ref()
+    }
+
+    /// Returns the open entry, to be freed.
+    pub fn close(&mut self) -> Option<EntryBox> {
+        let kept = self.open.take()?;
+        self.pages_bytes -= kept.pages.memory_bytes();
+        self.copied.remove(&kept.name());
+        match kept.cost {
+            Cost::Removed(bytes) => self.removed_bytes -= bytes,
+            Cost::Parts(counted) => counted.close(),
+            Cost::Buffer => {}
+        }
+        Some(kept.entry)
+    }
+
+    /// All entries, for a snapshot that was given up.
+    pub fn into_entries(mut self) -> impl Iterator<Item = EntryBox> {
+        std::iter::from_fn(move || self.close().or_else(|| self.open_next(true).is_some().then(|| self.close())?))
+    }
+
+    /// Comes before a write that appends to the string in `buffer`, or changes these ranges. If a copy shares the buffer, it
+    /// saves their pages and lets go. The result is then for [`KeptEntries::share_again`], which must follow the write.
+    pub fn release_buffer(&mut self, buffer: &Bytes, ranges: impl Iterator<Item = Range<usize>>) -> Option<Released> {
+        let has_it = |kept: &Kept| kept.shared_buffer().is_some_and(|own| own.as_ptr() == buffer.as_ptr());
+        let (place, kept) = self.open.iter_mut().chain(&mut self.strings).enumerate().find(|(_, kept)| has_it(kept))?;
+        let own = kept.entry.take_heap()?;
+        let before_bytes = kept.pages.memory_bytes();
+        ranges.for_each(|range| kept.pages.save(&own, range));
+        self.pages_bytes += kept.pages.memory_bytes() - before_bytes;
+        Some(Released { place, length: own.len() })
+    }
+
+    /// Gives the copy the buffer that the write has left.
+    pub fn share_again(&mut self, Released { place, length }: Released, buffer: &Bytes) {
+        let kept = self.open.iter_mut().chain(&mut self.strings).nth(place).expect("nothing has come between");
+        // A write that has shortened the string has named all bytes that it has removed, so the pages have them.
+        let padded = || [&buffer[..], &vec![0; length - buffer.len()]].concat().into();
+        let own = if buffer.len() >= length { buffer.slice(..length) } else { padded() };
+        kept.entry.set_value(NewValue::Heap(own), true);
+    }
+}
+
+/// A copy of a string that lacks its buffer for the time of one write.
+#[must_use]
+pub(in crate::keyspace) struct Released {
+    place: usize,
+    /// That of the string at the cut.
+    length: usize,
+}

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -30,6 +31,17 @@ def wait_until(holds: Callable[[], object], failure: str) -> None:
         expect(not interrupted.wait(POLL_S), "interrupted")
 
 
+def prepare_process(tool: str) -> None:
+    """Ends the program unless it may make memory cgroups. From now on, a signal ends it in an orderly way."""
+    try:
+        with contextlib.ExitStack() as cleanup:
+            Group(cleanup, 128 * MIB)
+    except OSError as error:
+        sys.exit(f"{tool}: cannot make a memory cgroup: {error}")
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(signal_number, lambda number, _: sys.exit(128 + number))
+
+
 class Node(Server):
     """A server in `group`. It ends with `cleanup`. `peak_bytes` is the highest sample of its anonymous memory."""
 
@@ -48,7 +60,10 @@ class Node(Server):
         while not has_ended.wait(POLL_S):
             # There is no process during a restart.
             with contextlib.suppress(OSError, Failure):
-                self.peak_bytes = max(self.peak_bytes, self.resident_bytes("RssAnon"))
+                self.peak_bytes = max(self.peak_bytes, self.anonymous_bytes())
+
+    def anonymous_bytes(self) -> int:
+        return self.resident_bytes("RssAnon")
 
     def end(self) -> None:
         """Kills the server, and the children that Redis forks. Only they are in the group."""
@@ -64,6 +79,9 @@ class Node(Server):
 
     def field(self, section: str, name: str) -> str:
         return self.info_section(section)[name]
+
+    def has_command(self, name: str) -> bool:
+        return bool(self.call("COMMAND", "INFO", name) != [None])
 
     def wait_for_files(self) -> None:
         """Returns when the node has loaded its files."""

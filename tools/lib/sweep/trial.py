@@ -12,7 +12,8 @@ from lib.sweep.clients import Clients
 from lib.sweep.events import EVENTS
 from lib.sweep.kinds import KINDS, fill
 from lib.sweep.loads import LOADS
-from lib.sweep.nodes import MIB, Node, expect, wait_until
+from lib.sweep.nodes import MIB, Node, expect
+from lib.sweep.operations import take_all_slots
 from lib.sweep.stage import Draw, Stage
 
 # A dying process closes its connections before it has ended.
@@ -65,7 +66,7 @@ def run_trial(draw: Draw, program: str, is_peer: bool) -> Outcome:
 def require_commands(stage: Stage) -> None:
     draw = stage.draw
     for command in KINDS[draw.kind].needs + LOADS[draw.load].needs + EVENTS[draw.event].needs:
-        if stage.primary.call("COMMAND", "INFO", command) == [None]:
+        if not stage.primary.has_command(command):
             raise Unsupported(f"it lacks {command}")
 
 
@@ -74,8 +75,7 @@ def play(stage: Stage, outcome: Outcome, errors: list[Exception]) -> None:
     event = EVENTS[draw.event]
     primary = stage.primary
     if stage.is_cluster:
-        primary.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        wait_until(lambda: b"cluster_state:ok" in primary.call("CLUSTER", "INFO"), "the primary takes no slots")
+        take_all_slots(primary)
 
     # The keys of the load and the event come last if the filling could evict them. Else they count towards its share.
     outcome.step = "filling"

@@ -38,6 +38,11 @@ class Group:
     def process_ids(self) -> list[int]:
         return [int(word) for word in (self.folder / "cgroup.procs").read_text().split()]
 
+    def anonymous_bytes(self) -> int:
+        """The memory of all processes here, without files. A page that a forked child shares counts once."""
+        fields = dict(line.split() for line in (self.folder / "memory.stat").read_text().splitlines())
+        return int(fields["anon" if self.is_version_2 else "rss"])
+
     def kills_count(self) -> int:
         """How many processes the kernel has killed here for lack of memory."""
         lines = (self.folder / ("memory.events" if self.is_version_2 else "memory.oom_control")).read_text()

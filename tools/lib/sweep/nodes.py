@@ -48,6 +48,7 @@ class Node(Server):
     def __init__(self, cleanup: contextlib.ExitStack, name: str, command: str, group: Group) -> None:
         self.group = group
         self.peak_bytes = 0
+        self.peak_lock = threading.Lock()
         super().__init__(name, f"{group.prefix} {command} --bind 127.0.0.1 --port {{port}} --dir {{dir}}")
         cleanup.callback(self.stop)
         has_ended = threading.Event()
@@ -60,7 +61,11 @@ class Node(Server):
         while not has_ended.wait(POLL_S):
             # There is no process during a restart.
             with contextlib.suppress(OSError, Failure):
-                self.peak_bytes = max(self.peak_bytes, self.anonymous_bytes())
+                self.note_peak()
+
+    def note_peak(self) -> None:
+        with self.peak_lock:
+            self.peak_bytes = max(self.peak_bytes, self.anonymous_bytes())
 
     def anonymous_bytes(self) -> int:
         return self.resident_bytes("RssAnon")

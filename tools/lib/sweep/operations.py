@@ -15,13 +15,17 @@ def write_file(node: Node, command: str, busy_fields: tuple[str, ...], status_fi
         expect(is_busy or reply.startswith(b"+"), f"{command} gets {reply!r}")
         return reply.startswith(b"+")
 
+    wait_until(has_begun, f"{command} has not begun")
+    wait_for_file(node, command, busy_fields, status_field)
+
+
+def wait_for_file(node: Node, work: str, busy_fields: tuple[str, ...], status_field: str) -> None:
     def has_ended() -> bool:
         fields = node.info_section("persistence")
         return all(fields[name] == "0" for name in busy_fields)
 
-    wait_until(has_begun, f"{command} has not begun")
-    wait_until(has_ended, f"{command} has not ended")
-    expect(node.field("persistence", status_field) == "ok", f"{command} has failed")
+    wait_until(has_ended, f"{work} has not ended")
+    expect(node.field("persistence", status_field) == "ok", f"{work} has failed")
 
 
 def save(node: Node) -> None:

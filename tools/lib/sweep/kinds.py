@@ -1,4 +1,4 @@
-"""The kinds of data that fill a node, and the filling. A new kind is one row of KINDS."""
+"""The kinds of data that fill a node, and the filling. A new kind is one row of KINDS or LARGE_KINDS."""
 
 import dataclasses
 import json
@@ -6,9 +6,10 @@ import random
 import struct
 from collections.abc import Callable, Iterable
 
-from benchmark.resp import request
+from benchmark.resp import Connection, request
 from benchmark.server import Failure
 
+from lib.large_keys.values import VALUES, Value
 from lib.sweep import documents
 from lib.sweep.stage import DATA_PERCENT, Stage, noise, numbered
 
@@ -29,6 +30,16 @@ class Kind:
     keys_per_batch: int
     # Commands that a peer may lack.
     needs: tuple[str, ...] = ()
+
+
+@dataclasses.dataclass(frozen=True)
+class LargeKind:
+    """Nearly all data lie in a few keys of equal size."""
+
+    value: Value
+    keys_count: int
+    # Whether a key has its whole size before its elements are written.
+    is_allocated_first: bool = False
 
 
 def small_string(key: str, number: int) -> bytes:
@@ -116,8 +127,47 @@ KINDS = {
     "indexed": Kind(indexed, documents.DOCUMENTS_PER_BATCH, ("FT.CREATE",)),
 }
 
+# The writes of these values keep their size.
+LARGE_KINDS = {
+    "one-queue": LargeKind(VALUES["queue"], 1),
+    "one-stream": LargeKind(VALUES["stream"], 1),
+    "one-hash": LargeKind(VALUES["hash"], 1),
+    "one-ranking": LargeKind(VALUES["sorted-set"], 1),
+    "three-sets": LargeKind(VALUES["set"], 3),
+    "one-bitmap": LargeKind(VALUES["bitmap"], 1, is_allocated_first=True),
+}
+
+
+def needs(kind: str) -> tuple[str, ...]:
+    """The commands of this kind that a peer may lack."""
+    return KINDS[kind].needs if kind in KINDS else ()
+
 
 def fill(stage: Stage) -> None:
+    (fill_large_keys if stage.draw.kind in LARGE_KINDS else fill_small_keys)(stage)
+
+
+def fill_large_keys(stage: Stage) -> None:
+    """Grows the keys until the primary has its share of data. That is below maxmemory, which would evict them."""
+    kind = LARGE_KINDS[stage.draw.kind]
+    keys = [numbered(stage.key(FAMILY, number).encode(), 0).decode() for number in range(kind.keys_count)]
+    with stage.primary.connect() as connection:
+        size_bytes = room_bytes(stage, connection) // len(keys)
+        for batches in zip(*(kind.value.batches(key, size_bytes) for key in keys), strict=True):
+            for key, (elements_count, batch) in zip(keys, batches, strict=True):
+                stage.send(batch)
+                stage.large_keys[key] = elements_count
+            # The size of an element is only an estimate.
+            if not kind.is_allocated_first and room_bytes(stage, connection) <= 0:
+                return
+
+
+def room_bytes(stage: Stage, connection: Connection) -> int:
+    """What the primary lacks of its share of data."""
+    return stage.draw.container_bytes * DATA_PERCENT // 100 - int(connection.info("memory")["used_memory"])
+
+
+def fill_small_keys(stage: Stage) -> None:
     """Writes keys of the draw's kind until the primary evicts or, without maxmemory, has its share of data."""
     kind = KINDS[stage.draw.kind]
     write = kind.begin(stage)
@@ -129,7 +179,7 @@ def fill(stage: Stage) -> None:
         def is_full() -> bool:
             if stage.draw.has_maxmemory:
                 return connection.info("stats")["evicted_keys"] != "0"
-            return int(connection.info("memory")["used_memory"]) >= stage.draw.container_bytes * DATA_PERCENT // 100
+            return room_bytes(stage, connection) <= 0
 
         # No batch takes less than 32 KiB.
         for number in range(stage.draw.container_bytes >> 15):

@@ -1,7 +1,7 @@
-"""What the clients send during the event. A new load is one row of LOADS.
+"""What the clients send during the event. A new load is one row of LOADS or LARGE_KEY_LOADS.
 
 Without maxmemory, a load only overwrites keys that it has prepared, so the data keep their size. With maxmemory, it
-also writes new keys, so the node evicts.
+also writes new keys, so the node evicts. A load for large keys always keeps their size.
 """
 
 import dataclasses
@@ -115,6 +115,20 @@ def searches(stage: Stage) -> Rounds:
     return rounds
 
 
+def large_key_writes(writes_count: int) -> Callable[[Stage], Rounds]:
+    """A round has so many writes to each key. The count is even, because some values add and remove by turns."""
+
+    def prepare(stage: Stage) -> Rounds:
+        value = kinds.LARGE_KINDS[stage.draw.kind].value
+        return lambda number: b"".join(
+            request(*value.write(key, number * writes_count + at, elements_count))
+            for key, elements_count in stage.large_keys.items()
+            for at in range(writes_count)
+        )
+
+    return prepare
+
+
 LOADS = {
     "overwrites": Load(overwrites, 4),
     "large-mset": Load(large_mset, 2),
@@ -126,3 +140,10 @@ LOADS = {
     "script-writes": Load(script_writes, 3),
     "searches": Load(searches, 4, ("FT.SEARCH",)),
 }
+
+LARGE_KEY_LOADS = {
+    "few-writes": Load(large_key_writes(2), 4),
+    "many-writes": Load(large_key_writes(500), 2),
+}
+
+ALL_LOADS = LOADS | LARGE_KEY_LOADS

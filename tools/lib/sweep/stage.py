@@ -36,7 +36,7 @@ class Draw:
         maxmemory = f"{MAXMEMORY_PERCENT}%" if self.has_maxmemory else "unset"
         load = f"{self.load} x{self.connections_count}"
         return (
-            f"{self.number:3} {self.container_bytes // MIB:4} MiB  cores {cores:6}  max {maxmemory:5}  "
+            f"{self.number:5} {self.container_bytes // MIB:4} MiB  cores {cores:6}  max {maxmemory:5}  "
             f"aof {'yes' if self.is_append_only else 'no':3}  {self.kind:13} {load:17} {self.event:12}"
         )
 
@@ -56,6 +56,8 @@ class Stage:
         # The requests that write one batch of the kind's keys, and how many batches have filled the primary.
         self.batches: list[bytes] = []
         self.batches_count = 0
+        # The keys of a large kind, each with its count of elements.
+        self.large_keys: dict[str, int] = {}
         # While this is true, the load may lose its connections.
         self.is_restarting = False
         # What DBSIZE must say after a restart, if that is known.

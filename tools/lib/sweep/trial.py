@@ -10,8 +10,8 @@ from benchmark.server import Failure
 
 from lib.sweep.clients import Clients
 from lib.sweep.events import EVENTS
-from lib.sweep.kinds import KINDS, fill
-from lib.sweep.loads import LOADS
+from lib.sweep.kinds import LARGE_KINDS, fill, needs
+from lib.sweep.loads import ALL_LOADS
 from lib.sweep.nodes import MIB, Node, expect
 from lib.sweep.operations import take_all_slots
 from lib.sweep.stage import Draw, Stage
@@ -65,7 +65,7 @@ def run_trial(draw: Draw, program: str, is_peer: bool) -> Outcome:
 
 def require_commands(stage: Stage) -> None:
     draw = stage.draw
-    for command in KINDS[draw.kind].needs + LOADS[draw.load].needs + EVENTS[draw.event].needs:
+    for command in needs(draw.kind) + ALL_LOADS[draw.load].needs + EVENTS[draw.event].needs:
         if not stage.primary.has_command(command):
             raise Unsupported(f"it lacks {command}")
 
@@ -79,11 +79,12 @@ def play(stage: Stage, outcome: Outcome, errors: list[Exception]) -> None:
 
     # The keys of the load and the event come last if the filling could evict them. Else they count towards its share.
     outcome.step = "filling"
-    if draw.has_maxmemory:
+    is_filled_first = draw.has_maxmemory and draw.kind not in LARGE_KINDS
+    if is_filled_first:
         fill(stage)
     event.prepare(stage)
-    rounds = LOADS[draw.load].prepare(stage)
-    if not draw.has_maxmemory:
+    rounds = ALL_LOADS[draw.load].prepare(stage)
+    if not is_filled_first:
         fill(stage)
     outcome.used_percent = round(primary.info("used_memory") * 100 / draw.container_bytes)
 
@@ -98,6 +99,8 @@ def play(stage: Stage, outcome: Outcome, errors: list[Exception]) -> None:
     event.after(stage)
     for node in stage.nodes:
         expect(node.call("PING") == b"PONG", f"the {node.name} does not answer")
+    if stage.large_keys:
+        expect(primary.field("stats", "evicted_keys") == "0", "the primary evicts, although its data have not grown")
 
 
 def diagnose(stage: Stage, step: str, errors: list[Exception]) -> tuple[Result, str]:

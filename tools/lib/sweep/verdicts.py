@@ -4,7 +4,7 @@ import dataclasses
 import time
 
 from lib.sweep.events import EVENTS
-from lib.sweep.kinds import KINDS
+from lib.sweep.kinds import needs
 from lib.sweep.nodes import interrupted
 from lib.sweep.stage import Draw
 from lib.sweep.trial import Outcome, Result, run_trial
@@ -43,7 +43,7 @@ def judge(draw: Draw, server: str, peer: str | None) -> Verdict:
 
 def without_modules(draw: Draw) -> Draw:
     """The same load on as much data, for a peer that lacks the draw's type or indexes."""
-    kind = "4k-strings" if KINDS[draw.kind].needs else draw.kind
+    kind = "4k-strings" if needs(draw.kind) else draw.kind
     return dataclasses.replace(draw, kind=kind, event="none" if EVENTS[draw.event].needs else draw.event)
 
 

@@ -48,6 +48,7 @@ mod journal;
 mod kept_data;
 mod keys;
 mod large_arguments;
+mod large_keys;
 mod large_values;
 mod leaks;
 mod limits;

@@ -9,6 +9,7 @@ mod command_names;
 mod drivers;
 mod guards;
 mod imports;
+mod large_keys;
 mod layers;
 mod ownership;
 mod sizes;

@@ -54,6 +54,8 @@ class Cell:
         """Notes the peaks of these nodes during the block."""
         for node in nodes:
             node.forget_peak()
+            # A node may end before the next sample.
+            node.note_peak()
         yield
         self.figures.peaks_bytes |= {node.name: node.last_peak_bytes() for node in nodes}
 

@@ -392,6 +392,17 @@ impl<'a> DataContext<'a> {
         self.journal_as(words);
     }
 
+    /// Whether a slot migration reads the journal.
+    pub fn has_taps(&self) -> bool {
+        self.journal.has_taps()
+    }
+
+    /// Records a command for the targets of slot migrations alone.
+    pub fn journal_for_taps(&mut self, words: &[&[u8]]) {
+        let _scope = Account::Work.enter();
+        self.journal.tap_words(self.caller.db, words.iter().copied());
+    }
+
     /// Like [`DataContext::journal_as`], with a number as the last word.
     pub fn journal_as_number(&mut self, words: &[&[u8]], number: i64) {
         if self.journals() {

@@ -1,10 +1,9 @@
 //! Taking over what another consumer was given and has not acknowledged: XCLAIM by id, XAUTOCLAIM whatever has waited long.
 
 use super::ids::{self, End};
-use super::recorded::Recorded;
+use super::recorded::{Recorded, announce_consumer};
 use super::{SHRINK, counting_lookup, no_key_or_group, now_ms, reply_entry, reply_id};
 use crate::base::number::parse_i64;
-use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -82,7 +81,7 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
         entry.commit_aside(changes);
     }
     if is_created {
-        cx.notify(NotifyFlags::STREAM, "xgroup-createconsumer", &args[1]);
+        announce_consumer(cx, &args[1], &args[2], &args[3]);
     }
     if replied > 0 && options.delivered_ms < now_ms && !is_replayed {
         // XREADGROUP CLAIM may now take these entries sooner than it has reckoned.
@@ -213,7 +212,7 @@ fn claim_idle(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Co
         entry.commit_aside(changes);
     }
     if is_created {
-        cx.notify(NotifyFlags::STREAM, "xgroup-createconsumer", &args[1]);
+        announce_consumer(cx, &args[1], &args[2], &args[3]);
     }
     recorded.record(cx, &args[1], &args[2]);
     Ok(())

@@ -4,10 +4,9 @@
 //! nothing is, and BLOCK was given, the client waits and the handler is run again (`blocking`).
 
 use super::ids;
-use super::recorded::Recorded;
+use super::recorded::{Recorded, announce_consumer};
 use super::{at_most, no_group_to_read, now_ms, reply_entry, reply_id, reply_id_and_fields};
 use crate::base::number::parse_i64;
-use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -342,7 +341,7 @@ fn read_as_consumer(
     group_name: &[u8],
     consumer_name: &[u8],
 ) -> Result<Option<u64>, CommandError> {
-    let journals = cx.journals();
+    let journals = if after.is_some() { cx.has_taps() } else { cx.journals() };
     let now_ms = now_ms(cx);
     // Redis has looked the key up once more by now.
     cx.keyspace.stats.hits += 1;
@@ -377,13 +376,16 @@ fn read_as_consumer(
     }
     entry.commit_aside(u64::from(is_created) + u64::from(is_served));
     if is_created {
-        cx.notify(NotifyFlags::STREAM, "xgroup-createconsumer", name);
+        announce_consumer(cx, name, group_name, consumer_name);
         if request.no_ack {
             // Otherwise what it was given tells of it.
             cx.journal_as(&[b"XGROUP", b"CREATECONSUMER", name, group_name, consumer_name]);
         }
     }
-    recorded.record(cx, name, group_name);
+    match after {
+        Some(_) => recorded.record_for_taps(cx, name, group_name),
+        None => recorded.record(cx, name, group_name),
+    }
     Ok(due_in_ms)
 }
 
@@ -472,6 +474,7 @@ impl Delivery<'_, '_> {
                 Some(entry) => {
                     reply_entry(self.reply, &entry);
                     self.group.redeliver(id, self.now_ms);
+                    self.recorded.claim_of(id, self.group);
                 }
                 None => {
                     self.reply.array(2);

@@ -1,8 +1,12 @@
 //! How the journal tells of what groups were given: an XCLAIM for each entry, which makes its pending entry what it came to
 //! whatever was there before, and XGROUP SETID if the group has moved: XCLAIM cannot say how many entries it has read.
 //!
+//! As in Redis, replicas and files do not learn of a consumer without entries, or of a read of a consumer's history.
+//! The target of a slot migration does, because its stream replaces this one.
+//!
 //! Handlers collect while they have the stream in hand, and record when they have let go of it.
 
+use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::stream::{Group, IdText, Pending, StreamId};
@@ -66,7 +70,7 @@ impl Recorded {
     pub(super) fn record(self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
         cx.journal_nothing();
         let Some(claims) = self.claims else { return };
-        claims.iter().for_each(|claim| claim.record(cx, key, group));
+        claims.iter().for_each(|claim| claim.record(key, group, |words| cx.journal_as(words)));
         if let Some(GroupProgress { last_id, entries_read }) = self.place {
             let mut text = IdText::new();
             let words: [&[u8]; 6] = [b"XGROUP", b"SETID", key, group, last_id.format(&mut text), b"ENTRIESREAD"];
@@ -74,13 +78,25 @@ impl Recorded {
             cx.journal_as_number(&words, entries_read.filter(|&count| count >= 0).unwrap_or(-1));
         }
     }
+
+    /// Like [`Recorded::record`], for the targets of slot migrations alone.
+    pub(super) fn record_for_taps(self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
+        cx.journal_nothing();
+        self.claims.iter().flatten().for_each(|claim| claim.record(key, group, |words| cx.journal_for_taps(words)));
+    }
+}
+
+/// Tells subscribers and the targets of slot migrations of a consumer that a read or a claim has created.
+pub(super) fn announce_consumer(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u8]) {
+    cx.notify(NotifyFlags::STREAM, "xgroup-createconsumer", key);
+    cx.journal_for_taps(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
 }
 
 impl Claim {
-    fn record(&self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
-        let Some(consumer) = &self.consumer else { return cx.journal_as(&[b"XACK", key, group, &self.id]) };
+    fn record(&self, key: &[u8], group: &[u8], journal: impl FnOnce(&[&[u8]])) {
+        let Some(consumer) = &self.consumer else { return journal(&[b"XACK", key, group, &self.id]) };
         let (mut time, mut count, mut last_id) = (Digits::new(), Digits::new(), IdText::new());
-        cx.journal_as(&[
+        journal(&[
             b"XCLAIM",
             key,
             group,

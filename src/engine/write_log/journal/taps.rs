@@ -101,7 +101,7 @@ impl Journal {
     }
 
     /// Gives a command to the taps of its slot.
-    pub(super) fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
+    pub(in crate::engine) fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
         if !self.has_taps() {
             return;
         }

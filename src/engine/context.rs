@@ -302,7 +302,7 @@ impl<'a> DataContext<'a> {
             self.reply.append(&mut buffer);
             return Ok(());
         }
-        let copy = self.keyspace.share_module_value(db, key).expect("the value of a module has just been read");
+        let copy = self.keyspace.share_value(db, key).expect("the value of a module has just been read");
         // It needs no claim: the other cores hear of each of its slices.
         self.reply.allow_memory(self.memory.work.request_bytes_max());
         self.running.long_read = Some(LongRead::new(copy, args, &self.reply, timeout_ms, read));

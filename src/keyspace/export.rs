@@ -17,6 +17,7 @@ use super::snapshot::facts;
 use super::table::KeyHash;
 use super::{Key, Keyspace, Object, SnapshotEntry, Value};
 use crate::base::account::Account;
+use crate::base::sharing::Share;
 use crate::base::slot::{Slot, SlotSet};
 
 /// Where a walk over a slot goes on.
@@ -83,19 +84,22 @@ impl Keyspace {
         next.map(SlotPlace)
     }
 
-    /// A copy of a module's value that shares its parts. Neither counts nor dates anything.
-    pub fn share_module_value(&mut self, db: usize, key: Key<'_>) -> Option<Object> {
+    /// A copy of a stream or a module's value that shares its parts. Neither counts nor dates anything.
+    pub fn share_value(&mut self, db: usize, key: Key<'_>) -> Option<Object> {
         let (hash, holder) = (self.hasher.hash(key.bytes), self.holder_mut(key.slot));
         let table = holder.databases[db].table_mut(key.slot.index())?;
         let place = table.find(hash, key.bytes)?;
         if table.entry(place).is_packed() {
             return holder.packing.unpacker.with_value(table.entry(place), |value| match value {
-                Value::Object(object @ Object::Module(_)) => Some(object.clone()),
+                Value::Object(object @ (Object::Stream(_) | Object::Module(_))) => Some(object.clone()),
                 _ => None,
             });
         }
-        let Object::Module(value) = table.object_mut(place)? else { return None };
-        Some(Object::Module(value.shared_copy()))
+        match table.object_mut(place)? {
+            Object::Stream(stream) => Some(Object::Stream(stream.share())),
+            Object::Module(value) => Some(Object::Module(value.shared_copy())),
+            _ => None,
+        }
     }
 
     /// An entry as it is, expired or not. Neither counts nor dates anything.

@@ -1,15 +1,17 @@
 //! Large values that are sent to another node in pieces while they change: which of their elements have changed since.
 //!
-//! The sender *follows* a key from its first piece on. Changed fields and members are noted, and are sent again in any order. Of a
-//! list, the changes of its ends are noted in order, because what was sent is its beginning. Any other change *breaks* the
-//! value, which must be sent anew then. Streams and strings are not followed. Of a module's value, only its expiry and its
-//! replacement are noted here, and the journal keeps its commands.
+//! The sender *follows* a key from its first piece on. Changed fields, members and ranges of a string are noted, and
+//! are sent again in any order. Of a list, the changes of its ends are noted in order, because what was sent is its
+//! beginning. Any other change *breaks* the value, which must be sent anew then. Of a stream or a module's value, only
+//! its expiry and its replacement are noted here, and the journal keeps its commands.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::modules::time_series::TimeSeries;
 use super::recorder::Recorder;
 use super::{Keyspace, Object, Value};
+use crate::base::account::Account;
 use crate::base::hash::{HashMap, HashSet};
 
 /// The followed keys, by database.
@@ -22,6 +24,9 @@ pub struct Changes {
     pub elements: HashSet<Box<[u8]>>,
     /// Elements that were appended to a list are left out, because its sender comes to them anyway.
     pub ends: Vec<ListEnd>,
+    /// The overwritten ranges of a string: the end of each, by its start. None touches another. Appended bytes may be
+    /// missing.
+    ranges: BTreeMap<usize, usize>,
     /// The expiry has changed.
     pub expiry: bool,
     pub(super) is_broken: bool,
@@ -39,7 +44,25 @@ pub enum ListEnd {
 
 impl Changes {
     pub fn is_empty(&self) -> bool {
-        self.elements.is_empty() && self.ends.is_empty() && !self.expiry
+        self.elements.is_empty() && self.ends.is_empty() && self.ranges.is_empty() && !self.expiry
+    }
+
+    /// The overwritten ranges of a string, as far as they lie before `limit`.
+    pub fn ranges_before(&self, limit: usize) -> impl Iterator<Item = Range<usize>> {
+        self.ranges.range(..limit).map(move |(start, end)| *start..limit.min(*end))
+    }
+
+    pub(super) fn note_overwritten(&mut self, mut range: Range<usize>) {
+        let _scope = Account::Work.enter();
+        // Such a change may also shorten the string.
+        self.is_broken |= range.end == usize::MAX;
+        while let Some((&start, &end)) = self.ranges.range(..=range.end).next_back()
+            && end >= range.start
+        {
+            self.ranges.remove(&start);
+            range = range.start.min(start)..range.end.max(end);
+        }
+        self.ranges.insert(range.start, range.end);
     }
 }
 
@@ -56,8 +79,14 @@ impl Followed {
 /// Whether this value can be followed.
 pub fn is_possible(value: Value<'_>) -> bool {
     // A rule changes keys that its command does not name.
-    let has_links = value.collection::<TimeSeries>().is_ok_and(|series| series.linked_keys().next().is_some());
-    !has_links && !matches!(value, Value::Object(Object::Stream(_)) | Value::String(_))
+    !value.collection::<TimeSeries>().is_ok_and(|series| series.linked_keys().next().is_some())
+}
+
+/// Frees the copy from which a value was sent. It may be all that is left of a stream.
+pub fn dispose_copy(keyspace: &mut Keyspace, copy: Option<Object>) {
+    if let Some(mut stream @ Object::Stream(_)) = copy {
+        keyspace.garbage.dispose_content(&mut stream);
+    }
 }
 
 /// Follows a key until [`end`], or until the walk through its slot ends.

@@ -2,6 +2,8 @@
 //!
 //! The keyspace tells its recorder of each change where that happens, so no command has to describe what it changes.
 
+use std::ops::Range;
+
 use super::entry::EntryBox;
 use super::followed::{Changes, Followed};
 use super::undo::UndoLog;
@@ -35,6 +37,25 @@ impl Recorder {
         match self {
             Recorder::Undo(log) => log.begin_edit(at, entry).then_some(Sink::Undo(log)),
             Recorder::Followed(all) => all.of(at.db, entry.borrow().key()).map(Sink::Followed),
+        }
+    }
+
+    /// Records that these ranges of a string are about to be overwritten. The string may also grow.
+    #[cold]
+    pub fn before_overwrite(
+        &mut self,
+        at: Address,
+        key: &[u8],
+        old: &[u8],
+        ranges: impl Iterator<Item = Range<usize>> + Clone,
+    ) {
+        match self {
+            Recorder::Undo(log) => log.save_bytes(at, key, old, ranges),
+            Recorder::Followed(all) => {
+                if let Some(changes) = all.of(at.db, key) {
+                    ranges.for_each(|range| changes.note_overwritten(range));
+                }
+            }
         }
     }
 

@@ -156,7 +156,10 @@ impl<'a> Entry<'a> {
     pub fn overwrite(&mut self, offset: usize, bytes: &[u8]) -> usize {
         let end = offset + bytes.len();
         self.update_ranges(iter::once(offset..end), |value| {
-            if value.len() < end {
+            if value.is_empty() && end > value.capacity() {
+                // Fresh pages are zero already, so a large string is made without touching them.
+                *value = vec![0; end];
+            } else if value.len() < end {
                 value.resize(end, 0);
             }
             value[offset..end].copy_from_slice(bytes);
@@ -184,8 +187,8 @@ impl<'a> Entry<'a> {
     ) -> R {
         if let Some(heap) = self.take_heap() {
             let at = self.address();
-            if let Some(Recorder::Undo(log)) = &mut self.keyspace.recorder {
-                log.save_bytes(at, self.key.bytes, &heap, ranges.clone());
+            if let Some(recorder) = &mut self.keyspace.recorder {
+                recorder.before_overwrite(at, self.key.bytes, &heap, ranges.clone());
             }
             let released = self.keyspace.snapshot.release_buffer(&heap, ranges);
             let mut bytes = Vec::from(heap);

@@ -84,9 +84,7 @@ impl Exports {
     /// Nothing more is wanted of this job.
     pub fn stop(&mut self, core: &mut Core, job: HexId) {
         let Some(at) = self.exports.iter().position(|export| export.job == job) else { return };
-        if self.exports.remove(at).walk.is_some() {
-            core.keyspace.note_touched_of(None);
-        }
+        self.exports.remove(at).end_walk(core);
         core.set_tap(job, false);
         self.marks.forget(job);
     }
@@ -177,6 +175,12 @@ impl Export {
         self.unsent_bytes < self.window_bytes && !self.is_delayed
     }
 
+    fn end_walk(&mut self, core: &mut Core) {
+        if let Some(walk) = self.walk.take() {
+            walk.end(&mut core.keyspace);
+        }
+    }
+
     /// Counts keys for the target. `rdb-key-save-delay` slows the walk as it slows a snapshot, for tests.
     fn note_walked(&mut self, core: &Core, keys: u64) {
         let delay_us = u64::try_from(core.view.config.rdb_key_save_delay).unwrap_or(0);
@@ -188,10 +192,7 @@ impl Export {
     fn step(&mut self, core: &mut Core) {
         let Some(tap) = core.log.journal.tap_of(&self.job) else {
             self.slots.clear();
-            if self.walk.take().is_some() {
-                core.keyspace.note_touched_of(None);
-            }
-            return;
+            return self.end_walk(core);
         };
         if self.walk.is_none() {
             self.walk = self.slots.pop_front().map(|slot| SlotWalk::new(slot, &core.keyspace));
@@ -208,8 +209,7 @@ impl Export {
         let keys = std::mem::take(&mut walk.keys);
         if !goes_on {
             tap.slots.insert(walk.slot);
-            self.walk = None;
-            core.keyspace.note_touched_of(None);
+            self.end_walk(core);
         }
         self.note_walked(core, keys);
     }

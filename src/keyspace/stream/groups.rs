@@ -289,6 +289,17 @@ impl Group {
         Group { last_id, entries_read, ..Group::default() }
     }
 
+    /// A copy in which only the released entries are pending.
+    pub fn without_owned_entries(&self) -> Group {
+        let mut copy = Group::new(self.last_id, self.entries_read);
+        for consumer in self.consumers() {
+            let (id, _) = copy.consumer_or_new(&consumer.name, consumer.seen_ms);
+            copy.consumer_mut(id).active_ms = consumer.active_ms;
+        }
+        self.released().for_each(|id| copy.assign(id, self.pending[&id]));
+        copy
+    }
+
     /// Entries that wait to be acknowledged.
     pub fn pending(&self) -> &IdMap<Pending> {
         &self.pending

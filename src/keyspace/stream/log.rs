@@ -179,6 +179,18 @@ impl Log {
         Some(base)
     }
 
+    /// Lets go of most nodes before an id, but still counts their entries. For a copy that is read once, from the
+    /// front.
+    pub fn forget_before(&mut self, id: StreamId) {
+        self.nodes.drop_runs_before(id);
+    }
+
+    /// A copy as if all entries had been trimmed, and none deleted by name.
+    pub fn without_entries(&self) -> Log {
+        let idempotency = self.idempotency.clone();
+        Log { last_id: self.last_id, entries_added: self.entries_added, idempotency, ..Log::default() }
+    }
+
     /// All nodes have come.
     pub fn nodes_taken(&mut self) {
         self.find_first();

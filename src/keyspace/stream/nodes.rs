@@ -141,6 +141,12 @@ impl Nodes {
         true
     }
 
+    /// Drops the runs that lie wholly before an id. Copies none that is shared.
+    pub fn drop_runs_before(&mut self, id: StreamId) {
+        let count = self.at_or_before(id).map_or(0, |place| place.run);
+        self.count -= self.runs.drain(..count).map(|run| run.len()).sum::<usize>();
+    }
+
     /// Bytes allocated for the index itself.
     pub fn memory_bytes(&self) -> usize {
         let runs: usize = self.runs.iter().map(|run| run.capacity()).sum();

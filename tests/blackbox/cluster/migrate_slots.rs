@@ -18,9 +18,13 @@ pub struct Proxied {
 }
 
 pub fn proxied(args: &[&str]) -> Proxied {
+    proxied_as(Kind::Slotcore, args)
+}
+
+pub fn proxied_as(kind: Kind, args: &[&str]) -> Proxied {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let proxy_port = listener.local_addr().expect("an address").port();
-    let server = node(Kind::Slotcore, &[args, &["--cluster-announce-port", &proxy_port.to_string()]].concat());
+    let server = node(kind, &[args, &["--cluster-announce-port", &proxy_port.to_string()]].concat());
     let (proxy, address) = (WordProxy::default(), server.address().parse().expect("an address"));
     let shared = proxy.clone();
     std::thread::spawn(move || shared.serve(&listener, address));

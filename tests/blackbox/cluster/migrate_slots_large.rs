@@ -213,7 +213,7 @@ impl Model {
 }
 
 /// Of the last job of a source.
-fn sent_bytes(node: &Server) -> u64 {
+pub fn sent_bytes(node: &Server) -> u64 {
     let jobs = node.connect().must("CLUSTER GETSLOTMIGRATIONS");
     jobs.items()[0].field("sent_bytes").map_or(0, Value::integer) as u64
 }

@@ -23,6 +23,7 @@ mod migrate;
 pub mod migrate_slots;
 mod migrate_slots_faults;
 mod migrate_slots_large;
+mod migrate_slots_parts;
 mod mirrored_load;
 pub mod moving;
 pub mod nodes;

@@ -22,10 +22,10 @@
 
 mod chunks;
 mod heads;
+mod kept_commands;
 mod large_values;
 mod lent_files;
 mod merge;
-mod module_commands;
 mod ordering;
 mod records;
 mod savepoint;
@@ -38,8 +38,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+pub use self::kept_commands::KeptCommands;
 pub use self::lent_files::LentFiles;
-pub use self::module_commands::ModuleCommands;
 pub use self::ordering::{Ordering, Route};
 pub use self::records::Record;
 pub use self::savepoint::Savepoint;
@@ -454,7 +454,7 @@ impl Journal {
 
     /// The journal's memory, with the chunks of which the file's writer and the log have slices.
     pub fn buffer_bytes(&self) -> u64 {
-        let taps: usize = self.taps.iter().map(|tap| tap.output.memory_bytes()).sum();
+        let taps: usize = self.taps.iter().map(|tap| tap.output.memory_bytes() + tap.kept.memory_bytes()).sum();
         let aside = self.aside.as_ref().map_or(0, |(bytes, ..)| bytes.capacity());
         (self.stream.memory_bytes() + taps + aside + self.ordering.merge.memory_bytes()) as u64
     }

@@ -3,7 +3,7 @@
 //! A tap gets the commands whose keys are in its slots. The target shows the slots only when it has all of their data,
 //! so a tap needs no MULTI and EXEC.
 
-use super::module_commands::ModuleCommands;
+use super::kept_commands::KeptCommands;
 use super::{Journal, write_select};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -20,7 +20,7 @@ pub struct Tap {
     pub slots: Box<SlotSet>,
     pub output: TapOutput,
     /// For the large values of the slot that is being walked through.
-    pub kept: ModuleCommands,
+    pub kept: KeptCommands,
 }
 
 /// Commands for another node. What several cores take from theirs shares one connection, so each part begins and ends in
@@ -81,7 +81,7 @@ impl Journal {
                 job,
                 slots: Box::default(),
                 output: TapOutput::default(),
-                kept: ModuleCommands::default(),
+                kept: KeptCommands::default(),
             });
         }
     }

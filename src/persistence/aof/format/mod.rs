@@ -9,6 +9,7 @@ pub mod plausibility;
 pub mod predecessors;
 pub mod reader;
 pub mod spanning;
+mod streams;
 pub mod values;
 
 pub use manifest::{FileEntry, Manifest, ManifestError};

@@ -1,15 +1,16 @@
 //! Values as commands that make them: what a slot's keys are sent to another node as.
 //!
-//! A string is a SET, a small collection a RESTORE of its packed form, a large one the commands that add its elements, some at a time, so
-//! that neither side is long at it. The commands are those of Redis 7 and Valkey; the expiries of fields
-//! follow their hash as HPEXPIREAT, which Redis 8 and Valkey 9 both know. A stream goes as one RESTORE, since no commands make what
-//! waits in its groups for entries that are gone; a large one's payload is made in parts. So is that of a module's value,
-//! unless its type has LOADCHUNK: a filter can be larger than any request.
+//! A small string is a SET, and a small collection a RESTORE of its packed form. A large value is the commands that add
+//! its bytes or elements, some at a time, so that neither side is long at it. The commands are those of Redis 7 and
+//! Valkey; the expiries of fields follow their hash as HPEXPIREAT, which Redis 8 and Valkey 9 both know. `streams` has
+//! those of a stream. A module's value goes as one RESTORE whose payload is made in parts, unless its type has
+//! LOADCHUNK: a filter can be larger than any request.
 //!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
+use super::streams::{self, StreamRest};
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
 use crate::keyspace::list::End;
@@ -29,6 +30,9 @@ const ELEMENTS_MAX: usize = 64;
 const LIST_ELEMENTS_MAX: usize = 1024;
 /// Bytes of a command from which on no more elements are added.
 const COMMAND_BYTES: usize = 16 << 10;
+
+/// A string of so many bytes is large.
+const STRING_BYTES_MIN: usize = 256 << 10;
 
 /// What a RESTORE has beside its key and its payload, at most.
 const HEAD_BYTES: usize = 128;
@@ -58,23 +62,39 @@ fn write_field_expiries<'f>(key: &[u8], expiries: impl Iterator<Item = (&'f [u8]
 
 /// Where a large value stands that is sent in pieces.
 pub struct Piece {
-    /// A cursor, or, of a list, how many elements have been sent.
+    /// A cursor, or how many elements of a list or bytes of a string have been sent.
     place: u64,
     /// The last member of a sorted set that was sent.
     last: Option<(f64, Box<[u8]>)>,
-    /// Of a stream or a module's value.
+    /// Of a stream whose outline has been sent.
+    rest: Option<StreamRest>,
+    /// Of a value that goes as one RESTORE.
     payload: Option<Partial>,
-    /// A module's value as it was at the beginning, until its payload is complete.
+    /// A stream or a module's value as it was at the beginning.
     copy: Option<Object>,
 }
 
 impl Piece {
-    /// Sends this copy of a module's value, however the value itself changes meanwhile.
+    /// Sends this copy of a stream or a module's value, however the value itself changes meanwhile.
     pub fn set_copy(&mut self, copy: Option<Object>) {
         self.copy = copy;
     }
 
-    /// Elements of a list that have been sent, from its beginning on.
+    /// Takes the copy back, when no more pieces are wanted.
+    pub fn take_copy(&mut self) -> Option<Object> {
+        self.copy.take()
+    }
+
+    /// How many elements of a list or bytes of a string have not been sent. 0 for other types.
+    pub fn unsent(&self, value: Value<'_>) -> usize {
+        match value {
+            Value::String(string) => string.len().saturating_sub(self.sent()),
+            Value::Object(Object::List(list)) => list.len().saturating_sub(self.sent()),
+            Value::Object(_) => 0,
+        }
+    }
+
+    /// Elements of a list or bytes of a string that have been sent, from its beginning on.
     pub fn sent(&self) -> usize {
         usize::try_from(self.place).unwrap_or(usize::MAX)
     }
@@ -105,7 +125,7 @@ impl Default for ValueWriter {
 impl ValueWriter {
     /// Whether a value had better be sent in pieces.
     pub fn is_large(value: Value<'_>) -> bool {
-        Encoder::is_large(value)
+        matches!(value, Value::String(string) if string.len() >= STRING_BYTES_MIN) || Encoder::is_large(value)
     }
 
     /// The key with all that there is of it, in place of whatever is there.
@@ -144,11 +164,12 @@ impl ValueWriter {
     /// Begins with a large value. [`ValueWriter::go_on`] follows until there is no more.
     pub fn begin(key: &[u8], out: &mut Vec<u8>) -> Piece {
         write_request(out, [UNLINK_MOVED, key].into_iter());
-        Piece { place: 0, last: None, payload: None, copy: None }
+        Piece { place: 0, last: None, rest: None, payload: None, copy: None }
     }
 
-    /// Some more of a large value; whether there is still more. With the last of it goes the expiry. A stream has not changed since the
-    /// beginning; of others elements may have, which are sent besides ([`ValueWriter::elements`], [`ValueWriter::before_list`] and
+    /// Some more of a large value; whether there is still more. With the last of it goes the expiry. A stream or a
+    /// module's value has a copy, or has not changed since the beginning. What changes of others is sent besides
+    /// ([`ValueWriter::elements`], [`ValueWriter::range`], [`ValueWriter::before_list`] and
     /// [`ValueWriter::from_list`]).
     pub fn go_on(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
         let mut digits = Digits::new();
@@ -156,28 +177,33 @@ impl ValueWriter {
         self.ends.clear();
         let (name, more) = match entry.value {
             Value::Object(Object::Hash(hash)) => {
-                piece.place = hash.scan(piece.place, ELEMENTS_MAX, &mut |field, value| {
-                    self.word(field.as_bytes(&mut digits));
-                    self.word(value.as_bytes(&mut digits));
+                let more = self.gather(piece, |writer, cursor| {
+                    hash.scan(cursor, 1, &mut |field, value| {
+                        writer.word(field.as_bytes(&mut digits));
+                        writer.word(value.as_bytes(&mut digits));
+                    })
                 });
-                (&b"HSET"[..], piece.place != 0)
+                (&b"HSET"[..], more)
             }
             Value::Object(Object::Set(set)) => {
-                piece.place = set.scan(piece.place, ELEMENTS_MAX, &mut |member| {
-                    self.word(member.as_bytes(&mut digits));
+                let more = self.gather(piece, |writer, cursor| {
+                    set.scan(cursor, 1, &mut |member| writer.word(member.as_bytes(&mut digits)))
                 });
-                (&b"SADD"[..], piece.place != 0)
+                (&b"SADD"[..], more)
             }
             Value::Object(Object::SortedSet(set)) => {
                 // From the greatest on, as everywhere.
                 let end = piece.last.as_ref().map_or(set.len(), |(score, member)| set.count_before(*score, member));
-                let begin = end.saturating_sub(ELEMENTS_MAX);
-                let mut score_text = Vec::new();
-                for (member, score) in set.walk(begin..end, true) {
+                let (mut begin, mut score_text) = (end, Vec::new());
+                for (member, score) in set.walk(end.saturating_sub(ELEMENTS_MAX)..end, true) {
                     score_text.clear();
                     format_double(score, &mut score_text);
                     self.word(&score_text);
                     self.word(member.as_bytes(&mut digits));
+                    begin -= 1;
+                    if self.words.len() >= COMMAND_BYTES {
+                        break;
+                    }
                 }
                 let last = set.walk(begin..end.min(begin + 1), false).next();
                 piece.last = last.map(|(member, score)| (score, member.as_bytes(&mut digits).into()));
@@ -192,17 +218,9 @@ impl ValueWriter {
                 });
                 (&b"RPUSH"[..], piece.place < list.len() as u64)
             }
-            Value::Object(Object::Stream(_) | Object::Module(_)) => {
-                let copy = piece.copy.take();
-                let entry = SnapshotEntry { value: copy.as_ref().map_or(entry.value, Value::Object), ..*entry };
-                let more =
-                    go_on_in_chunks(&entry, piece, out).unwrap_or_else(|| self.go_on_with_payload(&entry, piece, out));
-                piece.copy = copy.filter(|_| more);
-                return more;
-            }
-            Value::String(_) => {
-                self.whole(entry, out);
-                return false;
+            Value::Object(Object::Stream(_) | Object::Module(_)) => return self.go_on_with_copy(entry, piece, out),
+            Value::String(string) => {
+                (&b"SETRANGE"[..], self.gather_bytes(entry.key, string.as_bytes(&mut digits), piece, out))
             }
         };
         self.write_words(name, entry.key, out);
@@ -251,6 +269,14 @@ impl ValueWriter {
         }
     }
 
+    /// These bytes of a string as they are now.
+    pub fn range(entry: &SnapshotEntry<'_>, range: Range<usize>, out: &mut Vec<u8>) {
+        let Value::String(string) = entry.value else { return };
+        let mut digits = Digits::new();
+        let parts = string.as_bytes(&mut digits)[range.clone()].chunks(COMMAND_BYTES);
+        range.step_by(COMMAND_BYTES).zip(parts).for_each(|(offset, part)| write_bytes(entry.key, offset, part, out));
+    }
+
     /// Elements that were put before those of a list that have been sent.
     pub fn before_list(key: &[u8], elements: &[Box<[u8]>], out: &mut Vec<u8>) {
         let words: Vec<&[u8]> =
@@ -275,6 +301,64 @@ impl ValueWriter {
             }
             None => write_request(out, [&b"PERSIST"[..], entry.key].into_iter()),
         }
+    }
+
+    /// Gathers the words of one command with `scan`, which visits one bucket. Returns true if there are more.
+    fn gather(&mut self, piece: &mut Piece, mut scan: impl FnMut(&mut Self, u64) -> u64) -> bool {
+        for _ in 0..ELEMENTS_MAX {
+            piece.place = scan(self, piece.place);
+            if piece.place == 0 || self.ends.len() >= 2 * ELEMENTS_MAX || self.words.len() >= COMMAND_BYTES {
+                break;
+            }
+        }
+        piece.place != 0
+    }
+
+    /// Gathers the offset and the bytes of the next part of a string. Returns true if there are more.
+    fn gather_bytes(&mut self, key: &[u8], text: &[u8], piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+        let begin = piece.sent();
+        if begin == 0 {
+            // This makes a string of zeros. One that grew with each part would be moved, and might need twice the memory.
+            write_bytes(key, text.len().saturating_sub(1), &[0], out);
+        }
+        let end = text.len().min(begin + COMMAND_BYTES);
+        piece.set_sent(end);
+        // The last part sets the length, if the string has grown.
+        if end == text.len() || text[begin..end].iter().fold(0, |any, byte| any | byte) != 0 {
+            self.word(itoa::Buffer::new().format(begin).as_bytes());
+            self.word(&text[begin..end]);
+        }
+        end < text.len()
+    }
+
+    /// Some more of a stream or a module's value, from its copy if it has one.
+    fn go_on_with_copy(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+        let mut copy = piece.copy.take();
+        let entry = SnapshotEntry { value: copy.as_ref().map_or(entry.value, Value::Object), ..*entry };
+        let more = (self.go_on_with_stream(&entry, piece, out).or_else(|| go_on_in_chunks(&entry, piece, out)))
+            .unwrap_or_else(|| self.go_on_with_payload(&entry, piece, out));
+        if let (Some(Object::Stream(stream)), Some(rest)) = (&mut copy, &piece.rest) {
+            // Or the copy would keep alive all that is trimmed meanwhile.
+            stream.log.forget_before(rest.sent_below());
+        }
+        piece.copy = copy;
+        more
+    }
+
+    /// Some more of a stream, and whether there is still more. `None` for a value that commands cannot make.
+    fn go_on_with_stream(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> Option<bool> {
+        let Value::Object(Object::Stream(stream)) = entry.value else { return None };
+        if let Some(rest) = &mut piece.rest {
+            let more = rest.go_on(entry.key, stream, out);
+            if !more && entry.expiry.is_some() {
+                ValueWriter::expiry(entry, out);
+            }
+            return Some(more);
+        }
+        let (outline, rest) = streams::is_regular(stream).then(|| StreamRest::behind_outline(stream))?;
+        self.whole(&SnapshotEntry { value: Value::Object(&Object::Stream(outline)), expiry: None, ..*entry }, out);
+        piece.rest = Some(rest);
+        Some(true)
     }
 
     /// A command of the words that have been gathered, if there are any.
@@ -331,6 +415,10 @@ impl ValueWriter {
         let begins = std::iter::once(&0).chain(&self.ends);
         begins.zip(&self.ends).map(|(begin, end)| &self.words[*begin..*end])
     }
+}
+
+fn write_bytes(key: &[u8], offset: usize, bytes: &[u8], out: &mut Vec<u8>) {
+    write_request(out, [b"SETRANGE", key, itoa::Buffer::new().format(offset).as_bytes(), bytes].into_iter());
 }
 
 /// Sends the next chunk of a filter, and returns whether there is more. `None` for a value that has no chunks.

@@ -28,6 +28,8 @@ pub enum Stop {
 #[derive(Default)]
 struct Rule {
     stop: Option<(String, Stop)>,
+    /// The word is the name of a command with data, and follows no SYNCSLOTS.
+    is_command: bool,
     has_struck: bool,
     is_released: bool,
 }
@@ -54,8 +56,15 @@ impl WordProxy {
 
     /// From now on, once.
     pub fn stop_at(&self, word: &str, stop: Stop) {
-        let rule = Rule { stop: Some((word.to_owned(), stop)), has_struck: false, is_released: false };
+        let rule = Rule { stop: Some((word.to_owned(), stop)), ..Rule::default() };
         *self.rule.lock().expect("nobody panics with it") = rule;
+    }
+
+    /// Holds the first command of this name that a source sends.
+    #[allow(dead_code, reason = "the tests of clusters share this file")]
+    pub fn hold_command(&self, name: &str) {
+        self.stop_at(name, Stop::HoldBefore);
+        self.rule.lock().expect("nobody panics with it").is_command = true;
     }
 
     pub fn has_struck(&self) -> bool {
@@ -79,8 +88,9 @@ fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &Mutex<Rule>) {
         let bytes = &buffer[..count];
         let struck = {
             let mut rule = rule.lock().expect("nobody panics with it");
+            let is_command = rule.is_command;
             let is_hit = |word: &str| {
-                memmem::find(bytes, b"SYNCSLOTS").is_some()
+                (is_command || memmem::find(bytes, b"SYNCSLOTS").is_some())
                     && memmem::find(bytes, format!("\r\n{word}\r\n").as_bytes()).is_some()
             };
             let hit = rule.stop.take_if(|(word, _)| is_hit(word)).map(|(_, stop)| stop);

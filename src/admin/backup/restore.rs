@@ -180,7 +180,7 @@ impl Input {
         if self.listed.as_ref().is_some_and(|listed| listed.bytes != self.bytes) {
             return Err(differs("size"));
         }
-        let (mut splitter, mut hash, mut own_keys) = (self.splitter(), Sha256::new(), 0);
+        let (mut splitter, mut hash, mut own_keys) = (self.splitter().in_portions(), Sha256::new(), 0);
         self.read(|chunk| {
             if self.listed.is_some() {
                 hash.update(chunk);
@@ -188,7 +188,7 @@ impl Input {
             progress(chunk.len() as u64);
             splitter.take(chunk, |item| {
                 match item {
-                    Item::Key(record, _) if self.slots.contains(key_slot(&record.key)) => {
+                    Item::Key(record, _) if record.portion.is_last() && self.slots.contains(key_slot(&record.key)) => {
                         own_keys += 1;
                         contents.databases.insert(record.db);
                     }

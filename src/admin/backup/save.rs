@@ -175,7 +175,7 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
     let (partial, source) = (temporary(path), link.node.to_string());
     let disk_failure = |error: io::Error| file_failure(&partial, &error);
     let mut file = create(&partial).map_err(disk_failure)?;
-    let mut splitter = Splitter::new(source.clone(), None);
+    let mut splitter = Splitter::new(source.clone(), None).in_portions();
     let (mut hash, mut crc, mut bytes) = (Sha256::new(), Checksum::new(), 0);
     let (mut own_keys, mut stray_keys, mut unreadable) = (0, 0, None);
     let mut has_peer_indexes = false;
@@ -189,7 +189,9 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
         if unreadable.is_none() {
             let count_key = |item: Item<'_>| {
                 has_peer_indexes |= matches!(item, Item::PeerIndexes(_));
-                if let Item::Key(record, _) = item {
+                if let Item::Key(record, _) = item
+                    && record.portion.is_last()
+                {
                     *(if shard.slots.contains(key_slot(&record.key)) { &mut own_keys } else { &mut stray_keys }) += 1;
                 }
                 Ok(())

@@ -52,6 +52,11 @@ impl Splitter {
         Splitter { reader: self.reader.passing_unknown_rules(), ..self }
     }
 
+    /// Gives a large value in portions, and never holds all of it.
+    pub fn in_portions(self) -> Splitter {
+        Splitter { reader: self.reader.in_portions(), ..self }
+    }
+
     /// Refuses the records that a node with `rdb-version-check relaxed` refuses.
     pub fn like_node(name: String, total_bytes: Option<u64>) -> Splitter {
         Splitter {
@@ -93,7 +98,7 @@ impl Splitter {
                 Record::Start(format) => self.format = format,
                 Record::ResizeDb { keys, .. } => self.announced_keys = self.announced_keys.saturating_add(keys),
                 Record::Key(key) => {
-                    self.seen_keys += 1;
+                    self.seen_keys += u64::from(key.portion.is_last());
                     each(Item::Key(&key, self.format))?;
                 }
                 Record::Function(code) => each(Item::Library(&code))?,

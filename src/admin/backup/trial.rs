@@ -7,7 +7,7 @@ use crate::admin::Failure;
 use crate::admin::client::{Credentials, HostPort};
 use crate::admin::monitor::text::printable;
 use crate::config::Config;
-use crate::persistence::rdb::{LoadLimits, decode_value};
+use crate::persistence::rdb::{LoadLimits, Purpose, ValueCheck};
 
 /// Asks `node` for a snapshot, and reads it with a node's own reader and decoder. Returns why a node refuses it, if it does.
 ///
@@ -15,17 +15,17 @@ use crate::persistence::rdb::{LoadLimits, decode_value};
 /// The server sends no whole snapshot.
 pub fn refusal_of_snapshot(node: &HostPort, credentials: &Credentials) -> Result<Option<String>, Failure> {
     let name = format!("the snapshot of {node}");
-    let limits = LoadLimits::of(&Config::default());
-    let decode = |item: Item<'_>| match item {
-        Item::Key(record, _) => decode_value(record.kind, &record.value, &limits)
-            .map(drop)
+    let mut values = ValueCheck::new(LoadLimits::of(&Config::default()), Purpose::Check);
+    let mut decode = |item: Item<'_>| match item {
+        Item::Key(record, _) => values
+            .take(record)
             .map_err(|error| Failure::line(format!("{name}: the key '{}': {}", printable(&record.key), error.reason))),
         _ => Ok(()),
     };
-    let mut splitter = Splitter::like_node(name.clone(), None);
+    let mut splitter = Splitter::like_node(name.clone(), None).in_portions();
     let mut is_refused = false;
     let mut link = Link::full_sync(node, credentials, false)?;
-    match link.read_snapshot(|bytes| splitter.take(bytes, decode).inspect_err(|_| is_refused = true)) {
+    match link.read_snapshot(|bytes| splitter.take(bytes, &mut decode).inspect_err(|_| is_refused = true)) {
         Err(refusal) if is_refused => Ok(Some(refusal.text())),
         outcome => outcome.and_then(|()| splitter.finish()).map(|()| None),
     }

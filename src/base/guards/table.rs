@@ -88,8 +88,8 @@ guards! {
         "Requests wait for slots or keys that are moving to another node.",
         "Check the target and its link if it lasts.";
     Snapshot: "snapshot", Delays, "save", [Backup, NewReplica, LargeValues],
-        "A write waits until a snapshot has saved the large value that it changes.",
-        "Split the value, or save less often.";
+        "A write waits, because a snapshot has no room for the old values.",
+        "Add memory, or use a faster disk.";
     WorkMemory: "work_memory", Delays, "maxmemory-work", [],
         "Large requests and queries take turns, because memory for work is short.",
         "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";

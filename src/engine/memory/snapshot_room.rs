@@ -8,12 +8,12 @@ use crate::engine::view::NodeView;
 /// Without any room, writes may still add so much. That is enough for the ends of some queues.
 const LEAST_BYTES: usize = 4 << 20;
 
-/// What a snapshot has too much of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a snapshot has too much of. The later variant holds more writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SnapshotShortage {
     /// The node has grown by more than the room that is left. Large values must not be copied any further.
     Copies,
-    /// The encoded keys that wait for the disk or a replica alone take more than that.
+    /// The encoded or removed keys that wait for the disk or a replica alone take more than that.
     Buffers,
 }
 
@@ -32,6 +32,16 @@ impl SnapshotRoom {
         memory.work.forecast.snapshot = SnapshotRoom { node_bytes: memory.node_bytes(), walks_bytes };
     }
 
+    /// Whether the snapshot would not be short after a write has copied so many bytes at once.
+    pub fn has_room_for(memory: &CoreMemory, view: &NodeView, copied_bytes: u64) -> bool {
+        let SnapshotRoom { node_bytes, walks_bytes } = memory.work.forecast.snapshot;
+        let copied_bytes = copied_bytes as usize;
+        let grown_bytes = || memory.node_bytes().saturating_sub(node_bytes + walks_bytes) + copied_bytes;
+        copied_bytes <= LEAST_BYTES
+            || !memory.work.is_on()
+            || grown_bytes() <= memory.room_bytes(view).saturating_sub(copied_bytes)
+    }
+
     /// `None` if writes need not wait. Only valid during a snapshot.
     pub fn shortage(memory: &CoreMemory, view: &NodeView) -> Option<SnapshotShortage> {
         if view.debug.lacks_snapshot_room {
@@ -43,9 +53,46 @@ impl SnapshotRoom {
         if buffers_bytes.max(grown_bytes) <= LEAST_BYTES || !memory.work.is_on() {
             return None;
         }
-        match memory.room_bytes(view).max(LEAST_BYTES) {
-            room_bytes if buffers_bytes > room_bytes => Some(SnapshotShortage::Buffers),
-            room_bytes => (grown_bytes > room_bytes).then_some(SnapshotShortage::Copies),
+        let room_bytes = memory.room_bytes(view).max(LEAST_BYTES);
+        // Removed keys cost nothing until new ones have come in their place.
+        let removed_bytes = (memory.ledger.held_bytes() as usize).min(grown_bytes);
+        match buffers_bytes.max(removed_bytes) > room_bytes {
+            true => Some(SnapshotShortage::Buffers),
+            false => (grown_bytes > room_bytes).then_some(SnapshotShortage::Copies),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::engine::memory_limit::follow_system;
+
+    #[test]
+    fn a_snapshot_is_short_only_when_it_has_taken_half_of_the_room() {
+        use SnapshotShortage::{Buffers, Copies};
+        // The container has room for about 100 MiB. The sizes are in MiB.
+        let cases = [
+            ((Consumer::Scripts, 45), 0, None),
+            ((Consumer::Scripts, 55), 0, Some(Copies)),
+            ((Consumer::Scripts, 55), 55, Some(Buffers)),
+            ((Consumer::Scripts, 10), 500, None),
+            ((Consumer::SnapshotBuffers, 45), 0, None),
+            ((Consumer::SnapshotBuffers, 55), 0, Some(Buffers)),
+        ];
+        for ((consumer, grown_mib), removed_mib, expected) in cases {
+            let config = Config::default();
+            let users = config.users(|_| Ok(())).unwrap();
+            let mut core = crate::runtime::detached_core(config, users);
+            core.memory.ledger().enter_system_bytes((117 << 20) + core.memory.node_bytes() as u64);
+            follow_system(&mut core);
+            SnapshotRoom::begin(&mut core.memory, 0);
+            let has_room = |mib: u64| SnapshotRoom::has_room_for(&core.memory, &core.view, mib << 20);
+            assert_eq!([45, 55].map(has_room), [true, false]);
+            core.memory.hold(consumer, grown_mib << 20);
+            core.memory.ledger().hold(removed_mib << 20);
+            assert_eq!(SnapshotRoom::shortage(&core.memory, &core.view), expected, "{consumer:?} {grown_mib}");
         }
     }
 }

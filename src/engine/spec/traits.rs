@@ -74,6 +74,10 @@ pub enum Trait {
     LoadsFunctions,
     /// Its reply shows the libraries of functions.
     ShowsFunctions,
+    /// It removes members of a set or a sorted set. If its last argument is a number, that says how many.
+    PopsCount,
+    /// It removes any number of members of a sorted set.
+    RemovesRange,
     /// It changes functions or search indexes, and no key.
     ChangesDefinitions,
     /// It queries the search index that its first argument names. The core of its client may have a view of that.

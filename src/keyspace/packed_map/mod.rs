@@ -35,8 +35,8 @@ const LOAD_MIN: usize = LOAD_MAX / 4;
 const BUCKET_MAX_ENTRIES: usize = if cfg!(test) { 64 } else { bucket::MAX_ENTRIES };
 /// Draws that may meet no entry before they are counted instead. A map of usual shape gets here once in 10^8 times.
 const RANDOM_DRAWS_MAX: usize = 256;
-/// Buckets that stand together.
-const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
+/// Buckets that stand together. During a snapshot, a write copies them together.
+const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 64 };
 
 /// Keys and values, both any bytes; a set has empty values.
 #[derive(Clone, Debug, Default)]

@@ -11,8 +11,8 @@ use crate::base::account::{CopyCost, CopyCosts};
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
 use crate::keyspace::entry::{EntryBox, NewValue};
-use crate::keyspace::garbage::entry_bytes;
-use crate::keyspace::{StringValue, Value};
+use crate::keyspace::garbage::{Disposal, Garbage, entry_bytes};
+use crate::keyspace::{Object, StringValue, Value};
 
 /// An entry as it was at the cut, outside of any table.
 pub(super) struct Kept {
@@ -38,6 +38,8 @@ enum Cost {
 pub(super) struct KeptEntries {
     /// The one that is being saved.
     pub open: Option<Kept>,
+    /// A saved copy that is being freed. Until then, writes still copy the parts that it shares.
+    saved: Option<(Name, Object)>,
     strings: VecDeque<Kept>,
     collections: VecDeque<Kept>,
     removed: VecDeque<Kept>,
@@ -142,22 +144,45 @@ impl KeptEntries {
         self.open.as_ref()
     }
 
-    /// Returns the open entry, to be freed.
+    /// Ends the open entry, and returns it to be freed. The copy of a collection stays for [`KeptEntries::free_saved`].
     pub fn close(&mut self) -> Option<EntryBox> {
-        let kept = self.open.take()?;
+        let mut kept = self.open.take()?;
+        let name = kept.name();
         self.pages_bytes -= kept.pages.memory_bytes();
-        self.copied.remove(&kept.name());
         match kept.cost {
             Cost::Removed(bytes) => self.removed_bytes -= bytes,
-            Cost::Parts(counted) => counted.close(),
+            Cost::Parts(counted) => {
+                counted.close();
+                if let Some(object) = kept.entry.take_object() {
+                    self.saved = Some((name, object));
+                    return None;
+                }
+            }
             Cost::Buffer => {}
         }
+        self.copied.remove(&name);
         Some(kept.entry)
     }
 
-    /// All entries, for a snapshot that was given up.
-    pub fn into_entries(mut self) -> impl Iterator<Item = EntryBox> {
-        std::iter::from_fn(move || self.close().or_else(|| self.open_next(true).is_some().then(|| self.close())?))
+    /// Frees up to `budget` allocations of the saved copy. False if there is none.
+    pub fn free_saved(&mut self, mut budget: usize) -> bool {
+        let Some((name, object)) = &mut self.saved else { return false };
+        if object.dismantle(&mut budget) {
+            self.copied.remove(name);
+            self.saved = None;
+        }
+        true
+    }
+
+    /// Leaves all entries to `garbage`, for a snapshot that was given up.
+    pub fn dispose(mut self, garbage: &mut Garbage) {
+        loop {
+            self.saved.take().into_iter().for_each(|(_, mut object)| garbage.dispose_content(&mut object));
+            if self.open.is_none() && self.open_next(true).is_none() {
+                return;
+            }
+            self.close().into_iter().for_each(|entry| garbage.dispose_entry(entry, Disposal::Background));
+        }
     }
 
     /// Comes before a write that appends to the string in `buffer`, or changes these ranges. If a copy shares the buffer, it

@@ -15,9 +15,16 @@ use super::{EntryReader, OldPages, Snapshot, VISIT_BYTES, Walk, facts, large_val
 use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::keyspace::entry::{EntryBox, EntryRef};
-use crate::keyspace::garbage::Disposal;
+use crate::keyspace::garbage::{Disposal, entry_bytes};
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
-use crate::keyspace::{Key, Keyspace};
+use crate::keyspace::{Key, Keyspace, Object, Value};
+
+/// Freeing one allocation takes about as long as handing out so many bytes.
+const FREE_BYTES: usize = 16;
+/// Allocations of a saved copy that one step frees.
+const FREED_PER_STEP: usize = 1024;
+/// The most elements that one part of a hash, a set or a sorted set has, about.
+const PART_ELEMENTS_MAX: u64 = 2048;
 
 /// The large entries that one walk has to do with.
 #[derive(Default)]
@@ -119,6 +126,21 @@ impl Keyspace {
         }
     }
 
+    /// About the most bytes that a write to so many elements copies at once, if the key
+    /// [is large in a snapshot](Keyspace::is_large_in_snapshot). Elements of a hash table are spread over all its parts.
+    /// In other values a write changes neighbouring elements, and the result is 0.
+    pub fn scattered_copy_bytes(&self, db: usize, key: Key<'_>, elements_count: u64) -> u64 {
+        let Some(entry) = self.holder(key.slot).own_entry(db, key) else { return 0 };
+        let len = match entry.plain() {
+            Some(Value::Object(Object::Hash(hash))) => hash.len(),
+            Some(Value::Object(Object::Set(set))) => set.len(),
+            Some(Value::Object(Object::SortedSet(set))) => set.len(),
+            _ => return 0,
+        };
+        let copied_count = elements_count.saturating_mul(PART_ELEMENTS_MAX).min(len as u64);
+        entry_bytes(entry).div_ceil(len.max(1) as u64) * copied_count
+    }
+
     /// Whether a snapshot has copies that share their parts with keys.
     pub fn has_snapshot_copies(&self) -> bool {
         self.snapshot.walk.as_ref().is_some_and(|walk| walk.large.kept.has_copies())
@@ -150,6 +172,10 @@ impl Keyspace {
             walk.large.awaited.clear();
             return false;
         };
+        if large.kept.free_saved(FREED_PER_STEP) {
+            *left = left.saturating_sub(FREED_PER_STEP * FREE_BYTES);
+            return true;
+        }
         let (parity, access) = (self.snapshot.parity, self.access);
         let mut has_more = |entry: EntryRef<'_>, pages: &OldPages| {
             let (given, more) = sink.part(large_value(entry), pages, *left);

@@ -312,9 +312,7 @@ impl Keyspace {
     pub fn abandon_snapshot(&mut self) {
         if let Some(walk) = &mut self.snapshot.walk {
             walk.sink = None;
-            for entry in std::mem::take(&mut walk.large).kept.into_entries() {
-                self.garbage.dispose_entry(entry, Disposal::Background);
-            }
+            std::mem::take(&mut walk.large).kept.dispose(&mut self.garbage);
             for tables in std::mem::take(&mut walk.flushed).into_tables() {
                 self.garbage.dispose_tables(tables, Disposal::Background);
             }

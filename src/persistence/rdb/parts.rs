@@ -37,6 +37,8 @@ pub struct ElementParts {
     total: u64,
     /// A cursor, or how many elements or nodes are behind it.
     place: u64,
+    /// How many elements of the bucket at the cursor are behind it.
+    in_bucket: u64,
     /// Elements or nodes to come.
     left: u64,
     /// The last node of a stream that is behind it.
@@ -76,6 +78,16 @@ fn counts(value: Value<'_>) -> Option<(u64, usize)> {
 
 fn parts_count(value: Value<'_>) -> Option<u64> {
     counts(value).map(|(count, _)| count)
+}
+
+impl ElementParts {
+    /// Moves on by the `count` elements that were written, of `seen_count` that a scan has given up to the cursor `next`.
+    fn pass(&mut self, count: u64, seen_count: u64, next: u64) {
+        self.in_bucket += count;
+        if self.in_bucket >= seen_count {
+            (self.place, self.in_bucket) = (next, 0);
+        }
+    }
 }
 
 impl Parts {
@@ -159,7 +171,15 @@ impl Encoder {
             Value::Object(Object::Hash(hash)) => self.hash_head(hash, out),
             _ => put_length(total, out),
         }
-        Parts::Elements(ElementParts { total, place: 0, left: total, last_node: None, tail: Tail::All, form })
+        Parts::Elements(ElementParts {
+            total,
+            place: 0,
+            in_bucket: 0,
+            left: total,
+            last_node: None,
+            tail: Tail::All,
+            form,
+        })
     }
 
     /// Writes elements of about `budget` bytes more; whether there are others to come.
@@ -201,19 +221,31 @@ impl Encoder {
         let left = parts.left as usize;
         // Few elements are large ones.
         let step_count = if parts.total < ELEMENTS_MIN as u64 { 1 } else { STEP_ELEMENTS };
+        // A scan gives a whole bucket. Of large elements, a step writes only the next one.
+        let (wanted, mut seen_count) = (parts.in_bucket, 0);
+        let mut takes_next = || {
+            seen_count += 1;
+            step_count > 1 || seen_count == wanted + 1
+        };
         match value {
             Value::Object(Object::Hash(hash)) => {
                 let earliest = hash.earliest_expiry();
-                parts.place = hash.scan_with_expiries(parts.place, step_count, &mut |field, value, expiry| {
-                    self.hash_field((field, value), expiry, earliest, out);
-                    count += 1;
+                let next = hash.scan_with_expiries(parts.place, step_count, &mut |field, value, expiry| {
+                    if takes_next() {
+                        self.hash_field((field, value), expiry, earliest, out);
+                        count += 1;
+                    }
                 });
+                parts.pass(count, seen_count, next);
             }
             Value::Object(Object::Set(set)) => {
-                parts.place = set.scan(parts.place, step_count, &mut |member| {
-                    self.string(member.as_bytes(&mut digits), out);
-                    count += 1;
+                let next = set.scan(parts.place, step_count, &mut |member| {
+                    if takes_next() {
+                        self.string(member.as_bytes(&mut digits), out);
+                        count += 1;
+                    }
                 });
+                parts.pass(count, seen_count, next);
             }
             // From the greatest to the smallest, as everywhere.
             Value::Object(Object::SortedSet(set)) => {
@@ -243,8 +275,8 @@ impl Encoder {
         }
         parts.left = parts.left.checked_sub(count).expect("no more elements than at the beginning");
         // Buckets of a table may be empty; the end of it is the end of the elements.
-        let is_at_end =
-            parts.place == 0 || count == 0 && !matches!(value, Value::Object(Object::Hash(_) | Object::Set(_)));
+        let is_at_end = parts.place == 0 && parts.in_bucket == 0
+            || count == 0 && !matches!(value, Value::Object(Object::Hash(_) | Object::Set(_)));
         assert!(parts.left == 0 || !is_at_end, "a value does not change while it is encoded");
     }
 }
@@ -337,6 +369,27 @@ mod tests {
                 let crate::keyspace::LoadedValue::Object(loaded) = loaded else { panic!("a string") };
                 assert_eq!(content(&loaded), content(&object));
             }
+        }
+    }
+
+    #[test]
+    fn few_large_elements_come_one_in_each_part() {
+        let (mut hash, mut set) = (Hash::large(), Set::large());
+        for number in 0..25 {
+            let large = [word(number), vec![b'.'; 20_000]].concat();
+            hash.set(&word(number), &large, LIMITS.hash);
+            set.add(crate::keyspace::listpack::Element::Bytes(&large), LIMITS.set);
+        }
+        for object in [Object::Hash(hash), Object::Set(set)] {
+            let (mut encoder, mut bytes, value) = (Encoder::new(false), Vec::new(), Value::Object(&object));
+            let (mut parts, mut parts_count) = (encoder.begin_value(value, &mut bytes).expect("large"), 1);
+            while encoder.go_on(value, &mut parts, 1, &mut bytes) {
+                parts_count += 1;
+            }
+            assert_eq!(parts_count, 25);
+            let loaded = decode_value(bytes[0], &bytes[1..], &LIMITS).unwrap().expect("a value");
+            let crate::keyspace::LoadedValue::Object(loaded) = loaded else { panic!("a string") };
+            assert_eq!(content(&loaded), content(&object));
         }
     }
 

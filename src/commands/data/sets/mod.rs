@@ -17,7 +17,7 @@ use crate::config::{Config, NotifyFlags};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
 use crate::keyspace::{Digits, Edit};
@@ -477,6 +477,7 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "spop",
+        traits: &[Trait::PopsCount],
         arity: Arity::AtLeast(2),
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::At(1, Access::TAKE),

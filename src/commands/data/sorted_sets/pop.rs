@@ -8,7 +8,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::engine::waiters::{Nothing, Timeout, Wait};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::{Edit, ValueKind};
@@ -198,7 +198,7 @@ const ZPOPMIN: CommandRow = CommandRow {
     name: "zpopmin",
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::FAST),
-    traits: &[],
+    traits: &[Trait::PopsCount],
     keys: Keys::At(1, Access::TAKE),
     group: Group::SortedSet,
     since: "5.0.0",
@@ -234,7 +234,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "zmpop",
         arity: Arity::AtLeast(4),
         flags: Flags::WRITE,
-        traits: &[],
+        traits: &[Trait::PopsCount],
         keys: Keys::Counted { count_at: 1, access: Access::TAKE },
         group: Group::SortedSet,
         since: "7.0.0",
@@ -254,7 +254,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "bzmpop",
         arity: Arity::AtLeast(5),
         flags: Flags::WRITE.and(Flags::BLOCKING),
-        traits: &[],
+        traits: &[Trait::PopsCount],
         keys: Keys::Counted { count_at: 2, access: Access::TAKE },
         group: Group::SortedSet,
         since: "7.0.0",

@@ -7,7 +7,7 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::Edit;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
@@ -75,7 +75,7 @@ const ZREMRANGEBYSCORE: CommandRow = CommandRow {
     name: "zremrangebyscore",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
-    traits: &[],
+    traits: &[Trait::RemovesRange],
     keys: Keys::At(1, REMOVE),
     group: Group::SortedSet,
     since: "1.2.0",
@@ -90,6 +90,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "zrem",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::FAST),
+        traits: &[],
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)), N being the size of the sorted set and M the number of members to be removed",
         syntax: "key member [member ...]",

@@ -3,6 +3,7 @@
 use crate::base::allowances::Allowances;
 use crate::base::consumers::Consumer;
 use crate::persistence::rdb::{KeyHashes, RdbError, Survey};
+use crate::runtime::process::pages;
 use crate::runtime::process::threads::Pool;
 
 const THREAD_NAME: &str = "survey";
@@ -61,6 +62,8 @@ impl Surveyor {
             self.survey.add_keys(&keys?);
         }
         let (libraries, groups) = self.survey.finish()?;
+        // Some types are built to be checked. The load must not find their memory taken.
+        pages::purge();
         groups.into_iter().for_each(|keys| checks.submit(0, || keys.check()));
         checks.collect::<Result<(), _>>().map(|()| libraries)
     }

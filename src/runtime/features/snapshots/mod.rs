@@ -74,10 +74,12 @@ pub struct Base {
 
 type Machine = Snapshots<Waiting, Uncounted>;
 
-/// One core's state. All but the walk is core 0's.
+/// One core's state. All but the walk and its shortage is core 0's.
 #[derive(Default)]
 pub struct SnapshotsDriver {
     walk: CoreWalk,
+    /// As of the last turn.
+    shortage: Option<SnapshotShortage>,
     machine: Machine,
     target: Option<SnapshotTarget>,
     /// The file that the snapshot under way has become.
@@ -275,14 +277,19 @@ pub fn is_walk_under_way(host: &impl Host) -> bool {
     state(host).walk.is_under_way()
 }
 
-/// Lets writes go on when the snapshot has room again. While it has none, no slow replica holds it up.
+/// Lets writes try again when the snapshot has more room. A slow replica does not hold it up while it has none, or keeps many
+/// old values in memory.
 fn follow_room(host: &mut impl Host) {
+    const KEPT_BYTES_MAX: u64 = 32 << 20;
     let (core, own) = host.split::<SnapshotsDriver>();
-    let is_short = SnapshotRoom::shortage(&core.memory, &core.view).is_some();
-    if !is_short {
+    let shortage = SnapshotRoom::shortage(&core.memory, &core.view);
+    if shortage < std::mem::replace(&mut own.shortage, shortage) {
         core.keyspace.end_snapshot_waits();
     }
-    own.target.iter().for_each(|target| target.set_spilling(is_short));
+    if let Some(target) = &own.target {
+        let keeps_much = core.memory.reservations()[Consumer::SnapshotCopies] > KEPT_BYTES_MAX;
+        target.set_spilling(shortage.is_some() || keeps_much || core.keyspace.is_snapshot_awaited());
+    }
 }
 
 /// Whether the primary's stream must wait, because the snapshot lacks room for what its writes would leave (core 0).

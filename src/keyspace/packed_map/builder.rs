@@ -51,7 +51,7 @@ impl MapBuilder {
         !self.has_duplicate
     }
 
-    /// Inserts the entries of one segment, which are some thousands. Returns false if none waited.
+    /// Inserts the entries of one segment, which are about a thousand. Returns false if none waited.
     pub fn fill_next(&mut self) -> bool {
         self.waiting.pop().map(|(_, entries)| self.fill_segment(self.waiting.len(), &entries)).is_some()
     }

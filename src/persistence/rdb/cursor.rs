@@ -98,6 +98,12 @@ pub(super) fn string_end(bytes: &[u8], at: usize) -> Result<u64, Stop> {
     (at as u64).checked_add(size).ok_or(Stop::Damage("a string announces more bytes than there can be"))
 }
 
+/// The length of the string at `at` once it is expanded. `None` if it is not compressed.
+pub(super) fn expanded_length(bytes: &[u8], at: usize) -> Option<u64> {
+    let (Prefix::Encoded(ENCODED_LZF), at) = prefix(bytes, at).ok()? else { return None };
+    Some(length(bytes, length(bytes, at).ok()?.1).ok()?.0)
+}
+
 /// The end of the string at `at`, once all of it is there.
 pub(super) fn whole_string_end(bytes: &[u8], at: usize) -> Result<usize, Stop> {
     let end = string_end(bytes, at)?;
@@ -186,13 +192,21 @@ impl<'a> Cursor<'a> {
 
     /// Comes after each element of a collection that may be large. Pauses from time to time, if the caller wants that.
     #[inline]
-    pub fn count_element(&self) {
-        self.feed.inspect(|feed| feed.count_element(self.at));
+    pub fn count_element(&mut self) {
+        if self.feed.is_some_and(|feed| !feed.count_element(self.at)) {
+            // The value is given up, so the next read fails.
+            self.bytes = &[];
+        }
     }
 
     /// Pauses now, if the caller wants pauses.
     pub fn pause(&self) {
         self.feed.inspect(|feed| feed.end_step(self.at));
+    }
+
+    /// Whether the bytes come in portions, so that no count has been compared with them.
+    pub fn is_streaming(&self) -> bool {
+        self.stream().is_some()
     }
 
     /// The feed, if the bytes come from there.

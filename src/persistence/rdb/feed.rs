@@ -23,8 +23,16 @@ pub enum Purpose {
     Check,
 }
 
-/// The next stored bytes, and whether they are the last.
-pub(super) type Input = Option<(Bytes, bool)>;
+/// What the decoder gets when it goes on.
+#[derive(Default)]
+pub(super) enum Input {
+    #[default]
+    Nothing,
+    /// The next stored bytes, and whether they are the last.
+    Portion(Bytes, bool),
+    /// Nobody wants the value any more. Its bytes end here, and the decoder returns without another pause.
+    GiveUp,
+}
 
 /// Why the decoder has stopped.
 pub(super) enum Suspension {
@@ -38,27 +46,48 @@ pub(super) struct Feed<'y> {
     /// What is left of the present portion.
     portion: RefCell<Bytes>,
     is_last: Cell<bool>,
+    is_given_up: Cell<bool>,
     /// Where in the value this step ends. Each element brings that nearer.
     step_end: Cell<usize>,
 }
 
 impl<'y> Feed<'y> {
     pub fn new(yielder: &'y Yielder<Input, Suspension>, purpose: Purpose, (portion, is_last): (Bytes, bool)) -> Self {
-        Feed { yielder, purpose, portion: portion.into(), is_last: is_last.into(), step_end: STEP_BYTES.into() }
+        Feed {
+            yielder,
+            purpose,
+            portion: portion.into(),
+            is_last: is_last.into(),
+            is_given_up: false.into(),
+            step_end: STEP_BYTES.into(),
+        }
     }
 
-    /// Counts an element that ends at `at`, and pauses if the step is over.
+    /// Counts an element that ends at `at`, and pauses if the step is over. Returns false if the value is given up.
     #[inline]
-    pub fn count_element(&self, at: usize) {
+    pub fn count_element(&self, at: usize) -> bool {
         self.step_end.set(self.step_end.get().saturating_sub(ELEMENT_BYTES));
         if at >= self.step_end.get() {
             self.end_step(at);
         }
+        !self.is_given_up.get()
     }
 
     pub fn end_step(&self, at: usize) {
         self.step_end.set(at + STEP_BYTES);
-        self.yielder.suspend(Suspension::EndOfStep);
+        self.suspend(Suspension::EndOfStep);
+    }
+
+    fn suspend(&self, why: Suspension) {
+        let input = if self.is_given_up.get() { Input::GiveUp } else { self.yielder.suspend(why) };
+        self.is_given_up.set(matches!(input, Input::GiveUp));
+        let (portion, is_last) = match input {
+            Input::Nothing => return,
+            Input::Portion(portion, is_last) => (portion, is_last),
+            Input::GiveUp => (Bytes::new(), true),
+        };
+        self.portion.replace(portion);
+        self.is_last.set(is_last);
     }
 
     /// Waits for a portion if none is left. Returns false at the end of the value.
@@ -66,10 +95,7 @@ impl<'y> Feed<'y> {
         while self.portion.borrow().is_empty() && !self.is_last.get() {
             // The memory of the used portion goes back to its owner.
             self.portion.take();
-            if let Some((portion, is_last)) = self.yielder.suspend(Suspension::NeedsBytes) {
-                self.portion.replace(portion);
-                self.is_last.set(is_last);
-            }
+            self.suspend(Suspension::NeedsBytes);
         }
         !self.portion.borrow().is_empty()
     }

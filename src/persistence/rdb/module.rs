@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 
 use super::blob::BlobWriter;
-use super::cursor::{Cursor, Stop, length, string_end};
+use super::cursor::{Cursor, Stop, expanded_length, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
 use super::feed::STEP_BYTES;
@@ -79,6 +79,18 @@ pub(super) fn field_end(bytes: &[u8], at: usize) -> Result<(u64, bool), Stop> {
         _ => return Err(Stop::Damage(UNKNOWN_FIELD)),
     };
     Ok((end, tag == END))
+}
+
+/// About the size of a stored value once its strings are expanded, as far as its fields are sound.
+pub(super) fn expanded_bytes(value: &[u8]) -> u64 {
+    let (mut at, mut sum) = (length(value, 0).map_or(value.len(), |(_, end)| end), value.len() as u64);
+    while let Ok((end, false)) = field_end(value, at) {
+        if value[at] == STRING {
+            sum = sum.saturating_add(expanded_length(value, at + 1).unwrap_or(0));
+        }
+        at = (end as usize).min(value.len());
+    }
+    sum
 }
 
 /// Reads fields up to their end. Returns them, and the contents of the blobs among them.

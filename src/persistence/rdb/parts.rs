@@ -523,7 +523,7 @@ mod tests {
             assert!(work_bytes + bytes.len() >= plain.len());
             assert!(percent.contains(&(bytes.len() * 100 / plain.len())), "{} of {}", bytes.len(), plain.len());
 
-            assert!(ValueDecoder::may_pay(bytes[0], bytes.len()));
+            assert!(ValueDecoder::may_pay(bytes[0], &bytes[5..]));
             let mut decoder = ValueDecoder::of_whole(bytes[0], bytes[5..].to_vec().into(), LIMITS).unwrap();
             let mut steps = std::iter::repeat_with(|| decoder.step().unwrap()).enumerate();
             let Some((steps_count, Step::Done(in_steps))) = steps.find(|(_, step)| !matches!(step, Step::Paused))

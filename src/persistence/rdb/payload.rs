@@ -249,7 +249,7 @@ pub fn open_in_slices(
 ) -> Result<Option<LargePayload>, PayloadError> {
     let Sealed { body, format } = open_with(payload, trusted, check)?;
     let Some((&kind, bytes)) = body.split_first() else { return Ok(None) };
-    let is_large = format.has_type(kind) && ValueDecoder::may_pay(kind, bytes.len());
+    let is_large = format.has_type(kind) && ValueDecoder::may_pay(kind, bytes);
     Ok(is_large.then(|| LargePayload { kind, bytes: payload.slice_ref(bytes), limits: *limits }))
 }
 

@@ -85,7 +85,7 @@ pub(super) fn hash(kind: u8, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Re
     }
     let is_large = count as u64 > limits.hash.entries;
     let hash = if is_large && count >= MANY_ELEMENTS && matches!(layout, Layout::NoExpiries) {
-        let map = large_map(cursor, count, |cursor, builder| Ok(builder.add(&cursor.string()?, &cursor.string()?)))?;
+        let map = large_map(cursor, count, &|cursor, builder| Ok(builder.add(&cursor.string()?, &cursor.string()?)))?;
         Hash::from_map(map.ok_or_else(|| whole.error(FIELD_TWICE))?)
     } else if is_large || cursor.can_pause() {
         // Few values may be large, and must not all be in memory twice.

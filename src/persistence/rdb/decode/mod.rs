@@ -181,10 +181,20 @@ fn are_distinct<'a>(
 fn large_map<'a>(
     cursor: &mut Cursor<'a>,
     count: usize,
-    add: impl Fn(&mut Cursor<'a>, &mut MapBuilder) -> Result<bool, RdbError>,
+    add: &impl Fn(&mut Cursor<'a>, &mut MapBuilder) -> Result<bool, RdbError>,
 ) -> Result<Option<PackedMap>, RdbError> {
+    /// The count of a value in portions may be damaged. Its table is made only after one in so many entries has come.
+    const TRUST_FACTOR: usize = 32;
+    let first_count = if cursor.is_streaming() && count >= MANY_ELEMENTS { count / TRUST_FACTOR } else { 0 };
+    let first = if first_count > 0 { large_map(cursor, first_count, add)? } else { Some(PackedMap::new()) };
+    let Some(first) = first else { return Ok(None) };
     let mut builder = MapBuilder::new(count);
-    for _ in 0..count {
+    for (key, value) in first.iter() {
+        builder.add(key, value);
+        cursor.count_element();
+    }
+    drop(first);
+    for _ in first_count..count {
         if !add(cursor, &mut builder)? {
             return Ok(None);
         }
@@ -204,7 +214,7 @@ fn set(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<Set>, RdbE
         return are_distinct(cursor, count, Cursor::string)?.then_some(None).ok_or_else(twice);
     }
     let set = if count >= MANY_ELEMENTS && count as u64 > limits.set.intset_entries.max(limits.set.listpack_entries) {
-        let map = large_map(cursor, count, |cursor, builder| Ok(builder.add(&cursor.string()?, &[])))?;
+        let map = large_map(cursor, count, &|cursor, builder| Ok(builder.add(&cursor.string()?, &[])))?;
         Set::from_map(map.ok_or_else(twice)?)
     } else if count as u64 > limits.set.intset_entries || cursor.can_pause() {
         // Few members may be large, and must not all be in memory twice.

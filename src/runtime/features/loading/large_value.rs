@@ -56,8 +56,9 @@ impl AsRef<[u8]> for ChunkBytes {
 impl LargeValue {
     /// Whether this item must be decoded in steps.
     #[inline]
-    pub fn takes(item: &KeyItem) -> bool {
-        item.portion != Portion::Whole || ValueDecoder::may_pay(item.kind, item.value.length) && !item.is_expanded
+    pub fn takes(parcel: &Parcel, item: &KeyItem) -> bool {
+        item.portion != Portion::Whole
+            || !item.is_expanded && ValueDecoder::may_pay(item.kind, item.value.of(&parcel.chunk.bytes))
     }
 
     /// Does one step with such an item. No value of the files has more than `total_bytes`.

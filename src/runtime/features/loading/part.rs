@@ -144,7 +144,8 @@ impl Part {
     fn keys(&mut self, core: &mut Core, current: &mut Current) -> u64 {
         let Current { parcel, next, .. } = current;
         let items = &parcel.keys[*next..];
-        let items = &items[..items.iter().take(GROUP_ITEMS).take_while(|item| !LargeValue::takes(item)).count()];
+        let items =
+            &items[..items.iter().take(GROUP_ITEMS).take_while(|item| !LargeValue::takes(parcel, item)).count()];
         let Some(first) = items.first() else { return self.large_key(core, parcel, next) };
         *next += items.len();
         core.keyspace.prefetch(usize::from(first.db), items.iter().map(|item| parcel.key_of(item)));

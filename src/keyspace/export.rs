@@ -17,6 +17,7 @@ use super::snapshot::facts;
 use super::table::KeyHash;
 use super::{Key, Keyspace, Object, SnapshotEntry, Value};
 use crate::base::account::Account;
+use crate::base::account::CopyCosts;
 use crate::base::sharing::Share;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -33,6 +34,8 @@ pub(super) struct Touched {
     slot: Slot,
     /// By database.
     keys: BTreeMap<usize, HashSet<Box<[u8]>>>,
+    /// What only the copies have from which large values are sent.
+    pub copies: CopyCosts,
 }
 
 impl Keyspace {
@@ -45,7 +48,7 @@ impl Keyspace {
     /// From now on keys of this slot that change are noted, and of no other. No value is followed any more.
     pub fn note_touched_of(&mut self, slot: Option<Slot>) {
         self.recorder.take_if(|recorder| matches!(recorder, Recorder::Followed(_)));
-        self.touched = slot.map(|slot| Box::new(Touched { slot, keys: BTreeMap::new() }));
+        self.touched = slot.map(|slot| Box::new(Touched { slot, keys: BTreeMap::new(), copies: CopyCosts::default() }));
     }
 
     /// The keys that were noted since the last call, by database in ascending order.

@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use super::modules::time_series::TimeSeries;
 use super::recorder::Recorder;
-use super::{Keyspace, Object, Value};
-use crate::base::account::Account;
+use super::{Key, Keyspace, Object, Value};
+use crate::base::account::{Account, CopyCost};
 use crate::base::hash::{HashMap, HashSet};
 
 /// The followed keys, by database.
@@ -82,8 +82,16 @@ pub fn is_possible(value: Value<'_>) -> bool {
     !value.collection::<TimeSeries>().is_ok_and(|series| series.linked_keys().next().is_some())
 }
 
+/// As [`Keyspace::share_value`], for the slot that is on its way. The parts that only the copy has do not count against
+/// `maxmemory` until [`dispose_copy`] gets the cost.
+pub fn copy(keyspace: &mut Keyspace, db: usize, key: Key<'_>) -> (Option<Object>, CopyCost) {
+    let costs = keyspace.touched.as_ref().map(|touched| touched.copies.clone()).unwrap_or_default();
+    costs.count(super::garbage::stored_bytes(keyspace, db, key) as u64, || keyspace.share_value(db, key))
+}
+
 /// Frees the copy from which a value was sent. It may be all that is left of a stream.
-pub fn dispose_copy(keyspace: &mut Keyspace, copy: Option<Object>) {
+pub fn dispose_copy(keyspace: &mut Keyspace, copy: Option<Object>, cost: CopyCost) {
+    cost.close();
     if let Some(mut stream @ Object::Stream(_)) = copy {
         keyspace.garbage.dispose_content(&mut stream);
     }

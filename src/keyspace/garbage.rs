@@ -174,11 +174,13 @@ impl Keyspace {
     }
 }
 
-/// About the bytes of removed keys and documents that cannot be freed yet, because a snapshot or a search index has them.
+/// About the bytes of removed keys and documents that cannot be freed yet, because a snapshot, a slot move or a search
+/// index has them.
 #[inline]
 pub fn retained_bytes(keyspace: &Keyspace) -> u64 {
     let in_indexes = super::search::delta(keyspace).map_or(0, |delta| delta.retained_bytes());
-    keyspace.kept_for_snapshot_bytes() + in_indexes as u64
+    let in_move = keyspace.touched.as_ref().map_or(0, |touched| touched.copies.bytes());
+    keyspace.kept_for_snapshot_bytes() + in_move + in_indexes as u64
 }
 
 /// About the memory of a key with its plain value, or 0 if it does not exist. Changes nothing.

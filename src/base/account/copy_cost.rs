@@ -3,7 +3,7 @@
 //! At first that is nothing. It grows with each part that the value replaces or drops. A replaced part counts with the size of its
 //! replacement, and a dropped one with the average size.
 
-use super::OPEN_COPY;
+use super::{OPEN_COPY, data_bytes};
 use crate::base::immutable::Immutable;
 use crate::base::shared_number::SharedNumber;
 
@@ -19,6 +19,7 @@ pub struct CopyCost(Immutable<Counts>);
 struct Counts {
     sum: CopyCosts,
     value_bytes: u64,
+    /// 0 when it is closed.
     parts_count: SharedNumber,
     retained_bytes: SharedNumber,
 }
@@ -46,19 +47,29 @@ impl CopyCost {
 
     /// Counts a part that only the copy has from now on. `None` if its size is unknown.
     pub(in crate::base) fn add_part(&self, bytes: Option<u64>) {
-        let Counts { sum, parts_count, value_bytes, retained_bytes } = &*self.0;
-        let bytes = bytes.unwrap_or_else(|| value_bytes.div_ceil(parts_count.get()));
-        let bytes = bytes.min(value_bytes - retained_bytes.get());
-        if bytes > 0 {
-            retained_bytes.set(retained_bytes.get() + bytes);
-            sum.0.set(sum.bytes() + bytes);
-        }
+        let Counts { parts_count, value_bytes, retained_bytes, .. } = &*self.0;
+        let Some(average_bytes) = value_bytes.checked_div(parts_count.get()) else { return };
+        let left_bytes = value_bytes.saturating_sub(retained_bytes.get());
+        self.set(retained_bytes.get() + bytes.unwrap_or(average_bytes.min(left_bytes)));
+    }
+
+    /// Runs `free`, in which the copy lets go of parts. Those that are freed count no longer.
+    pub fn while_freeing<T>(&self, free: impl FnOnce() -> T) -> T {
+        let (retained_bytes, before_bytes) = (self.0.retained_bytes.get(), data_bytes());
+        let result = free();
+        self.set(retained_bytes.saturating_sub((before_bytes - data_bytes()).max(0).unsigned_abs()));
+        result
     }
 
     /// Takes the count out of its sum, and counts no more. Must come before the copy is dropped.
     pub fn close(self) {
-        let Counts { sum, value_bytes, retained_bytes, .. } = &*self.0;
-        sum.0.set(sum.bytes().saturating_sub(retained_bytes.get()));
-        retained_bytes.set(*value_bytes);
+        self.0.parts_count.set(0);
+        self.set(0);
+    }
+
+    fn set(&self, bytes: u64) {
+        let Counts { sum, retained_bytes, .. } = &*self.0;
+        sum.0.set((sum.bytes() + bytes).saturating_sub(retained_bytes.get()));
+        retained_bytes.set(bytes);
     }
 }

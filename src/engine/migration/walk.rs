@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use super::bundle;
+use crate::base::account::CopyCost;
 use crate::base::slot::Slot;
 use crate::engine::write_log::journal::{KeptCommands, TapOutput};
 use crate::keyspace::followed::{self, Changes, ListEnd};
@@ -62,6 +63,8 @@ struct Large {
     db: usize,
     key: Box<[u8]>,
     piece: Piece,
+    /// Of the copy in `piece`.
+    cost: CopyCost,
     /// Its last piece has been sent, and so has its expiry.
     is_sent: bool,
     /// What the last step has left of a list or a string.
@@ -119,7 +122,9 @@ impl SlotWalk {
 
     /// Ends the walk, whether the slot is through or not.
     pub fn end(self, keyspace: &mut Keyspace) {
-        followed::dispose_copy(keyspace, self.going.and_then(|mut large| large.piece.take_copy()));
+        if let Some(mut large) = self.going {
+            followed::dispose_copy(keyspace, large.piece.take_copy(), large.cost);
+        }
         keyspace.note_touched_of(None);
     }
 
@@ -129,9 +134,9 @@ impl SlotWalk {
 
     /// Sends some more of a large value, and puts it where it belongs then. One that has gone is never behind again.
     fn go_on(&mut self, mut large: Large, means: &mut Means<'_>) {
-        let progress = large.advance(self.slot, means);
+        let progress = large.cost.clone().while_freeing(|| large.advance(self.slot, means));
         if large.is_sent || matches!(progress, Progress::Broken) {
-            followed::dispose_copy(means.keyspace, large.piece.take_copy());
+            followed::dispose_copy(means.keyspace, large.piece.take_copy(), large.cost.clone());
         }
         match progress {
             Progress::Behind => assert!(self.going.replace(large).is_none(), "one value goes at a time"),
@@ -189,13 +194,15 @@ impl SlotWalk {
             Some(entry) if !is_large => return means.writer.whole(&entry, out),
             Some(_) => ValueWriter::begin(&key, out),
         };
-        let copy = means.keyspace.share_value(self.db, self.key(&key));
+        let (copy, cost) = followed::copy(means.keyspace, self.db, self.key(&key));
         if is_followed {
             followed::begin(means.keyspace, self.db, &key);
-            copy.iter().for_each(|copy| means.kept.begin(self.db, &key, copy.memory_bytes(SAMPLES_COUNT)));
+            if let Some(copy) = &copy {
+                means.kept.begin(self.db, &key, copy.memory_bytes(SAMPLES_COUNT), self.uses_bundles);
+            }
         }
         piece.set_copy(copy);
-        self.going = Some(Large { db: self.db, key, piece, is_sent: false, unsent: usize::MAX });
+        self.going = Some(Large { db: self.db, key, piece, cost, is_sent: false, unsent: usize::MAX });
     }
 
     /// All has been sent once more: is what has changed since little enough to be sent at once? False when it was, and nothing is left.

@@ -39,7 +39,7 @@ pub(super) struct KeptEntries {
     /// The one that is being saved.
     pub open: Option<Kept>,
     /// A saved copy that is being freed. Until then, writes still copy the parts that it shares.
-    saved: Option<(Name, Object)>,
+    saved: Option<(Name, Object, CopyCost)>,
     strings: VecDeque<Kept>,
     collections: VecDeque<Kept>,
     removed: VecDeque<Kept>,
@@ -152,11 +152,8 @@ impl KeptEntries {
         match kept.cost {
             Cost::Removed(bytes) => self.removed_bytes -= bytes,
             Cost::Parts(counted) => {
-                counted.close();
-                if let Some(object) = kept.entry.take_object() {
-                    self.saved = Some((name, object));
-                    return None;
-                }
+                self.saved = Some((name, kept.entry.take_object().expect("only collections have parts"), counted));
+                return None;
             }
             Cost::Buffer => {}
         }
@@ -166,18 +163,25 @@ impl KeptEntries {
 
     /// Frees up to `budget` allocations of the saved copy. False if there is none.
     pub fn free_saved(&mut self, mut budget: usize) -> bool {
-        let Some((name, object)) = &mut self.saved else { return false };
-        if object.dismantle(&mut budget) {
-            self.copied.remove(name);
-            self.saved = None;
+        let Some((_, object, counted)) = &mut self.saved else { return false };
+        if counted.while_freeing(|| object.dismantle(&mut budget)) {
+            self.end_saved();
         }
         true
+    }
+
+    /// Returns what is left of the saved copy, which counts no longer.
+    fn end_saved(&mut self) -> Option<Object> {
+        let (name, object, counted) = self.saved.take()?;
+        self.copied.remove(&name);
+        counted.close();
+        Some(object)
     }
 
     /// Leaves all entries to `garbage`, for a snapshot that was given up.
     pub fn dispose(mut self, garbage: &mut Garbage) {
         loop {
-            self.saved.take().into_iter().for_each(|(_, mut object)| garbage.dispose_content(&mut object));
+            self.end_saved().into_iter().for_each(|mut object| garbage.dispose_content(&mut object));
             if self.open.is_none() && self.open_next(true).is_none() {
                 return;
             }

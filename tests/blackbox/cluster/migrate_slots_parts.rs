@@ -216,3 +216,26 @@ fn a_large_stream_keeps_its_released_entries_and_idempotent_ids() {
     let claimed = client.must(&format!("XREADGROUP GROUP g0 c0 COUNT 1 CLAIM 100000000 STREAMS {KEY} >"));
     assert_eq!(claimed.items()[0].items()[1].items()[0].items()[0].text(), "900-1");
 }
+
+#[test]
+fn entries_that_only_the_move_still_needs_do_not_count_against_maxmemory() {
+    let Proxied { server: target, proxy } = proxied_as(Kind::Slotcore, PATIENT);
+    let source = patient_node(&[]);
+    join(&[&target, &source]);
+    let mut client = source.connect();
+    fill_stream().chunks(100).for_each(|lines| _ = client.pipeline(lines));
+    let limit_bytes = client.info_number("used_memory") + (4 << 20);
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    proxy.hold_command(STREAM.command);
+    begin_move(&source, &target, SLOT, SLOT);
+    assert!(holds_within(LIMIT, || proxy.has_struck()));
+    // Most of these entries have not been sent.
+    client.must(&format!("XTRIM {KEY} MAXLEN 1"));
+    let add = format!("SET {{t}}other {}", "x".repeat(1 << 20));
+    for number in 0..10 {
+        client.must(&add.replacen("other", &format!("other{number}"), 1));
+    }
+    proxy.release();
+    assert!(holds_within(LIMIT, || is_over(&last_job(&source, "state"))));
+    assert_eq!(last_job(&source, "state"), "success");
+}

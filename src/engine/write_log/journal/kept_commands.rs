@@ -23,15 +23,18 @@ pub struct Backlog {
     chunks: VecDeque<Vec<u8>>,
     len_bytes: usize,
     limit_bytes: usize,
+    /// Valkey lacks the commands that Redis 8 has added to streams.
+    knows_new_commands: bool,
     /// What the last call of [`Backlog::send`] has left.
     left_bytes: usize,
 }
 
 impl KeptCommands {
-    /// Begins to keep the commands of a key whose value has `value_bytes`.
-    pub fn begin(&mut self, db: usize, key: &[u8], value_bytes: usize) {
+    /// Begins to keep the commands of a key whose value has `value_bytes`, for a target that may be another server.
+    pub fn begin(&mut self, db: usize, key: &[u8], value_bytes: usize, knows_new_commands: bool) {
         let limit_bytes = value_bytes.max(LIMIT_BYTES_MIN);
-        let backlog = Backlog { chunks: VecDeque::new(), len_bytes: 0, limit_bytes, left_bytes: usize::MAX };
+        let backlog =
+            Backlog { chunks: VecDeque::new(), len_bytes: 0, limit_bytes, knows_new_commands, left_bytes: usize::MAX };
         self.0.entry(db).or_default().insert(key.into(), backlog);
     }
 
@@ -53,12 +56,18 @@ impl KeptCommands {
     pub(super) fn note(&mut self, db: usize, words: &[&[u8]]) {
         let Some(kept) = self.0.get_mut(&db).filter(|kept| !kept.is_empty()) else { return };
         let [name, second, ..] = *words else { return };
-        match table().find_recorded(name, Some(second)).map(|command| (command.spec().group, command.spec().keys)) {
+        let spec = table().find_recorded(name, Some(second)).map(|command| command.spec());
+        let is_new = spec.is_some_and(|spec| spec.group == Group::Stream && spec.since.starts_with('8'));
+        match spec.map(|spec| (spec.group, spec.keys)) {
             Some((Group::Generic, _)) => {}
             Some((_, Keys::At(at, _) | Keys::Range { first: at @ 1, last: 1, .. })) => {
                 let Some(&key) = words.get(at) else { return };
                 match kept.get_mut(key) {
-                    Some(backlog) if backlog.len_bytes < backlog.limit_bytes => backlog.push(words),
+                    Some(backlog)
+                        if backlog.len_bytes < backlog.limit_bytes && (backlog.knows_new_commands || !is_new) =>
+                    {
+                        backlog.push(words)
+                    }
                     _ => _ = kept.remove(key),
                 }
             }
@@ -107,7 +116,7 @@ mod tests {
     #[test]
     fn commands_are_counted_and_dropped_when_they_outgrow_their_value() {
         let mut kept = KeptCommands::default();
-        kept.begin(0, b"s", 2 * LIMIT_BYTES_MIN);
+        kept.begin(0, b"s", 2 * LIMIT_BYTES_MIN, true);
         (0..LIMIT_BYTES_MIN / 700).for_each(|_| kept.note(0, &ADD));
         assert!(kept.memory_bytes() > LIMIT_BYTES_MIN);
         (0..LIMIT_BYTES_MIN / 700).for_each(|_| kept.note(0, &ADD));
@@ -115,9 +124,21 @@ mod tests {
     }
 
     #[test]
+    fn a_command_that_the_target_may_lack_makes_the_stream_begin_anew() {
+        for knows_new_commands in [true, false] {
+            let mut kept = KeptCommands::default();
+            kept.begin(0, b"s", 0, knows_new_commands);
+            kept.note(0, &ADD);
+            assert!(kept.of(0, b"s").is_some());
+            kept.note(0, &[b"XCFGSET", b"s", b"IDMP-MAXSIZE", b"5"]);
+            assert_eq!(kept.of(0, b"s").is_some(), knows_new_commands);
+        }
+    }
+
+    #[test]
     fn a_backlog_goes_in_order_and_in_steps_although_a_writer_is_faster_than_a_chunk() {
         let (mut kept, mut expected, mut out) = (KeptCommands::default(), Vec::new(), Vec::new());
-        kept.begin(0, b"s", 0);
+        kept.begin(0, b"s", 0, true);
         let mut write = |kept: &mut KeptCommands, count| {
             let create: [&[u8]; 5] = [b"XGROUP", b"CREATE", b"s", b"g", b"0"];
             for words in std::iter::repeat_n(ADD, count).chain([create]) {

@@ -78,11 +78,12 @@ impl<V: Clone> IdMap<V> {
 
     pub(super) fn insert(&mut self, id: StreamId, value: V) -> Option<V> {
         let number = self.number_of(&id);
+        let is_last_run = number == self.later.len();
         let run = self.run_mut(number);
         let old = run.insert(id, value);
         if run.len() > RUN_ENTRIES_MAX {
             // Ids mostly come in their order, and then leave full runs behind.
-            let is_last = run.last_key_value().is_some_and(|(last, _)| *last == id);
+            let is_last = is_last_run && run.last_key_value().is_some_and(|(last, _)| *last == id);
             let least = if is_last { id } else { run.keys().nth(RUN_ENTRIES_MAX / 2).copied().unwrap_or(id) };
             let upper = run.split_off(&least);
             self.later.insert(number, (least, upper.into()));
@@ -180,6 +181,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn ids_that_descend_behind_a_full_run_share_runs() {
+        let ids = (0..RUN_ENTRIES_MAX as u64).chain((100..200).rev());
+        let map = IdMap::from_iter(ids.map(|ms| (StreamId::new(ms, 0), ())));
+        assert!(map.later.len() <= 52, "{} runs", map.later.len());
+    }
 
     proptest! {
         #[test]

@@ -300,8 +300,8 @@ pub struct DebugSwitches {
     /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
     /// only.
     pub skips_checksums: bool,
-    /// DEBUG SET-SNAPSHOT-ROOM 0: a snapshot has no room for copies, so writes to large values wait. For tests only.
-    pub lacks_snapshot_room: bool,
+    /// DEBUG SET-SNAPSHOT-ROOM: the most bytes that a write may copy for a snapshot without waiting. For tests only.
+    pub snapshot_room_bytes: Option<u64>,
     /// DEBUG has changed data, which the journal does not record.
     pub has_changed_data: bool,
 }
@@ -313,7 +313,7 @@ impl Default for DebugSwitches {
             active_expire: true,
             paused_tick: false,
             skips_checksums: false,
-            lacks_snapshot_room: false,
+            snapshot_room_bytes: None,
             has_changed_data: false,
         }
     }

@@ -82,8 +82,8 @@ impl Keyspace {
         earliest.is_some_and(|earliest| earliest < self.time_of_fields().get())
     }
 
-    /// Whether there are expired fields that can be removed without harm. A change would make a snapshot take a large
-    /// hash at once, and would make MIGRATE begin with it again.
+    /// Whether there are expired fields that can be removed without harm. A change would make a snapshot copy parts of a
+    /// large hash, and would make MIGRATE begin with it again.
     fn can_expire_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
         let count = || self.entry_at(db, key, place)?.ask_hash(|hash| Some(hash.len()));
         self.has_expired_fields(db, key, place)

@@ -66,7 +66,7 @@ fn digest_of_file(client: &mut Client) -> String {
 fn writes_keep_their_order_and_the_file_has_the_old_values() {
     for (is_cluster, has_room) in [(false, false), (true, false), (false, true), (true, true)] {
         let (_server, mut client) = filled(is_cluster);
-        client.must(&format!("DEBUG SET-SNAPSHOT-ROOM {}", u8::from(has_room)));
+        client.must(&format!("DEBUG SET-SNAPSHOT-ROOM {}", if has_room { "auto" } else { "0" }));
         let before = client.must("DEBUG DIGEST").text();
         client.must("BGSAVE");
         let lines: Vec<&str> = WRITES.iter().map(|(line, _)| *line).collect();
@@ -81,6 +81,78 @@ fn writes_keep_their_order_and_the_file_has_the_old_values() {
         assert_eq!(digest_of_file(&mut client), before);
         assert_eq!(client.must("XPENDING {e}stream group").items()[0].integer(), ELEMENTS_COUNT as i64);
     }
+}
+
+#[test]
+fn a_write_waits_if_it_could_copy_more_than_the_room_at_once() {
+    let transaction = [&["MULTI"][..], &["HSET hash 1 v"; 100], &["EXEC"]].concat();
+    let many_fields = format!("HSET hash {}", "1 v ".repeat(100));
+    let cases: [(&[&str], bool); 11] = [
+        (&["HSET hash 1 v", "RPUSH list x", "LPOP list", "LSET list 9 x", "SPOP set"], false),
+        (&["EVAL_RO \"return 1\" 1 hash"], false),
+        (&[&many_fields], true),
+        (&transaction, true),
+        (&["EVAL \"return 1\" 1 list"], true),
+        (&["SPOP set 1000"], true),
+        (&["LREM list 0 x"], true),
+        (&["RENAME hash name"], true),
+        (&["MOVE hash 1"], true),
+        (&["BF.MADD filter a b"], true),
+        (&["UNLINK hash"], false),
+    ];
+    const FILL: &str = "for i = 1, 60000 do local v = i .. ARGV[1] \
+        redis.call('HSET', 'hash', i, v) redis.call('SADD', 'set', v) redis.call('RPUSH', 'list', v) end";
+    for (lines, waits) in cases {
+        let server = Server::slotcore(&["--enable-debug-command", "yes", "--rdb-key-save-delay", "1000000000"]);
+        let mut client = server.connect();
+        client.cmd(&["EVAL", FILL, "0", &"x".repeat(60)]);
+        for line in ["BF.RESERVE filter 0.001 2000000", "BF.ADD filter x", "DEBUG SET-SNAPSHOT-ROOM 2000000", "BGSAVE"]
+        {
+            client.must(line);
+        }
+        assert!(client.pipeline(lines).iter().all(|reply| !reply.raw.starts_with(b"-")), "{}", lines[0]);
+        let guards = client.must("INFO guards").text();
+        if waits { assert_acted(Guard::Snapshot, &guards) } else { assert_silent(Guard::Snapshot, &guards) }
+    }
+}
+
+#[test]
+fn the_copies_of_a_snapshot_never_count_against_maxmemory() {
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru", "--rdb-key-save-delay", "1000000000"]);
+    let mut client = server.connect();
+    let write = |number: usize| format!("HSET hash {} {number:0100}", number * 7919 % 100_000);
+    for first in (0..100_000).step_by(1000) {
+        client.pipeline(&Vec::from_iter((first..first + 1000).map(write)));
+    }
+    let limit_bytes = client.info_number("used_memory") + (3 << 20);
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    client.must("BGSAVE");
+    let writes = Vec::from_iter((0..500).map(write));
+    client.pipeline(&writes);
+    client.must("CONFIG SET rdb-key-save-delay 0");
+    assert!(holds_within(LIMIT, || {
+        client.pipeline(&writes[..20]);
+        client.info_number("rdb_bgsave_in_progress") == 0
+    }));
+    assert_eq!([client.info_number("evicted_keys"), client.must("HLEN hash").integer()], [0, 100_000]);
+}
+
+#[test]
+fn a_replica_without_room_puts_a_write_off_until_its_snapshot_has_the_value() {
+    let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
+    let mut writer = primary.connect();
+    writer.pipeline(&Vec::from_iter((0..20).map(|number| format!("SET small{number} v"))));
+    writer.must(&format!("SADD set {}", (0..50_000).map(|number| format!("m{number} ")).collect::<String>()));
+    let replica =
+        Server::slotcore(&["--enable-debug-command", "yes", "--rdb-key-save-delay", "1000000000", "--cores", "1"]);
+    let mut client = replica.connect();
+    client.must(&format!("REPLICAOF {}", primary.address().replace(':', " ")));
+    assert!(holds_within(LIMIT, || client.must("INFO replication").text().contains("master_link_status:up")));
+    client.must("DEBUG SET-SNAPSHOT-ROOM 1");
+    client.must("BGSAVE");
+    writer.must(&format!("SADD set {}", (0..100).map(|number| format!("n{number} ")).collect::<String>()));
+    assert!(holds_within(LIMIT, || client.must("SCARD set").integer() == 50_100));
+    assert_eq!(["rdb_bgsave_in_progress", "mem_work_snapshot_copies"].map(|field| client.info_number(field)), [1, 0]);
 }
 
 #[test]

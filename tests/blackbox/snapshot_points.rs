@@ -108,7 +108,7 @@ fn a_snapshot_under_random_writes_has_the_data_of_its_beginning() {
     // With the long delay, all values are copied before they are begun. Without any, they change while they are saved.
     for (delay_us, has_room) in [(1_000_000_000, 1), (0, 1), (2000, 1), (0, 0)] {
         client.must(&format!("CONFIG SET rdb-key-save-delay {delay_us}"));
-        client.must(&format!("DEBUG SET-SNAPSHOT-ROOM {has_room}"));
+        client.must(&format!("DEBUG SET-SNAPSHOT-ROOM {}", if has_room == 1 { "auto" } else { "0" }));
         client.must("BGSAVE");
         for round in 0..60 {
             let mut lines: Vec<String> = (0..10).map(|_| random_write(&mut random)).collect();

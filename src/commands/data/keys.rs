@@ -8,7 +8,7 @@ use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Disposal, Lookup, ValueKind};
 use crate::resp::Args;
@@ -216,7 +216,7 @@ const RENAME: CommandRow = CommandRow {
     name: "rename",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE,
-    traits: &[],
+    traits: &[Trait::ChangesAnyElements],
     keys: Keys::Pair(1, Access::TAKE.with(&footprints::RENAME), Access::WRITE),
     group: Group::Generic,
     since: "1.0.0",
@@ -281,7 +281,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "move",
         arity: Arity::Exactly(3),
         flags: Flags::WRITE.and(Flags::FAST),
-        traits: &[],
+        traits: &[Trait::ChangesAnyElements],
         keys: Keys::At(1, Access::CHANGE_AND_RETURN.with(&footprints::MOVE)),
         group: Group::Generic,
         since: "1.0.0",

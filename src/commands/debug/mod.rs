@@ -236,7 +236,7 @@ const SUBS: &[Sub] = &[
         (3, 3),
         set_snapshot_room,
         ok,
-        ("<0|1>", "Let writes to large values wait for a snapshot, or copy while there is room."),
+        ("<bytes|auto>", "Let a write wait for a snapshot if it could copy more, or only when room is short."),
     ),
     sub(
         "SLEEP",
@@ -327,7 +327,9 @@ fn skip_checksums(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Command
 }
 
 fn set_snapshot_room(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.view.switch_debug(|debug| debug.lacks_snapshot_room = !is_on(&args[2]));
+    cx.core.view.switch_debug(|debug| {
+        debug.snapshot_room_bytes = crate::base::number::parse_i64(&args[2]).map(i64::unsigned_abs)
+    });
     Ok(Part::done())
 }
 

@@ -34,6 +34,9 @@ impl SnapshotRoom {
 
     /// Whether the snapshot would not be short after a write has copied so many bytes at once.
     pub fn has_room_for(memory: &CoreMemory, view: &NodeView, copied_bytes: u64) -> bool {
+        if let Some(room_bytes) = view.debug.snapshot_room_bytes {
+            return copied_bytes <= room_bytes;
+        }
         let SnapshotRoom { node_bytes, walks_bytes } = memory.work.forecast.snapshot;
         let copied_bytes = copied_bytes as usize;
         let grown_bytes = || memory.node_bytes().saturating_sub(node_bytes + walks_bytes) + copied_bytes;
@@ -44,7 +47,7 @@ impl SnapshotRoom {
 
     /// `None` if writes need not wait. Only valid during a snapshot.
     pub fn shortage(memory: &CoreMemory, view: &NodeView) -> Option<SnapshotShortage> {
-        if view.debug.lacks_snapshot_room {
+        if view.debug.snapshot_room_bytes == Some(0) {
             return Some(SnapshotShortage::Copies);
         }
         let SnapshotRoom { node_bytes, walks_bytes } = memory.work.forecast.snapshot;

@@ -74,7 +74,9 @@ fn lacks_room_for_copies(core: &Core, client: &Client, asked: Asked<'_>) -> bool
         // A transaction frees its arguments as it stores them.
         Some(own) => (own.stored_bytes, 0),
         None if spec.runs_script() => {
-            expect_script(core, &args);
+            if !spec.flags.has(Flags::READONLY) {
+                expect_script(core, args);
+            }
             return false;
         }
         None if !spec.flags.has(Flags::DENYOOM) => return false,

@@ -76,8 +76,8 @@ pub enum Trait {
     ShowsFunctions,
     /// It removes members of a set or a sorted set. If its last argument is a number, that says how many.
     PopsCount,
-    /// It removes any number of members of a sorted set.
-    RemovesRange,
+    /// Its arguments do not bound how many elements it changes, or it moves a value to where others can change them.
+    ChangesAnyElements,
     /// It changes functions or search indexes, and no key.
     ChangesDefinitions,
     /// It queries the search index that its first argument names. The core of its client may have a view of that.

@@ -16,6 +16,7 @@ use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::keyspace::entry::{EntryBox, EntryRef};
 use crate::keyspace::garbage::{Disposal, entry_bytes};
+use crate::keyspace::modules::ModuleValue;
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
 use crate::keyspace::{Key, Keyspace, Object, Value};
 
@@ -25,6 +26,8 @@ const FREE_BYTES: usize = 16;
 const FREED_PER_STEP: usize = 1024;
 /// The most elements that one part of a hash, a set or a sorted set has, about.
 const PART_ELEMENTS_MAX: u64 = 2048;
+/// About one part of a value whose elements are in order.
+const NODE_BYTES: u64 = 8 << 10;
 
 /// The large entries that one walk has to do with.
 #[derive(Default)]
@@ -126,19 +129,22 @@ impl Keyspace {
         }
     }
 
-    /// About the most bytes that a write to so many elements copies at once, if the key
-    /// [is large in a snapshot](Keyspace::is_large_in_snapshot). Elements of a hash table are spread over all its parts.
-    /// In other values a write changes neighbouring elements, and the result is 0.
-    pub fn scattered_copy_bytes(&self, db: usize, key: Key<'_>, elements_count: u64) -> u64 {
+    /// About the most bytes that writes to so many elements copy, if the key
+    /// [is large in a snapshot](Keyspace::is_large_in_snapshot).
+    pub fn copied_bytes_max(&self, db: usize, key: Key<'_>, elements_count: u64) -> u64 {
         let Some(entry) = self.holder(key.slot).own_entry(db, key) else { return 0 };
-        let len = match entry.plain() {
-            Some(Value::Object(Object::Hash(hash))) => hash.len(),
-            Some(Value::Object(Object::Set(set))) => set.len(),
-            Some(Value::Object(Object::SortedSet(set))) => set.len(),
-            _ => return 0,
+        let value_bytes = entry_bytes(entry);
+        let of_table = |len: usize| value_bytes.div_ceil(len.max(1) as u64) * PART_ELEMENTS_MAX;
+        let bytes_each = match entry.plain() {
+            Some(Value::Object(Object::Hash(hash))) => of_table(hash.len()),
+            Some(Value::Object(Object::Set(set))) => of_table(set.len()),
+            Some(Value::Object(Object::SortedSet(set))) => of_table(set.len()),
+            Some(Value::Object(Object::Module(ModuleValue::Array(_) | ModuleValue::TimeSeries(_)))) => NODE_BYTES,
+            // One item of a filter or one path of a document can reach many parts.
+            Some(Value::Object(Object::Module(_))) => value_bytes,
+            Some(Value::Object(Object::List(_) | Object::Stream(_)) | Value::String(_)) | None => NODE_BYTES,
         };
-        let copied_count = elements_count.saturating_mul(PART_ELEMENTS_MAX).min(len as u64);
-        entry_bytes(entry).div_ceil(len.max(1) as u64) * copied_count
+        bytes_each.saturating_mul(elements_count).min(value_bytes)
     }
 
     /// Whether a snapshot has copies that share their parts with keys.

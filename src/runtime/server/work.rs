@@ -128,8 +128,7 @@ impl Work {
     /// Asks a snapshot to save the values first that the work waits for, and makes the work independent of its client,
     /// which may go meanwhile.
     pub fn prepare_to_wait(&mut self, core: &mut Core) {
-        let (db, keys) = self.unsaved_keys(core);
-        keys.into_iter().for_each(|key| core.keyspace.hurry_snapshot(db, key));
+        self.unsaved_keys(core).into_iter().for_each(|(db, key)| core.keyspace.hurry_snapshot(db, key));
         self.prepare_to_leave(core);
     }
 
@@ -202,18 +201,20 @@ impl Work {
         if may_defer { self.commands().map(|(_, args)| args.wire_bytes()).sum() } else { 0 }
     }
 
-    /// The keys that the work changes and whose large values a snapshot has not saved yet, and their database.
-    fn unsaved_keys(&self, core: &Core) -> (usize, Vec<Key<'_>>) {
+    /// The keys that the work changes and for which a snapshot lacks room, with their databases.
+    fn unsaved_keys(&self, core: &Core) -> Vec<(usize, Key<'_>)> {
         let db = self.caller().db;
-        let keys = match self {
+        match self {
             _ if !large_writes::may_wait(core, self.caller()) => Vec::new(),
-            Work::Call { call, .. } => large_writes::awaited_keys(core, db, call.command.spec(), call.args.as_args()),
-            Work::Exec { exec, .. } => (exec.queue.iter())
-                .flat_map(|one| large_writes::awaited_keys(core, db, one.command.spec(), one.args.as_args()))
-                .collect(),
+            Work::Call { call, .. } => {
+                large_writes::awaited_keys(core, [(db, call.command.spec(), call.args.as_args())])
+            }
+            Work::Exec { exec, .. } => large_writes::awaited_keys(
+                core,
+                exec.queue.iter().map(|one| (db, one.command.spec(), one.args.as_args())),
+            ),
             Work::Share { .. } => Vec::new(),
-        };
-        (usize::from(db), keys)
+        }
     }
 
     /// Whether the work must wait for a suspended script. Other work gets BUSY then, or does not disturb the script.
@@ -268,7 +269,7 @@ impl Work {
             // Another core does not tell this one when it unlocks keys.
             () if is_locked && core.key_users.is_borrowing() => Some(Until::NextTick),
             () if is_locked => Some(Until::KeysAreUnlocked),
-            () => (!self.unsaved_keys(core).1.is_empty()).then_some(Until::ValuesAreSaved),
+            () => (!self.unsaved_keys(core).is_empty()).then_some(Until::ValuesAreSaved),
         }
     }
 
@@ -355,7 +356,7 @@ fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
         || loans::has_ties(core) && call.command.spec().may_write()
         || core.key_users.key_moves.is_active() && core.key_users.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
-            && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
+            && !large_writes::awaited_keys(core, [(call.caller.db, call.command.spec(), call.args)]).is_empty()
 }
 
 impl CoreServer {

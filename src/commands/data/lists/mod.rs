@@ -13,7 +13,7 @@ use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::keyspace::Edit;
 use crate::keyspace::list::{End, Incoming, Item, List, ListLimits, Side};
 use crate::keyspace::list::{position, span};
@@ -270,7 +270,7 @@ const LREM: CommandRow = CommandRow {
     name: "lrem",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
-    traits: &[],
+    traits: &[Trait::ChangesAnyElements],
     keys: Keys::At(1, Access::REMOVE_SOME),
     group: Group::List,
     since: "1.0.0",
@@ -338,6 +338,7 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "lset",
+        traits: &[],
         flags: Flags::WRITE.and(Flags::DENYOOM),
         keys: Keys::At(1, Access::CHANGE),
         summary: "Replaces the element at an index.",
@@ -349,6 +350,7 @@ pub const COMMANDS: &[CommandRow] = &[
     LREM,
     CommandRow {
         name: "ltrim",
+        traits: &[],
         summary: "Removes what is outside of a part of a list.",
         complexity: "O(N) in the number of elements removed",
         syntax: "key start stop",

@@ -75,7 +75,7 @@ const ZREMRANGEBYSCORE: CommandRow = CommandRow {
     name: "zremrangebyscore",
     arity: Arity::Exactly(4),
     flags: Flags::WRITE,
-    traits: &[Trait::RemovesRange],
+    traits: &[Trait::ChangesAnyElements],
     keys: Keys::At(1, REMOVE),
     group: Group::SortedSet,
     since: "1.2.0",

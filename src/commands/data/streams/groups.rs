@@ -8,7 +8,7 @@ use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group as Family, Keys, Trait};
 use crate::keyspace::stream::{Group, Stream, StreamId};
 use crate::resp::Args;
 
@@ -245,6 +245,7 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "xgroup|delconsumer",
+        traits: &[Trait::ChangesAnyElements],
         arity: Arity::Exactly(5),
         flags: Flags::WRITE,
         keys: Keys::At(2, SHRINK),

@@ -1,4 +1,4 @@
-//! The bytes of the primary's stream that must wait: for a slow script, a pause, the barrier or a loan.
+//! The bytes of the primary's stream that must wait: for a slow script, a pause, a snapshot, the barrier or a loan.
 //!
 //! They outlast their link, because the primary may have failed. They are applied when their wait ends or before this node
 //! leads, unless a new link or a full synchronisation replaces them first.
@@ -115,7 +115,7 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
     let is_wanted = || state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms());
-    let is_paused = is_paused_by_client(host) && !is_wanted();
+    let is_paused = (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted();
     !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused)
 }
 

@@ -10,8 +10,10 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::call::{Call, Caller};
 use crate::engine::client::CloseReason;
 use crate::engine::compression;
+use crate::engine::core::Core;
 use crate::engine::flush;
 use crate::engine::group_users::group_stream;
+use crate::engine::large_writes;
 use crate::engine::monitor;
 use crate::engine::origin::Origin;
 use crate::engine::primary_stream::{Action, Item, Stream};
@@ -68,6 +70,15 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
                 break;
             }
+            Ok(_)
+                if may_wait
+                    && large_writes::is_in_snapshot(host.core())
+                    && awaits_snapshot(host.core_mut(), &stream) =>
+            {
+                stream.rewind();
+                dealer(host).aside_bytes = stream.pending_bytes();
+                break;
+            }
             Ok(group) => {
                 if host.core().log.has_file_per_core(&host.core().view) && stream.spans_cores(&routes) {
                     number_spanning_units(host, &stream);
@@ -114,6 +125,21 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     note_offsets(host);
     host.carry_out_effects();
     goes_on
+}
+
+/// Whether the snapshot lacks room for the group that was just read. It takes the group's keys next then. With spread
+/// slots, only the keys of this core are known.
+#[cold]
+fn awaits_snapshot(core: &mut Core, stream: &Stream) -> bool {
+    let requests = stream.runnable_items().filter_map(|item| match item.action {
+        Action::Data(Destination::Core { command, core: CoreId::FIRST, .. }) => {
+            Some((item.db, command.spec(), stream.args(item)))
+        }
+        _ => None,
+    });
+    let keys = if core.key_users.is_borrowing() { Vec::new() } else { large_writes::awaited_keys(core, requests) };
+    keys.iter().for_each(|(db, key)| core.keyspace.hurry_snapshot(*db, *key));
+    core.keyspace.is_snapshot_awaited() && !keys.is_empty()
 }
 
 /// Gives a mark to each unit of the group that was just read, if it has keys of several cores.

@@ -117,6 +117,17 @@ fn a_write_waits_if_it_could_copy_more_than_the_room_at_once() {
 }
 
 #[test]
+fn a_write_to_a_renamed_value_waits_for_its_copy() {
+    let (_server, mut client) = filled(false);
+    for line in ["DEBUG SET-SNAPSHOT-ROOM auto", "BGSAVE", "RENAME {a}hash {a}name", "DEBUG SET-SNAPSHOT-ROOM 0"] {
+        client.must(line);
+    }
+    assert_silent(Guard::Snapshot, &client.must("INFO guards").text());
+    client.must("HSET {a}name new v");
+    assert_acted(Guard::Snapshot, &client.must("INFO guards").text());
+}
+
+#[test]
 fn the_copies_of_a_snapshot_never_count_against_maxmemory() {
     let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru", "--rdb-key-save-delay", "1000000000"]);
     let mut client = server.connect();

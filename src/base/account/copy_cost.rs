@@ -53,6 +53,11 @@ impl CopyCost {
         self.set(retained_bytes.get() + bytes.unwrap_or(average_bytes.min(left_bytes)));
     }
 
+    /// What only this copy has.
+    pub fn bytes(&self) -> u64 {
+        self.0.retained_bytes.get()
+    }
+
     /// Runs `free`, in which the copy lets go of parts. Those that are freed count no longer.
     pub fn while_freeing<T>(&self, free: impl FnOnce() -> T) -> T {
         let (retained_bytes, before_bytes) = (self.0.retained_bytes.get(), data_bytes());

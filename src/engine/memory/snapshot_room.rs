@@ -45,6 +45,12 @@ impl SnapshotRoom {
             || grown_bytes() <= memory.room_bytes(view).saturating_sub(copied_bytes)
     }
 
+    /// Whether copies outside of a snapshot, which hold so many bytes, have taken more than half of the room.
+    pub fn is_exceeded_by(memory: &CoreMemory, view: &NodeView, held_bytes: u64) -> bool {
+        let room_bytes = || view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64);
+        held_bytes > LEAST_BYTES as u64 && memory.work.is_on() && held_bytes > room_bytes()
+    }
+
     /// `None` if writes need not wait. Only valid during a snapshot.
     pub fn shortage(memory: &CoreMemory, view: &NodeView) -> Option<SnapshotShortage> {
         if view.debug.snapshot_room_bytes == Some(0) {

@@ -11,6 +11,7 @@ use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::tally::Tally;
 use crate::engine::core::Core;
+use crate::engine::memory::SnapshotRoom;
 use crate::engine::view::NodeView;
 use crate::persistence::aof::format::ValueWriter;
 
@@ -122,6 +123,13 @@ impl Exports {
         for export in &mut self.exports {
             let job = export.job;
             let Some(tap) = core.log.journal.tap_of(&job) else { continue };
+            // This cannot wait for a step, because the target may stand still.
+            if let Some(walk) = &mut export.walk
+                && SnapshotRoom::is_exceeded_by(&core.memory, &core.view, walk.held_bytes())
+            {
+                let (writer, kept, out) = (&mut export.writer, &mut tap.kept, &mut tap.output);
+                walk.give_up_value(&mut Means { keyspace: &mut core.keyspace, kept, writer, out });
+            }
             let bytes_min = if export.walks() && export.may_step() { CHUNK_BYTES } else { 1 };
             if tap.output.len_bytes() >= bytes_min {
                 let mut bytes = tap.output.take();

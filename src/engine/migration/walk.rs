@@ -135,6 +135,22 @@ impl SlotWalk {
     /// Sends some more of a large value, and puts it where it belongs then. One that has gone is never behind again.
     fn go_on(&mut self, mut large: Large, means: &mut Means<'_>) {
         let progress = large.cost.clone().while_freeing(|| large.advance(self.slot, means));
+        self.put_away(large, progress, means);
+    }
+
+    /// About the memory that writes to the value on its way have taken: its old parts, and as much for their commands.
+    pub fn held_bytes(&self) -> u64 {
+        self.going.as_ref().map_or(0, |large| 2 * large.cost.bytes())
+    }
+
+    /// Frees that memory. The value begins anew in the next round.
+    pub fn give_up_value(&mut self, means: &mut Means<'_>) {
+        if let Some(large) = self.going.take() {
+            self.put_away(large, Progress::Broken, means);
+        }
+    }
+
+    fn put_away(&mut self, mut large: Large, progress: Progress, means: &mut Means<'_>) {
         if large.is_sent || matches!(progress, Progress::Broken) {
             followed::dispose_copy(means.keyspace, large.piece.take_copy(), large.cost.clone());
         }

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::large::Name;
 use super::old_pages::OldPages;
 use crate::base::account::{CopyCost, CopyCosts};
 use crate::base::sharing::Share;
@@ -39,22 +38,16 @@ pub(super) struct KeptEntries {
     /// The one that is being saved.
     pub open: Option<Kept>,
     /// A saved copy that is being freed. Until then, writes still copy the parts that it shares.
-    saved: Option<(Name, Object, CopyCost)>,
+    saved: Option<(Object, CopyCost)>,
     strings: VecDeque<Kept>,
     collections: VecDeque<Kept>,
     removed: VecDeque<Kept>,
-    /// The keys of the copies.
-    copied: hashbrown::HashSet<Name, ahash::RandomState>,
     removed_bytes: u64,
     pages_bytes: u64,
     parts: CopyCosts,
 }
 
 impl Kept {
-    fn name(&self) -> Name {
-        Name { db: self.db, slot: self.slot, key: self.entry.borrow().key().into() }
-    }
-
     /// The buffer, while a key may have it too.
     fn shared_buffer(&self) -> Option<&Bytes> {
         match (&self.cost, self.entry.borrow().plain()?) {
@@ -81,13 +74,10 @@ impl KeptEntries {
         self.parts.bytes() + self.pages_bytes + replaced.map(|kept| entry_bytes(kept.entry.borrow())).sum::<u64>()
     }
 
+    /// Whether a write could change what a copy shares. Its key is not known, because it may have been renamed.
     pub fn has_copies(&self) -> bool {
-        !self.copied.is_empty()
-    }
-
-    /// Whether a write to this key would change what a copy shares.
-    pub fn has_copy_of(&self, name: &Name) -> bool {
-        self.copied.contains(name)
+        let is_copy_open = self.open.as_ref().is_some_and(|kept| !matches!(kept.cost, Cost::Removed(_)));
+        is_copy_open || self.saved.is_some() || !self.strings.is_empty() || !self.collections.is_empty()
     }
 
     /// Keeps an entry that has left its table. With `is_open`, the sink has a part of it.
@@ -110,7 +100,6 @@ impl KeptEntries {
             }
         };
         let kept = Kept { db, slot, entry, pages: OldPages::default(), cost };
-        self.copied.insert(kept.name());
         self.add(kept, is_open);
     }
 
@@ -130,7 +119,6 @@ impl KeptEntries {
             if kept.has_own_buffer() {
                 let bytes = entry_bytes(kept.entry.borrow());
                 self.removed_bytes += bytes;
-                self.copied.remove(&kept.name());
                 kept.cost = Cost::Removed(bytes);
             }
             self.add(kept, false);
@@ -147,23 +135,21 @@ impl KeptEntries {
     /// Ends the open entry, and returns it to be freed. The copy of a collection stays for [`KeptEntries::free_saved`].
     pub fn close(&mut self) -> Option<EntryBox> {
         let mut kept = self.open.take()?;
-        let name = kept.name();
         self.pages_bytes -= kept.pages.memory_bytes();
         match kept.cost {
             Cost::Removed(bytes) => self.removed_bytes -= bytes,
             Cost::Parts(counted) => {
-                self.saved = Some((name, kept.entry.take_object().expect("only collections have parts"), counted));
+                self.saved = Some((kept.entry.take_object().expect("only collections have parts"), counted));
                 return None;
             }
             Cost::Buffer => {}
         }
-        self.copied.remove(&name);
         Some(kept.entry)
     }
 
     /// Frees up to `budget` allocations of the saved copy. False if there is none.
     pub fn free_saved(&mut self, mut budget: usize) -> bool {
-        let Some((_, object, counted)) = &mut self.saved else { return false };
+        let Some((object, counted)) = &mut self.saved else { return false };
         if counted.while_freeing(|| object.dismantle(&mut budget)) {
             self.end_saved();
         }
@@ -172,8 +158,7 @@ impl KeptEntries {
 
     /// Returns what is left of the saved copy, which counts no longer.
     fn end_saved(&mut self) -> Option<Object> {
-        let (name, object, counted) = self.saved.take()?;
-        self.copied.remove(&name);
+        let (object, counted) = self.saved.take()?;
         counted.close();
         Some(object)
     }

@@ -40,7 +40,7 @@ pub(super) struct LargeEntries {
 }
 
 /// Where an entry is in the keyspace.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Name {
     /// The number of its database at the cut.
     pub db: usize,
@@ -115,7 +115,7 @@ impl Snapshot {
 }
 
 impl Keyspace {
-    /// Whether a write to this key would have to copy parts: its value is large, and a snapshot has still to save it.
+    /// Whether a write to this key may have to copy parts: its value is large, and a snapshot has still to save it or some copy.
     pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
         let holder = self.holder(key.slot);
         let Some((walk, entry)) =
@@ -123,10 +123,8 @@ impl Keyspace {
         else {
             return false;
         };
-        match entry.cut() == holder.snapshot.parity {
-            true => walk.large.kept.has_copies() && walk.large.kept.has_copy_of(&holder.name_of(db, key)),
-            false => walk.is_large(holder.databases[db].cut_number, entry),
-        }
+        (entry.cut() != holder.snapshot.parity || walk.large.kept.has_copies())
+            && walk.is_large(holder.databases[db].cut_number, entry)
     }
 
     /// About the most bytes that writes to so many elements copy, if the key

@@ -239,3 +239,23 @@ fn entries_that_only_the_move_still_needs_do_not_count_against_maxmemory() {
     assert!(holds_within(LIMIT, || is_over(&last_job(&source, "state"))));
     assert_eq!(last_job(&source, "state"), "success");
 }
+
+#[test]
+fn a_stream_begins_anew_if_its_old_entries_take_half_of_the_room() {
+    let Proxied { server: target, proxy } = proxied_as(Kind::Slotcore, PATIENT);
+    let source = patient_node(&["--enable-debug-command", "yes"]);
+    join(&[&target, &source]);
+    let mut client = source.connect();
+    fill_stream().chunks(100).for_each(|lines| _ = client.pipeline(lines));
+    let full_bytes = client.info_number("used_memory");
+    client.must("DEBUG SET-SNAPSHOT-ROOM 1000000");
+    proxy.hold_command(STREAM.command);
+    begin_move(&source, &target, SLOT, SLOT);
+    assert!(holds_within(LIMIT, || proxy.has_struck()));
+    client.must(&format!("XTRIM {KEY} MAXLEN 100"));
+    assert!(holds_within(LIMIT, || client.info_number("used_memory") < full_bytes - VALUE_BYTES as i64 / 2));
+    let expected = describe(&mut client);
+    proxy.release();
+    assert!(holds_within(LIMIT, || is_over(&last_job(&source, "state")) && is_over(&last_job(&target, "state"))));
+    assert!(describe(&mut target.connect()) == expected);
+}

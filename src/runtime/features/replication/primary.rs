@@ -96,7 +96,8 @@ pub fn disconnect(host: &mut impl FirstHost) {
 pub(super) fn left(host: &mut impl FirstHost, client_id: u64) {
     // The node may have another primary by now.
     let is_the_link = |following: &Following| following.client().is_some_and(|client| client.id == client_id);
-    if is_the_link(following(host)) {
+    // What waits for a snapshot is applied when that has the value, or before a promotion.
+    if is_the_link(following(host)) && !host.core().keyspace.is_snapshot_awaited() {
         stream::apply_now(host);
     }
     // A command that has failed just now has ended the link already.

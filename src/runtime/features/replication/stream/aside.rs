@@ -114,9 +114,13 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
-    let is_wanted = || state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms());
-    let is_paused = (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted();
+    let is_paused = (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted(host);
     !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused)
+}
+
+/// Whether a promotion waits for the bytes, which a pause or a snapshot must not hold then.
+pub(super) fn is_wanted(host: &impl Host) -> bool {
+    state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms())
 }
 
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.

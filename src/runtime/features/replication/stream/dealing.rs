@@ -4,6 +4,7 @@
 //! apply their parts there. With append-only files each part gets a mark, so that a start finds all parts or none.
 //! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
 
+use super::aside::is_wanted;
 use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -56,6 +57,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());
     let mut is_readable = true;
     let lacks_disk = primary::awaits_disk(host) && !host.core().view.disk.is_hung;
+    let may_await_snapshot = may_wait && large_writes::is_in_snapshot(host.core()) && !is_wanted(host);
     let mut refuses_write = false;
     loop {
         match stream.read(&routes) {
@@ -70,11 +72,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
                 break;
             }
-            Ok(_)
-                if may_wait
-                    && large_writes::is_in_snapshot(host.core())
-                    && awaits_snapshot(host.core_mut(), &stream) =>
-            {
+            Ok(_) if may_await_snapshot && awaits_snapshot(host.core_mut(), &stream) => {
                 stream.rewind();
                 dealer(host).aside_bytes = stream.pending_bytes();
                 break;

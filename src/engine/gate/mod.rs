@@ -226,7 +226,8 @@ const CHECKS: [Check; 8] = [
 
 fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     const { assert!(Origin::Client.enters_with(&CHECKS)) };
-    if core.clients[index as usize].is_replica && !may_replica_send(args) {
+    let mut client = &core.clients[index as usize];
+    if client.is_replica && !may_replica_send(args) {
         return end_replica(core, index, args);
     }
     let command = match find(args) {
@@ -235,7 +236,6 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Err(refusal) => return refusal,
     };
     let spec = command.spec();
-    let client = &core.clients[index as usize];
     if core.stalls.is_paused_by_client(core.time.clock.unix())
         && stalled::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
     {
@@ -244,22 +244,24 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if let Some(error) = refusal(core, client, spec) {
         return Verdict::Refused { error, command: Some(command) };
     }
-    if !core.view.accounts.trusts(client.user)
-        && let Some(error) = refusal_of_user(core, index, command, args)
-    {
-        return Verdict::Refused { error, command: Some(command) };
+    if !core.view.accounts.trusts(client.user) {
+        if let Some(error) = refusal_of_user(core, index, command, args) {
+            return Verdict::Refused { error, command: Some(command) };
+        }
+        client = &core.clients[index as usize];
     }
-    let client = &core.clients[index as usize];
     let Placed { place, slot, is_slot_open } = match place(core, spec, args, Standing::of_request(client, spec, args)) {
         Ok(found) => found,
         Err(error) => return Verdict::Refused { error, command: Some(command) },
     };
     // Outside of a transaction, the core that runs the command checks its memory.
     let queues_growth = client.transaction.is_some() && core.scripting.flags_of(spec, args).has(Flags::DENYOOM);
-    if queues_growth && memory_limit::lacks_memory(core) {
-        return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
+    if queues_growth {
+        if memory_limit::lacks_memory(core) {
+            return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
+        }
+        client = &core.clients[index as usize];
     }
-    let client = &core.clients[index as usize];
     if memory_limit::is_queue_full(core, client, args) && !spec.has(Trait::NeverQueued) {
         core.clients[index as usize].transaction = Some(Transaction::over_budget());
         return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };

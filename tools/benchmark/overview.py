@@ -24,7 +24,7 @@ from benchmark.programs import SUBJECT
 from benchmark.rounds import ROUNDS_DEFAULT, Report
 from benchmark.server import Failure, Server
 from benchmark.signals import signals_held
-from benchmark.speed import comparison, paired, redis_benchmark, snapshot_latency
+from benchmark.speed import comparison, paired, queue_wait, redis_benchmark, snapshot_latency
 from benchmark.workloads import HEADLINE_ALONE, HEADLINE_SHARD
 
 ROUNDS_COUNT = 6
@@ -95,6 +95,11 @@ def snapshot_rounds(options: argparse.Namespace, sides: Sides) -> Rounds:
     return [{name: [figures["p99"] for figures in turns] for name, turns in one.items()} for one in rounds]
 
 
+def queue_rounds(options: argparse.Namespace, sides: Sides) -> Rounds:
+    """The longest wait in milliseconds."""
+    return queue_wait.compare(Schedule("queue-wait", options, ROUNDS_COUNT), sides.templates(), options)
+
+
 def failover_rounds(options: argparse.Namespace, sides: Sides) -> Rounds:
     """Seconds from kill -9 to the next write. All clusters lose a primary at once, because they mostly wait."""
     schedule = Schedule("failover", options, ROUNDS_COUNT)
@@ -139,6 +144,7 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
         *load_rows(Comparison(schedule, one_core, results)),
         cost_row("Memory of a small key", "{:.0f} bytes", memory_rounds(options, defaults), defaults.peers),
         cost_row("Wait during snapshots, p99", "{:.1f} ms", snapshot_rounds(options, one_core), defaults.peers),
+        cost_row("A queue in a snapshot, longest wait", "{:.1f} ms", queue_rounds(options, one_core), defaults.peers),
         cost_row(failover_title, "{:.2f} s", failover_rounds(options, defaults), defaults.peers),
     ]
     versions = {name: programs.version(name, template).capitalize() for name, template in defaults.peers.items()}

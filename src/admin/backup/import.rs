@@ -217,7 +217,7 @@ impl Import {
                 is_linked: true,
                 origin: Origin { slots: shard.slots.clone(), db: 0 },
                 splitter: Some(
-                    Splitter::new(format!("the snapshot of {}", shard.primary), None).passing_unknown_rules(),
+                    Splitter::new(format!("the snapshot of {}", shard.primary), None).passing_unknown_rules().for_loader(),
                 ),
                 rules: Rules::default(),
                 // Writes could overwrite keys that the target had before, so they wait until those are counted.
@@ -237,11 +237,11 @@ impl Import {
     /// Loads all snapshots.
     fn copy(&mut self, interrupt: Option<&Interrupt>, output: &mut Output) -> Result<(), Failure> {
         while self.feeds.iter().any(|feed| feed.splitter.is_some()) {
-            if interrupt.and_then(Interrupt::take).is_some() {
-                return Err(Failure::line("stopped before the copy was complete"));
-            }
-            self.step(output)?;
-            self.loader.watch()?;
+            let stepped = match interrupt.and_then(Interrupt::take) {
+                Some(_) => Err(Failure::line("stopped before the copy was complete")),
+                None => self.step(output).and_then(|_| self.loader.watch()),
+            };
+            stepped.inspect_err(|_| self.loader.remove_partial_values())?;
             output.progress(&self.loader.progress());
         }
         self.loader.shared.indexes.note_copied();

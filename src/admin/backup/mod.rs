@@ -1,8 +1,9 @@
 //! `slotcore cluster backup`, `restore` and `import`: copies of whole data sets, between servers and files.
 //!
 //! All three are one flow. RDB bytes come from a file or from a replication link. The splitter cuts them into keys with
-//! their serialized values. The loader sends each key to its owner as a RESTORE. `backup` writes the bytes to a file
-//! instead, and splits them only to check them. Every stage holds a bounded number of bytes, plus the largest value.
+//! their serialized values. The loader sends each key to its owner as a RESTORE, or a large one in pieces. `backup` writes
+//! the bytes to a file instead, and splits them only to check them. Every stage holds a bounded number of bytes, plus the
+//! largest value that has no pieces.
 //!
 //! | file | has |
 //! |---|---|
@@ -13,11 +14,11 @@
 //! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
 //! | `loader` | keys into the target: conflicts, the count |
 //! | `target` | the target's limits and time |
-//! | `pieces` | values that are too large for one request |
+//! | `large`, `pieces` | large values, element by element: out of the snapshot, and into the target |
 //! | `libraries` | libraries of functions into the target |
 //! | `indexes`, `index_copies` | the search indexes of the source, and their copies in the target |
 //! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
-//! | `values` | the two cases in which a value is decoded |
+//! | `values` | whether two values are equal |
 //! | `fields` | hashes whose fields expire |
 //! | `series` | time series whose rules come from TS.INFO |
 //! | `trial` | whether a node can load a server's snapshot |
@@ -37,6 +38,7 @@ mod index_copies;
 mod indexes;
 mod json;
 mod key_positions;
+mod large;
 mod layout;
 mod libraries;
 mod loader;

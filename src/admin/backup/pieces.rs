@@ -1,116 +1,169 @@
-//! Builds a value that is too large for one request under a temporary name, and renames it. So an interruption leaves
-//! no partial value under the key.
+//! Builds a large value in the target piece by piece, under a temporary name, and renames it. So neither side holds its
+//! serialized form, and an interruption leaves no partial value under the key.
 
-use super::loader::{describe, type_name};
-use super::pipeline::{Pipeline, Purpose, Refusal};
-use super::values::{append_command, for_each_element};
-use super::{CHUNK_BYTES, reserve};
+use super::CHUNK_BYTES;
+use super::pipeline::{Pipeline, Purpose};
 use crate::admin::Failure;
-use crate::admin::monitor::text::printable;
+use crate::admin::reply::Reply;
 use crate::base::slot::{Slot, key_slot};
-use crate::config::Config;
-use crate::keyspace::LoadedValue;
-use crate::persistence::rdb::{KeyRecord, LoadLimits, decode_value, string_length};
+use crate::persistence::rdb::PlainType;
 
 /// About what RESP adds to each word.
 const HEADER_BYTES: usize = 16;
-/// A decoded collection is taken to need so many times its stored size.
-const DECODED_FACTOR: usize = 2;
+/// The temporary key expires so long after its first piece, in case the run is killed.
+const LIFETIME_MS: i64 = 86_400_000;
 
-/// Gives the target the key of `record`, which expires at `expiry_ms` unless that is 0. No refusal may be pending.
-///
-/// # Errors
-/// The value is a string of more than `string_bytes_max`, has a type without pieces, or does not fit into memory. Or
-/// the target refuses a piece, or is gone.
-pub fn send(
-    record: &KeyRecord<'_>,
-    expiry_ms: i64,
-    string_bytes_max: Option<usize>,
-    pipeline: &mut Pipeline,
-) -> Result<(), Failure> {
-    let name = format!("the key '{}' ({})", printable(&record.key), type_name(record.kind));
-    let length = string_length(record.kind, &record.value);
-    if let Some((length, limit)) = length.zip(string_bytes_max).filter(|(length, limit)| length > limit) {
-        return Err(Failure::line(format!(
-            "the target refuses {name}: it has {length} bytes, and proto-max-bulk-len is {limit}; raise that"
-        )));
-    }
-    let value = decode(record, length)?;
-    let Some((command, value)) = value.as_ref().and_then(|value| Some((append_command(value)?, value))) else {
-        return Err(Failure::line(format!(
-            "{name} is too large for one request, with {} bytes, and cannot be sent in pieces; raise \
-             proto-max-bulk-len and client-query-buffer-limit in the target",
-            record.value.len()
-        )));
-    };
-    let slot = key_slot(&record.key);
-    let mut partial = Partial { pipeline, name, slot, key: temporary_key(slot) };
-    partial.run("UNLINK", &[])?;
-    let (mut piece, mut piece_bytes) = (Vec::<Vec<u8>>::new(), 0);
-    for_each_element(value, |words| {
-        let bytes: usize = words.iter().map(|word| word.len() + HEADER_BYTES).sum();
-        if piece_bytes + bytes > CHUNK_BYTES && !piece.is_empty() {
-            partial.run(command, &std::mem::take(&mut piece))?;
-            piece_bytes = 0;
-        }
-        piece.extend(words.iter().map(|word| word.to_vec()));
-        piece_bytes += bytes;
-        Ok(())
-    })?;
-    partial.run(command, &piece)?;
-    partial.finish(&record.key, expiry_ms)
+/// Words in one buffer.
+#[derive(Default)]
+pub struct Words {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
 }
 
-/// Returns the value of `record`, unless it is damaged. `string_length` is its length, if it is a string.
-fn decode<'r>(record: &'r KeyRecord<'_>, string_length: Option<usize>) -> Result<Option<LoadedValue<'r>>, Failure> {
-    let needed_bytes = match string_length {
-        // A string that is not compressed is borrowed.
-        Some(length) if length <= record.value.len() => 0,
-        Some(length) => length,
-        None => record.value.len().saturating_mul(DECODED_FACTOR),
-    };
-    // The decoder aborts the process if an allocation fails, so its memory is asked for beforehand.
-    reserve(std::hint::black_box(&mut Vec::new()), needed_bytes)?;
-    Ok(decode_value(record.kind, &record.value, &LoadLimits::of(&Config::default())).ok().flatten())
+impl Words {
+    pub fn extend(&mut self, words: &[&[u8]]) {
+        for word in words {
+            self.bytes.extend_from_slice(word);
+            self.ends.push(self.bytes.len());
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = [0].into_iter().chain(self.ends.iter().copied());
+        starts.zip(&self.ends).map(|(start, end)| &self.bytes[start..*end])
+    }
+
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.ends.clear();
+    }
 }
 
 /// A value that is being built.
-struct Partial<'p> {
-    pipeline: &'p mut Pipeline,
-    /// The final key and its type, for errors.
-    name: String,
+pub struct Partial {
+    plain_type: PlainType,
     slot: Slot,
     /// The temporary key.
-    key: Vec<u8>,
+    pub key: Vec<u8>,
+    /// Its expiry. If the target loses the key, a later piece creates it without one.
+    expiry_ms: i64,
+    /// The length of the whole string. 0 for other types.
+    string_bytes: usize,
+    /// The bytes of the elements that were sent.
+    sent_bytes: usize,
+    has_begun: bool,
+    /// The elements of the next request.
+    piece: Words,
 }
 
-impl Partial<'_> {
-    /// Runs a command on the temporary key. If the target refuses it, removes the partial value.
-    fn run(&mut self, command: &str, arguments: &[Vec<u8>]) -> Result<(), Failure> {
-        let Some(Refusal { node, error, .. }) = self.attempt(command, arguments)? else { return Ok(()) };
-        self.pipeline.query("UNLINK", [self.key.as_slice()].into_iter())?;
-        Err(Failure::line(format!("{node} refuses {}: {error}", self.name)))
+impl Partial {
+    /// A value for `key`. `now_ms` is the target's time.
+    pub fn new(key: &[u8], plain_type: PlainType, string_bytes: usize, now_ms: i64) -> Partial {
+        let slot = key_slot(key);
+        Partial {
+            plain_type,
+            slot,
+            key: temporary_key(slot),
+            expiry_ms: now_ms + LIFETIME_MS,
+            string_bytes,
+            sent_bytes: 0,
+            has_begun: false,
+            piece: Words::default(),
+        }
     }
 
-    /// Runs a command on the temporary key, and returns its refusal.
-    fn attempt(&mut self, command: &str, arguments: &[Vec<u8>]) -> Result<Option<Refusal>, Failure> {
-        let words = [command.as_bytes(), &self.key].into_iter().chain(arguments.iter().map(Vec::as_slice));
-        self.pipeline.push(self.slot, Purpose::Write { key_hash: None }, &words.collect::<Vec<_>>())?;
-        self.pipeline.drain()?;
-        Ok(self.pipeline.take_refusals().into_iter().next())
+    /// Adds an element, and queues a piece that is full.
+    ///
+    /// # Errors
+    /// Those of [`Pipeline::push`].
+    pub fn add(&mut self, words: &[&[u8]], pipeline: &mut Pipeline) -> Result<(), Failure> {
+        let bytes = self.piece.bytes.len() + words.iter().map(|word| word.len()).sum::<usize>();
+        if bytes + (self.piece.ends.len() + words.len()) * HEADER_BYTES > CHUNK_BYTES {
+            self.flush(pipeline)?;
+        }
+        self.piece.extend(words);
+        Ok(())
     }
 
-    /// Gives the value its expiry and its key.
-    fn finish(mut self, key: &[u8], expiry_ms: i64) -> Result<(), Failure> {
-        // RENAME keeps the expiry. A value that expired meanwhile is deleted by PEXPIREAT, and has nothing to rename.
-        if expiry_ms != 0 {
-            self.run("PEXPIREAT", &[expiry_ms.to_string().into_bytes()])?;
+    /// Queues the elements that were added.
+    ///
+    /// # Errors
+    /// Those of [`Pipeline::push`].
+    pub fn flush(&mut self, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        if self.piece.ends.is_empty() {
+            return Ok(());
         }
-        let has_expired = |refusal: &Refusal| expiry_ms != 0 && refusal.error == "ERR no such key";
-        match self.attempt("RENAME", &[key.to_vec()])? {
-            Some(refusal) if !has_expired(&refusal) => Err(describe(&refusal)),
-            _ => Ok(()),
+        if std::mem::replace(&mut self.has_begun, true) {
+            return self.send_piece(pipeline);
         }
+        // An interrupted run may have left the key.
+        self.run(b"UNLINK", &[], pipeline)?;
+        if self.plain_type == PlainType::String {
+            // The string gets its whole size at once, so that the target never copies it.
+            let last = self.string_bytes.saturating_sub(1).to_string();
+            self.run(b"SETRANGE", &[last.as_bytes(), b"\0"], pipeline)?;
+        }
+        self.send_piece(pipeline)?;
+        pipeline.drain()?;
+        self.run(b"PEXPIREAT", &[self.expiry_ms.to_string().as_bytes()], pipeline)
+    }
+
+    /// Whether the target has kept the temporary key since the first piece. Waits for all earlier requests.
+    ///
+    /// # Errors
+    /// Those of [`Pipeline::query`].
+    pub fn is_intact(&self, pipeline: &mut Pipeline) -> Result<bool, Failure> {
+        pipeline.drain()?;
+        Ok(pipeline.query("PEXPIRETIME", [self.key.as_slice()].into_iter())? == [Reply::Integer(self.expiry_ms)])
+    }
+
+    /// Gives the value its key, and its expiry unless `expiry_ms` is 0. If that has passed, the target refuses the RENAME.
+    ///
+    /// # Errors
+    /// Those of [`Pipeline::push`].
+    pub fn rename(&self, key: &[u8], expiry_ms: i64, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        match expiry_ms {
+            0 => self.run(b"PERSIST", &[], pipeline)?,
+            _ => self.run(b"PEXPIREAT", &[expiry_ms.to_string().as_bytes()], pipeline)?,
+        }
+        pipeline.push(self.slot, Purpose::Write { key_hash: None }, &[b"RENAME", &self.key, key])?;
+        pipeline.drain()
+    }
+
+    /// Removes the temporary key, after all earlier requests.
+    ///
+    /// # Errors
+    /// Those of [`Pipeline::push`].
+    pub fn remove(&self, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        pipeline.drain()?;
+        self.run(b"UNLINK", &[], pipeline)
+    }
+
+    /// Runs a repeatable command on the temporary key, and waits for its reply.
+    fn run(&self, command: &[u8], arguments: &[&[u8]], pipeline: &mut Pipeline) -> Result<(), Failure> {
+        pipeline.push(self.slot, Purpose::Repeatable, &[&[command, &self.key], arguments].concat())?;
+        pipeline.drain()
+    }
+
+    fn send_piece(&mut self, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        let (command, purpose): (&[u8], _) = match self.plain_type {
+            PlainType::String => (b"SETRANGE", Purpose::Repeatable),
+            PlainType::List => (b"RPUSH", Purpose::Write { key_hash: None }),
+            PlainType::Set => (b"SADD", Purpose::Repeatable),
+            PlainType::SortedSet => (b"ZADD", Purpose::Repeatable),
+            PlainType::Hash => (b"HSET", Purpose::Repeatable),
+        };
+        let offset = self.sent_bytes.to_string();
+        let mut words = vec![command, &self.key];
+        if self.plain_type == PlainType::String {
+            words.extend([offset.as_bytes(), &self.piece.bytes]);
+        } else {
+            words.extend(self.piece.iter());
+        }
+        pipeline.push(self.slot, purpose, &words)?;
+        self.sent_bytes += self.piece.bytes.len();
+        self.piece.clear();
+        Ok(())
     }
 }
 

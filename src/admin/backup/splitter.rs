@@ -2,6 +2,7 @@
 //!
 //! Later RDB versions are tried too, and fail at the first type or record that is unknown.
 
+use super::large::LARGE_BYTES_MIN;
 use super::{CHUNK_BYTES, keys, reserve};
 use crate::admin::Failure;
 use crate::base::number::parse_u64;
@@ -55,6 +56,11 @@ impl Splitter {
     /// Gives a large value in portions, and never holds all of it.
     pub fn in_portions(self) -> Splitter {
         Splitter { reader: self.reader.in_portions(), ..self }
+    }
+
+    /// Gives a value in portions if the loader sends it in pieces.
+    pub fn for_loader(self) -> Splitter {
+        Splitter { reader: self.reader.plain_types_in_portions(LARGE_BYTES_MIN as u64), ..self }
     }
 
     /// Refuses the records that a node with `rdb-version-check relaxed` refuses.

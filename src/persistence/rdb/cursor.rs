@@ -276,11 +276,11 @@ impl<'a> Cursor<'a> {
         self.text().map(Text::into_bytes)
     }
 
-    /// Checks a string, and keeps nothing of it.
-    pub fn skip_string(&mut self) -> Result<(), RdbError> {
+    /// Gives `take` the bytes of a string in pieces, and keeps none of them.
+    pub fn string_pieces(&mut self, take: &mut dyn FnMut(&[u8])) -> Result<(), RdbError> {
         let start = self.at;
         let head = self.head()?;
-        self.read_pieces(head, start, &mut |_| {})
+        self.read_pieces(head, start, take)
     }
 
     /// A string that can be freed while it is read.
@@ -391,7 +391,10 @@ impl<'a> Cursor<'a> {
         /// LZF can make 88 times as much of them.
         const COMPRESSED_PIECE_BYTES: usize = 4 << 10;
         let (mut left_bytes, mut expander, piece_bytes) = match head {
-            Head::Integer(_) => return Ok(()),
+            Head::Integer(integer) => {
+                take(itoa::Buffer::new().format(integer).as_bytes());
+                return Ok(());
+            }
             Head::Plain { length } => (length, None, STEP_BYTES),
             Head::Compressed { stored_bytes, length } => {
                 (stored_bytes, Some(Expander::new(length)), COMPRESSED_PIECE_BYTES)

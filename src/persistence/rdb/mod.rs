@@ -47,7 +47,7 @@ mod tests;
 pub use check::ValueCheck;
 pub use checksum::Checksum;
 pub use cursor::string_length;
-pub use decode::{LoadLimits, Step, ValueDecoder, decode_value};
+pub use decode::{LoadLimits, PlainType, Step, ValueDecoder, decode_value, read_elements};
 pub use dialect::Dialect;
 pub use encode::Encoder;
 pub use error::RdbError;

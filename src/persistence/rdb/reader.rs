@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use super::checksum::Checksum;
 use super::cursor::{Cursor, Stop, length, string_end, whole_string_end};
+use super::decode::PlainType;
 use super::error::RdbError;
 use super::grammar::{Part, Scan, is_one_string, opcode_parts, value_parts};
 use super::module::{self, TypeId};
@@ -131,7 +132,7 @@ pub struct Progress {
 pub struct RecordReader {
     options: ReaderOptions,
     leniency: Leniency,
-    makes_portions: bool,
+    portions: Option<Portioning>,
     /// The key whose first portion has been read, without a value.
     open: Option<Box<KeyRecord<'static>>>,
     format: Option<Format>,
@@ -147,6 +148,13 @@ pub struct RecordReader {
     access: StoredAccess,
     checksum: Checksum,
     finished: bool,
+}
+
+/// Which values come in portions.
+#[derive(Clone, Copy)]
+struct Portioning {
+    bytes_min: u64,
+    only_plain: bool,
 }
 
 /// What a reader accepts although a node does not by default.
@@ -177,7 +185,7 @@ impl RecordReader {
                 passes_peer_indexes: false,
                 passes_unknown_rules: false,
             },
-            makes_portions: false,
+            portions: None,
             open: None,
             format: None,
             offset: 0,
@@ -214,7 +222,13 @@ impl RecordReader {
     /// Such a reader returns a large value in [`Portion`]s, as far as the window has it. A [`super::ValueDecoder`] takes them.
     #[must_use]
     pub fn in_portions(self) -> RecordReader {
-        RecordReader { makes_portions: true, ..self }
+        RecordReader { portions: Some(Portioning { bytes_min: PORTIONED_BYTES_MIN, only_plain: false }), ..self }
+    }
+
+    /// The same only for values of a [`PlainType`] with at least so many stored bytes.
+    #[must_use]
+    pub fn plain_types_in_portions(self, bytes_min: u64) -> RecordReader {
+        RecordReader { portions: Some(Portioning { bytes_min, only_plain: true }), ..self }
     }
 
     /// A second reader that finds the same records in the next window, for another thread. It checks no checksum.
@@ -433,9 +447,12 @@ impl<'w> Batch<'_, 'w> {
         else {
             return Err(halt);
         };
-        let is_due = self.reader.makes_portions
+        let is_large = |Portioning { bytes_min, only_plain }| {
+            (value as u64 + bytes_min..=self.bytes_max()).contains(wanted)
+                && (!only_plain || PlainType::of(item.code).is_some())
+        };
+        let is_due = self.reader.portions.is_some_and(is_large)
             && self.reader.open.is_none()
-            && (value as u64 + PORTIONED_BYTES_MIN..=self.bytes_max()).contains(wanted)
             && value - item.body <= PORTIONED_KEY_BYTES_MAX
             && !matches!(item.code, HASH_TEMPLATE | HASH_TEMPLATE_LISTPACK);
         if !is_due {

@@ -67,6 +67,45 @@ fn values_above_the_limits_of_a_request_go_in_pieces() {
     assert_equal(from_ref(&source), from_ref(&target));
 }
 
+/// Writes values of 9 MB, which the tools read in portions. Returns how many keys that are.
+fn write_large_values(source: &[Server], tag: &str) -> usize {
+    let text = "x".repeat(100_000);
+    let commands = ["APPEND string@ #", "RPUSH list@ #", "SADD set@ #", "HSET hash@ # v", "ZADD sorted@ 0.5 #"];
+    let commands = commands.map(|command| command.replace('@', &format!("{{{tag}}}")));
+    let lines = (0..90).flat_map(|n| commands.clone().map(|command| command.replace('#', &format!("{n}{text}"))));
+    write(source, &lines.chain([format!("EXPIRE list{{{tag}}} 5000")]).collect::<Vec<_>>());
+    commands.len()
+}
+
+#[test]
+fn large_values_of_several_shards_go_in_pieces_and_are_compared_in_pieces() {
+    let source = three_shards(Kind::Redis, 0, &["--rdbcompression", "no"]);
+    let target = standalone(Kind::Slotcore, &[]);
+    let keys = format!("{} keys", write_large_values(&source, "a") + write_large_values(&source, "b"));
+    import(&target, &source[0], &[]).must(0, &[&format!("has {keys}")]);
+    assert_equal(&source, from_ref(&target));
+    assert!(!target.connect().must("INFO commandstats").text().contains("cmdstat_restore"));
+    import(&target, &source[0], &[]).must(0, &[&format!("same contents: {keys}")]);
+    for (change, key) in [("SETRANGE string{a} 5000000 y", "string{a}"), ("LSET list{b} 80 y", "list{b}")] {
+        target.connect().must(change);
+        import(&target, &source[0], &[]).must(1, &[&format!("the key '{key}' with other contents")]);
+        import(&target, &source[0], &["--replace"]).must(0, &[&format!("Replaced: {keys}")]);
+    }
+    assert_equal(&source, from_ref(&target));
+}
+
+#[test]
+fn a_large_value_that_does_not_fit_leaves_no_part_in_the_target() {
+    let source = standalone(Kind::Redis, &["--rdbcompression", "no"]);
+    let target = standalone(Kind::Slotcore, &["--maxmemory", "6mb"]);
+    write(from_ref(&source), &vec![format!("RPUSH list {}", "x".repeat(100_000)); 120]);
+    import(&target, &source, &[]).must(1, &["refuses the key 'list'", "raise maxmemory"]);
+    check(&mut target.connect(), &[("DBSIZE", ":0")]);
+    target.connect().must("CONFIG SET maxmemory-policy allkeys-random");
+    import(&target, &source, &[]).must(1, &["has evicted"]);
+    check(&mut target.connect(), &[("DBSIZE", ":0")]);
+}
+
 #[test]
 fn a_target_without_enough_memory_fails_the_run() {
     let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Redis, &["--maxmemory", "3mb"]));
@@ -182,8 +221,7 @@ fn a_large_value_under_a_memory_limit_is_refused_with_a_reason() {
     let compressed = [&b"REDIS0010\0\x01k\xc3"[..], &length(SIZE), &length(400_000_000)].concat();
     let list = [&b"REDIS0010\x01\x01k\x01"[..], &length(SIZE)].concat();
     for (head, limit_mib, error) in [
-        (&string, 160, "proto-max-bulk-len"),
-        (&string, 64, "out of memory"),
+        (&string, 64, "proto-max-bulk-len"),
         (&compressed, 160, "it has 400000000 bytes"),
         (&list, 160, "out of memory"),
     ] {

@@ -5,9 +5,11 @@
 //! configuration of today, what was stored element by element is packed if it is small.
 //!
 //! Strings and most collections are read here, `hashes` has those with expiries, `packed` the formats of old versions, and `stream` streams.
+//! `elements` reads a value without building it.
 //! `resumable` runs the same functions in steps, so a loop that can be long counts its elements at the cursor.
 
 mod distinct;
+mod elements;
 mod hashes;
 mod packed;
 mod resumable;
@@ -34,6 +36,7 @@ use crate::keyspace::sorted_set::{AddRules, Added, Limits as SortedSetLimits, So
 use crate::keyspace::{Collection, LoadedValue};
 
 use distinct::Distinct;
+pub use elements::{PlainType, read_elements};
 pub use resumable::{Step, ValueDecoder};
 
 /// A hash or set with so many elements is worth a [`MapBuilder`].
@@ -84,7 +87,7 @@ fn whole_value<'a>(
     limits: &LoadLimits,
 ) -> Result<Option<LoadedValue<'a>>, RdbError> {
     let value = match kind {
-        STRING if cursor.only_checks() => cursor.skip_string().map(|()| None)?,
+        STRING if cursor.only_checks() => cursor.string_pieces(&mut |_| {}).map(|()| None)?,
         STRING => Some(string(cursor)?),
         _ => collection(kind, cursor, limits)?,
     };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult};
 
-use super::{LoadLimits, whole_value};
+use super::{LoadLimits, elements, whole_value};
 use crate::base::account::Account;
 use crate::base::lzf;
 use crate::keyspace::LoadedValue;
@@ -53,6 +53,24 @@ impl ValueDecoder {
     /// # Errors
     /// The system has no address space for the stack.
     pub fn new(kind: u8, limits: LoadLimits, purpose: Purpose) -> Result<ValueDecoder, RdbError> {
+        ValueDecoder::running(purpose, move |cursor| {
+            Ok(whole_value(kind, cursor, &limits)?.map(LoadedValue::into_owned))
+        })
+    }
+
+    /// Begins a value of a [`PlainType`](super::PlainType) that is not built. Each step gives `each` the elements that it has
+    /// read, as [`read_elements`](super::read_elements) does.
+    ///
+    /// # Errors
+    /// As [`ValueDecoder::new`].
+    pub fn of_elements(kind: u8, mut each: impl FnMut(&[&[u8]]) + 'static) -> Result<ValueDecoder, RdbError> {
+        ValueDecoder::running(Purpose::Check, move |cursor| elements::read(kind, cursor, &mut each).map(|()| None))
+    }
+
+    fn running(
+        purpose: Purpose,
+        decode: impl FnOnce(&mut Cursor<'_>) -> Result<Decoded, RdbError> + 'static,
+    ) -> Result<ValueDecoder, RdbError> {
         let stack = DefaultStack::new(STACK_BYTES).map_err(|_| RdbError::new(0, "there is no memory to decode it"))?;
         let coroutine = Coroutine::with_stack(stack, move |yielder, first: Input| {
             // A value that comes whole is read in place.
@@ -63,8 +81,7 @@ impl ValueDecoder {
                 Input::GiveUp => return Ok(None),
             };
             let feed = Feed::new(yielder, purpose, streamed);
-            let value = whole_value(kind, &mut Cursor::with_feed(&whole, &feed), &limits)?;
-            Ok(value.map(LoadedValue::into_owned))
+            decode(&mut Cursor::with_feed(&whole, &feed))
         });
         Ok(ValueDecoder { coroutine, input: Input::Nothing })
     }

@@ -3,14 +3,16 @@
 //! A key is first sent without REPLACE. If the target has it already, it is replaced where the user allows that.
 //! Otherwise it must have the same contents and expiry, as it has after an interrupted run.
 
+mod large_values;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::history::History;
 use super::index_copies::IndexCopies;
 use super::indexes::Indexes;
+use super::large::{LARGE_BYTES_MIN, LargeValue};
 use super::libraries::Libraries;
-use super::pieces;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
 use super::target::{Limits, PAYLOAD_BYTES_MAX, TargetClock};
@@ -22,8 +24,8 @@ use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
 use crate::base::number::parse_i64;
-use crate::base::slot::{SLOTS_COUNT, SlotSet, key_slot};
-use crate::persistence::rdb::{Format, KeyRecord, form_name, payload};
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet, key_slot};
+use crate::persistence::rdb::{Format, KeyRecord, PlainType, Portion, form_name, payload};
 
 /// A run is taken to end before expiries that are further ahead. This bounds the table of expiries.
 const EXPIRY_HORIZON_S: i64 = 86_400;
@@ -93,7 +95,8 @@ pub struct Loader {
     /// For each second, how many of the sent keys expire in it.
     expiring: BTreeMap<i64, u64>,
     limits: Limits,
-    payload: Vec<u8>,
+    /// The values whose last portion has not come. Each shard of the source has at most one, and its own slots.
+    large_values: BTreeMap<Slot, LargeValue>,
     /// Whether keys were queued since the last `settle`. Their refusals must be handled in their database.
     has_unsettled_keys: bool,
     pub decoder: Decoder,
@@ -127,7 +130,7 @@ impl Loader {
             suspends_expiries,
             begun: Instant::now(),
             expiring: BTreeMap::new(),
-            payload: Vec::new(),
+            large_values: BTreeMap::new(),
             has_unsettled_keys: false,
             decoder: Decoder::new(),
         })
@@ -172,7 +175,11 @@ impl Loader {
     /// Those of `settle`.
     pub fn load(&mut self, item: &Item<'_>, slots: &SlotSet) -> Result<(), Failure> {
         match item {
-            Item::Key(record, format) => self.load_key(record, *format, slots),
+            Item::Key(record, format) if matches!(record.portion, Portion::Whole | Portion::First) => {
+                self.load_key(record, *format, slots)
+            }
+            Item::Key(record, _) if slots.contains(key_slot(&record.key)) => self.load_portion(record),
+            Item::Key(..) => Ok(()),
             Item::Library(code) => self.shared.libraries.load(code, &mut self.pipeline),
             Item::Indexes(update) => self.shared.indexes.merge(update).and_then(|()| self.copy_indexes()),
             Item::PeerIndexes(strings) => self.shared.indexes.note_record(strings),
@@ -345,19 +352,23 @@ impl Loader {
             self.tally.stray += 1;
             return Ok(());
         }
-        self.payload.clear();
         let fits = |payload_bytes: usize| payload_bytes + record.key.len() <= self.limits.payload_bytes_max;
-        // A value that goes in pieces is not copied, unless the expiries of its fields must be read.
-        if fits(record.value.len() + FRAME_BYTES) || payload::is_hash_with_expiries(&[record.kind]) {
-            self.seal(record, format)?;
+        let is_large = record.portion == Portion::First
+            || record.value.len() >= LARGE_BYTES_MIN
+            || !fits(record.value.len() + FRAME_BYTES);
+        let plain_type = PlainType::of(record.kind).filter(|_| is_large);
+        let mut payload = Vec::new();
+        if plain_type.is_none() {
+            reserve(&mut payload, record.value.len() + FRAME_BYTES)?;
+            payload::seal(record.kind, &record.value, format, &mut payload);
         }
         let mut expiry_ms = record.expiry.map(|expiry| expiry.get());
         if self.suspends_expiries {
             expiry_ms = expiry_ms.map(expiries::suspended);
-            fields::suspend_in_payload(&mut self.payload, &self.decoder).map_err(|why| {
+            fields::suspend_in_payload(&mut payload, &self.decoder).map_err(|why| {
                 Failure::line(format!("the key '{}' cannot be copied: {why}", printable(&record.key)))
             })?;
-        } else if let Some(end_ms) = expiry_ms.into_iter().chain(fields::end_ms(&self.payload, &self.decoder)).min() {
+        } else if let Some(end_ms) = expiry_ms.into_iter().chain(fields::end_ms(&payload, &self.decoder)).min() {
             if end_ms <= self.clock.now_ms() {
                 self.tally.expired += 1;
                 return Ok(());
@@ -367,47 +378,36 @@ impl Loader {
             }
         }
         let expiry_ms = expiry_ms.unwrap_or(0);
+        let is_too_large = !fits(payload.len());
         self.select(db)?;
         self.tally.sent += 1;
         let counts = &mut self.slot_keys[slot.index()];
         counts.in_this_file += 1;
         counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
-        if self.payload.is_empty() || self.payload.len() + record.key.len() > self.limits.payload_bytes_max {
-            return self.load_large(record, format, expiry_ms);
+        if let Some(plain_type) = plain_type {
+            return self.begin_large_value(record, plain_type, expiry_ms);
         }
         self.has_unsettled_keys = true;
         let mut digits = itoa::Buffer::new();
-        let words = [b"RESTORE", &*record.key, digits.format(expiry_ms).as_bytes(), &self.payload, b"ABSTTL"];
-        self.pipeline.push(slot, Purpose::Repeatable, &words)
+        let expiry = digits.format(expiry_ms).as_bytes();
+        if !is_too_large {
+            return self.restore(&record.key, expiry, &payload, false);
+        }
+        if self.exists(&record.key)? && !self.options.replace && payload.len() <= PAYLOAD_BYTES_MAX {
+            return self.compare(&[(&record.key, expiry, &payload)]);
+        }
+        Err(Failure::line(format!(
+            "{} is too large for one request, with {} bytes, and cannot be sent in pieces; raise proto-max-bulk-len and \
+             client-query-buffer-limit in the target",
+            describe_key(&record.key, record.kind),
+            record.value.len()
+        )))
     }
 
-    /// Fills the empty `payload` with the value of `record`, in the form that RESTORE takes.
-    fn seal(&mut self, record: &KeyRecord<'_>, format: Format) -> Result<(), Failure> {
-        reserve(&mut self.payload, record.value.len() + FRAME_BYTES)?;
-        payload::seal(record.kind, &record.value, format, &mut self.payload);
-        Ok(())
-    }
-
-    /// Loads a value that is too large for one request.
-    fn load_large(&mut self, record: &KeyRecord<'_>, format: Format, expiry_ms: i64) -> Result<(), Failure> {
-        // Refusals from here on are those of this key.
+    /// Whether the target has this key, after all earlier requests.
+    fn exists(&mut self, key: &[u8]) -> Result<bool, Failure> {
         self.settle()?;
-        let key = &*record.key;
-        let exists = self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)];
-        if !exists || self.options.replace {
-            self.tally.replaced += u64::from(exists);
-            self.payload = Vec::new();
-            return pieces::send(record, expiry_ms, self.limits.string_bytes_max, &mut self.pipeline);
-        }
-        if record.value.len() + FRAME_BYTES > PAYLOAD_BYTES_MAX {
-            return Err(conflict("key", key));
-        }
-        if self.payload.is_empty() {
-            self.seal(record, format)?;
-        }
-        let payload = std::mem::take(&mut self.payload);
-        self.has_unsettled_keys = true;
-        self.compare(&[(key, expiry_ms.to_string().as_bytes(), &payload)])
+        Ok(self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)])
     }
 
     fn handle_refusals(&mut self, refusals: &[Refusal]) -> Result<(), Failure> {
@@ -423,7 +423,11 @@ impl Loader {
                         && ["ERR No such message", "ERR IID already"]
                             .iter()
                             .any(|text| refusal.error.starts_with(text)) => {}
-                _ => return Err(describe(refusal)),
+                (_, words) => {
+                    let is_refused = |value: &&LargeValue| value.partial().is_some_and(|own| words.get(1) == Some(&own.key));
+                    let large = self.large_values.values().find(is_refused);
+                    return Err(large.map_or_else(|| describe(refusal), |value| refused(refusal, &value.name)));
+                }
             }
         }
         if !self.options.replace {
@@ -453,7 +457,7 @@ impl Loader {
                 }
             };
             let has_expiring_fields = payload::is_hash_with_expiries(payload);
-            let is_equal = match has_expiring_fields {
+            let is_equal = match has_expiring_fields || payload::is_hash_with_expiries(dump.bytes()) {
                 true => fields::are_equal(
                     [payload, dump.bytes()],
                     self.clock.now_ms() + CLOCK_MARGIN_S * 1000,
@@ -500,21 +504,25 @@ pub fn conflict(noun: &str, name: &[u8]) -> Failure {
     Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))
 }
 
-/// The name and the number of an RDB type, for errors.
-pub fn type_name(kind: u8) -> String {
-    format!("{}, RDB type {kind}", form_name(kind))
+/// A key with the name and the number of its RDB type, for errors.
+fn describe_key(key: &[u8], kind: u8) -> String {
+    format!("the key '{}' ({}, RDB type {kind})", printable(key), form_name(kind))
 }
 
 /// The error for a request that the target has refused.
 pub fn describe(refusal: &Refusal) -> Failure {
-    let Refusal { node, error, .. } = refusal;
-    let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
     let request = match (refusal.purpose, refusal.words.as_slice()) {
         (Purpose::Repeatable, [name, key, _, payload, ..]) if name == b"RESTORE" => {
-            format!("the key '{}' ({})", printable(key), type_name(payload.first().copied().unwrap_or_default()))
+            describe_key(key, payload.first().copied().unwrap_or_default())
         }
         (_, words) => format!("'{}'", show_command(words)),
     };
+    refused(refusal, &request)
+}
+
+/// The same, where the request is described already.
+fn refused(Refusal { node, error, .. }: &Refusal, request: &str) -> Failure {
+    let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
     Failure::line(format!("{node} refuses {request}: {error}{advice}"))
 }
 

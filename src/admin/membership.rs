@@ -136,7 +136,7 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
 /// Resets a node so that it still redirects the clients that are connected to it.
 fn reset(member: &mut Member) -> Result<(), Trouble> {
     match member.client.ask(&["CLUSTER", "RESET", "HARD", "REDIRECT"]) {
-        // Redis, Valkey and earlier releases lack the option, and word that differently. Any other refusal comes again.
+        // Redis and Valkey lack the option, and word that differently. Any other refusal comes again.
         Err(trouble) if trouble.reply().is_some() => member.client.ask(&["CLUSTER", "RESET", "HARD"]).map(drop),
         other => other.map(drop),
     }

@@ -6,9 +6,7 @@ use super::machine::{LinkId, Now};
 use super::message::Header;
 use super::node::{ClusterNode, Epoch, NodeFlags};
 use super::round_trips::RoundTrips;
-use super::standing::{
-    HANDSHAKE_REVISION, Lifecycle, MENDING_REVISION, OVERTIME_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing,
-};
+use super::standing::{Lifecycle, Standing};
 use super::sync::map::Version;
 use crate::base::hex::HexId;
 
@@ -89,9 +87,9 @@ pub struct Contact {
     pub sees_me_failed: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
-    /// Whether it is a slotcore node with at least [`MENDING_REVISION`]. `None` before its first packet since the start.
-    pub has_mending_rules: Option<bool>,
-    /// What it has said about `replication-mode sync`. `None` if it does not know that mode, or has not spoken yet.
+    /// A packet has come from it since this node's start, so the kind of server is known.
+    pub has_spoken: bool,
+    /// What it has said about `replication-mode sync`. `None` if it is another server, or has not spoken yet.
     pub sync: Option<SyncContact>,
     /// What it has said as a member of this node's failover group. `None` before its first ping or pong.
     pub group: Option<GroupContact>,
@@ -108,12 +106,6 @@ pub struct SyncContact {
     pub version: Version,
     /// It has the setting.
     pub is_wanted: bool,
-    /// Its release knows the reserves of a set.
-    pub knows_reserves: bool,
-    /// Its release knows that a candidate can give its votes back.
-    pub knows_overtime: bool,
-    /// Its release remembers its clones, and gives way as a stand-in.
-    pub knows_clones: bool,
     /// The version that this node last told it of, and when, in monotonic milliseconds.
     pub told: (Version, u64),
 }
@@ -137,23 +129,15 @@ impl Contact {
     /// Whether it follows a failover in a shard without slots, as the old primary or as the source of a move.
     /// `None` while that is not known.
     pub(super) fn follows_empty_shards(&self) -> Option<bool> {
-        self.has_mending_rules.map(|has_rules| has_rules || self.is_valkey)
+        self.has_spoken.then_some(self.is_kin || self.is_valkey)
     }
 
     /// Notes which kind of server a packet comes from.
     pub(super) fn note_server(&mut self, header: &Header) {
         (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
-        self.has_mending_rules = Some(header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION));
+        self.has_spoken = true;
         let told = self.sync.unwrap_or_default().told;
-        let kin = header.kin.filter(|kin| kin.revision >= SYNC_REVISION);
-        self.sync = kin.map(|kin| SyncContact {
-            version: kin.map_version,
-            is_wanted: kin.wants_sync,
-            knows_reserves: kin.revision >= RESERVES_REVISION,
-            knows_overtime: kin.revision >= OVERTIME_REVISION,
-            knows_clones: kin.revision >= HANDSHAKE_REVISION,
-            told,
-        });
+        self.sync = header.kin.map(|kin| SyncContact { version: kin.map_version, is_wanted: kin.wants_sync, told });
         self.takes_extensions |= self.has_valkey_extensions();
         let mark = header.kin.and_then(|kin| kin.process);
         if self.last_process.mark != mark {
@@ -169,6 +153,11 @@ impl Contact {
 }
 
 impl ClusterNode {
+    /// Whether it is this node, or has spoken as a slotcore node.
+    pub(super) fn is_slotcore(&self) -> bool {
+        self.is_myself() || self.contact.sync.is_some()
+    }
+
     /// A ping has been sent, or something that would have been one; the time of an earlier one without an answer stays.
     pub(super) fn note_ping(&mut self, now: Now) {
         self.contact.pinged_ms = now.ms;

@@ -83,14 +83,11 @@ pub struct GroupContact {
     pub sentinel_port: u16,
     /// The primary that it knows, with that node's config epoch.
     pub primary: Option<(HexId, Epoch)>,
-    /// As a replica, it may be offered to clients. Earlier releases do not say.
+    /// As a replica, it may be offered to clients.
     pub is_announced: bool,
     /// It is the primary, and is about to close its clients for a planned handover.
     pub is_handing_over: bool,
-    /// As `GroupUsers::deletions_digest`. `None` from earlier releases.
-    pub deletions_digest: Option<u64>,
-    /// `None` from releases that take users only from the replication stream.
-    pub users: Option<UsersSummary>,
+    pub users: UsersSummary,
 }
 
 impl GroupContact {
@@ -99,8 +96,6 @@ impl GroupContact {
         let words: Vec<&str> = text.split(' ').take(15).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         let number = |place: usize| words.get(place)?.parse::<u64>().ok();
-        let users =
-            || Some(UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, started_ms: number(14)? });
         Some(GroupContact {
             name: name.to_owned(),
             origin: CopyId::parse(origin)?,
@@ -109,10 +104,9 @@ impl GroupContact {
             port: port.parse().ok()?,
             sentinel_port: sentinel_port.parse().ok()?,
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
-            is_announced: words.get(8) != Some(&"0"),
-            is_handing_over: words.get(10) == Some(&"1"),
-            deletions_digest: number(11),
-            users: users(),
+            is_announced: number(8)? != 0,
+            is_handing_over: number(10)? == 1,
+            users: UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, started_ms: number(14)? },
         })
     }
 }
@@ -126,10 +120,9 @@ impl fmt::Display for GroupContact {
             Some((id, epoch)) => write!(out, "{id} {epoch}")?,
             None => write!(out, "- 0")?,
         }
-        // Earlier releases read a tenth word as the time of this node's files, and 0 as none.
-        write!(out, " {} 0 {}", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
-        let users = self.users.iter().flat_map(|users| [users.changes_digest, users.files_digest, users.started_ms]);
-        self.deletions_digest.into_iter().chain(users).try_for_each(|number| write!(out, " {number}"))
+        // The words are read by their positions, of which two are unused.
+        write!(out, " {} 0 {} 0", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
+        write!(out, " {} {} {}", self.users.changes_digest, self.users.files_digest, self.users.started_ms)
     }
 }
 
@@ -322,14 +315,12 @@ mod tests {
                     primary,
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
-                    deletions_digest: primary.map(|_| 5),
-                    users: primary.map(|_| UsersSummary { changes_digest: 6, files_digest: 7, started_ms: 8 }),
+                    users: UsersSummary { changes_digest: 6, files_digest: 7, started_ms: 8 },
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }
         }
-        assert!(GroupContact::parse("jobs 0 empty 0 6380 0 - 0").is_some_and(|older| older.is_announced));
-        assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0"), None);
+        assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0 1 0 0 0 6 7 8"), None);
         assert_eq!(GroupContact::parse("jobs 0 empty"), None);
     }
 }

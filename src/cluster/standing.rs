@@ -19,29 +19,21 @@ pub struct Kin {
     /// A replica that will not ask for votes: it has no data, or they are too old.
     pub stands_back: bool,
     pub lifecycle: Lifecycle,
-    /// Which rules the node follows. Releases before the first revision send 0.
+    /// Which rules the node follows.
     pub revision: u8,
     /// The version of the shard map that it knows.
     pub map_version: Version,
     /// It has the setting `replication-mode sync`.
     pub wants_sync: bool,
-    /// `None` from earlier releases.
+    /// `None` in a packet without a sender.
     pub process: Option<ProcessMark>,
 }
 
 /// A random number that tells two processes with one node id apart. The header has no room for a longer one.
 pub type ProcessMark = NonZeroU16;
 
-/// From this revision on, a node pings a new member twice, and follows the successor of a primary without slots.
-pub const MENDING_REVISION: u8 = 1;
-/// From this revision on, a node knows `replication-mode sync`.
-pub const SYNC_REVISION: u8 = 2;
-/// From this revision on, a node knows the reserves of an in-sync set.
-pub const RESERVES_REVISION: u8 = 3;
-/// From this revision on, a node knows that a candidate can ask for time, and can give its votes back.
-pub const OVERTIME_REVISION: u8 = 4;
-/// From this revision on, a node knows the handshake of `auth`, and lets a duplicate ask whether its id is free.
-pub const HANDSHAKE_REVISION: u8 = 5;
+/// The rules that slotcore follows since 0.11. `auth` refuses a node with a lower revision.
+pub const REVISION: u8 = 5;
 
 /// What nodes.conf says of this node's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +44,7 @@ pub struct StoredData {
     pub is_outlived: bool,
 }
 
-/// Where a slotcore node is between its start and its end. Earlier releases and other servers set none of these.
+/// Where a slotcore node is between its start and its end. Other servers set none of these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     /// It is shutting down, so it takes over from no primary.

@@ -65,8 +65,6 @@ pub struct Attempt {
     /// When the first one began, by `Clocks::nanos`.
     pub begun_ns: u64,
     pub has_exchanged: bool,
-    /// That exchange has met a release before 0.6.
-    pub has_older_shard: bool,
     pub has_deleted: bool,
 }
 

@@ -12,7 +12,6 @@ use bytes::BytesMut;
 
 use super::arguments::is_word;
 use super::flush;
-use super::group_users::group_stream;
 use super::replay::{Destination, Routes};
 use super::spec::Trait;
 use super::table::{CommandId, table};
@@ -41,8 +40,6 @@ pub enum Action {
     SlotState,
     /// The same in the form that other servers ignore: REPLCONF capa.
     SlotChanges(Box<SlotChanges>),
-    /// REPLCONF capa with the users of a failover group.
-    Users,
     /// REPLCONF capa that says whether the primary compresses its values.
     Compression(bool),
     /// REPLCONF GETACK: the primary wants to know how far the replica is.
@@ -344,9 +341,6 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
         }
         if let Some(is_on) = args.get(2).and_then(super::compression::setting::in_capability) {
             return Some(Action::Compression(is_on));
-        }
-        if args.get(2).is_some_and(group_stream::is_list) {
-            return Some(Action::Users);
         }
         return args.get(1).is_some_and(|word| is_word(word, "GETACK")).then_some(Action::Acknowledge);
     }

@@ -355,11 +355,6 @@ impl Replicas {
         self.get_mut(client_id).into_iter().for_each(|replica| replica.safe = Some((copy, offset)));
     }
 
-    /// Whether there are replicas, and all of them understand CLUSTER SETSLOT in the stream. Redis's would complain of it.
-    pub fn know_slot_states(&self) -> bool {
-        !self.list.is_empty() && self.list.iter().all(|replica| replica.facts.slot_states)
-    }
-
     /// The place of the replica that has been sent least of the log.
     pub fn least_place(&self) -> Option<u64> {
         self.list.iter().filter(|replica| replica.needs_log()).map(|replica| replica.place).min()

@@ -354,7 +354,7 @@ fn append_only_files_are_complete_again_after_the_first_rewrite() {
     });
 }
 
-/// The voters do not find the primary failing in time. Other servers and earlier releases never do.
+/// The voters do not find the primary failing in time. Other servers never do.
 #[test]
 fn the_best_replica_replaces_a_primary_whose_address_is_taken_without_the_flag_fail() {
     simulate(3, |_| {

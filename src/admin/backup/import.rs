@@ -217,7 +217,9 @@ impl Import {
                 is_linked: true,
                 origin: Origin { slots: shard.slots.clone(), db: 0 },
                 splitter: Some(
-                    Splitter::new(format!("the snapshot of {}", shard.primary), None).passing_unknown_rules().for_loader(),
+                    Splitter::new(format!("the snapshot of {}", shard.primary), None)
+                        .passing_unknown_rules()
+                        .for_loader(),
                 ),
                 rules: Rules::default(),
                 // Writes could overwrite keys that the target had before, so they wait until those are counted.

@@ -50,7 +50,16 @@ impl LargeValue {
         let decoder = ValueDecoder::of_elements(kind, move |words| shared.borrow_mut().extend(words));
         let decoder = decoder.map_err(|error| unreadable(&name, &error))?;
         let is_in_pairs = matches!(PlainType::of(kind), Some(PlainType::SortedSet | PlainType::Hash));
-        Ok(LargeValue { name, db, expiry_ms, sink, words_per_element: 1 + usize::from(is_in_pairs), decoder, found, element_bytes: 0 })
+        Ok(LargeValue {
+            name,
+            db,
+            expiry_ms,
+            sink,
+            words_per_element: 1 + usize::from(is_in_pairs),
+            decoder,
+            found,
+            element_bytes: 0,
+        })
     }
 
     /// Takes the next portion of the stored bytes. After the last one, all elements are queued.

@@ -104,13 +104,15 @@ fn load(inputs: &[Input], total_bytes: u64, loader: &mut Loader, output: &mut Ou
     let mut done_bytes = 0;
     for input in inputs {
         let mut splitter = input.splitter().for_loader();
-        input.read(|chunk| {
-            splitter.take(chunk, |item| loader.load(&item, &input.slots))?;
-            done_bytes += chunk.len() as u64;
-            output.bar(done_bytes as f64 / total_bytes as f64, &loader.progress());
-            loader.poll()?;
-            loader.watch()
-        }).inspect_err(|_| loader.remove_partial_values())?;
+        input
+            .read(|chunk| {
+                splitter.take(chunk, |item| loader.load(&item, &input.slots))?;
+                done_bytes += chunk.len() as u64;
+                output.bar(done_bytes as f64 / total_bytes as f64, &loader.progress());
+                loader.poll()?;
+                loader.watch()
+            })
+            .inspect_err(|_| loader.remove_partial_values())?;
         splitter.finish()?;
         loader.end_file()?;
     }

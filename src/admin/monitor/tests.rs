@@ -378,7 +378,7 @@ fn refused_and_unproven_nodes_of_a_cluster_are_one_warning_each() {
 }
 
 #[test]
-fn in_a_group_a_refused_node_is_a_warning_and_an_unproven_member_a_note() {
+fn in_a_group_a_refused_node_and_an_unproven_member_are_warnings() {
     let mut tracker = Tracker::new(address(1), String::new());
     let fields = "role:master group_name:jobs group_state:ok group_refused_nodes:1 group_unproven_members:1 \
                   member0:ip=10.0.0.1,port=6379,role=primary,health=up";
@@ -386,7 +386,7 @@ fn in_a_group_a_refused_node_is_a_warning_and_an_unproven_member_a_note() {
     let of_bus = tracker.snapshot().findings.iter().filter(|finding| finding.command.ends_with("info group"));
     let expected = [
         (Severity::Warning, "Authentication on the bus fails between 10.0.0.1:6379 and 1 address"),
-        (Severity::Note, "10.0.0.1:6379 admits 1 member to the bus without a proof"),
+        (Severity::Warning, "10.0.0.1:6379 admits 1 node to the bus without a proof"),
     ];
     assert_eq!(of_bus.map(|finding| (finding.severity, finding.title.as_str())).collect::<Vec<_>>(), expected);
 }

@@ -1,4 +1,4 @@
-//! A node's verdict, as the tools get it. slotcore states it in INFO. For Redis, Valkey and earlier releases it is
+//! A node's verdict, as the tools get it. slotcore states it in INFO. For Redis and Valkey it is
 //! inferred from what they show, which misses some states, such as CLIENT PAUSE in Redis.
 
 use super::info::Info;

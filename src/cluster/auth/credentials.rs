@@ -100,7 +100,7 @@ impl BusCredentials {
     }
 
     /// The default user or one of `named`, if anybody may replicate from this node as that user.
-    pub(super) fn open_user<'u>(&self, named: impl IntoIterator<Item = &'u [u8]>) -> Option<Vec<u8>> {
+    fn open_user<'u>(&self, named: impl IntoIterator<Item = &'u [u8]>) -> Option<Vec<u8>> {
         std::iter::once(DEFAULT_USER).chain(named).find(|user| self.is_open(user)).map(Vec::from)
     }
 

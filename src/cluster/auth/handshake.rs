@@ -6,11 +6,9 @@ use super::message::{AuthMessage, GroupHello, Hello, Proof};
 use super::rules::{self, Basis, Peer};
 use super::{Admission, Authenticator, Cause, Exchange, Reached, Refusal, Stage, Waiting, is_member};
 use crate::base::member::CopyId;
-use crate::cluster::group::{GroupContact, StartingRole};
 use crate::cluster::group_key::{GroupKey, KeyId};
 use crate::cluster::machine::{Action, Event, LinkId, Machine, Now};
 use crate::cluster::message::{Body, Header, Message};
-use crate::cluster::standing::HANDSHAKE_REVISION;
 use crate::cluster::state::ClusterState;
 
 /// The processes at so many addresses are remembered. A group has at most a few.
@@ -140,77 +138,52 @@ impl Authenticator {
         self.admit(remote, admission, waiting);
     }
 
-    /// Handles a packet that has come in place of the peer's hello. It is from an earlier release or another server.
+    /// Ends a link on which a slotcore before 0.11 has spoken. It lacks rules on which failovers rely.
+    pub(super) fn refuse_earlier_release(&mut self, machine: &mut Machine, now: Now, link: LinkId, header: &Header) {
+        let remote = Remote::of(machine, link, header.bus_port);
+        self.note_refusal(machine, now, &remote, (Cause::EarlierRelease, false), false);
+    }
+
+    /// Handles a packet that has come in place of the peer's hello. Redis and Valkey answer the hello with a PONG.
     pub(super) fn handle_plain_answer(&mut self, machine: &mut Machine, now: Now, link: LinkId, message: &Message) {
+        let (state, header) = (machine.state(), &message.header);
         let remote = Remote::of(machine, link, 0);
         let Some(Stage::Greeted(_, waiting)) = self.links.insert(link, Stage::Ended) else { return };
-        let verdict = match &message.body {
-            Body::Pong(gossip) if !knows_handshake(&message.header) => {
-                self.judge_earlier(machine, &remote, &message.header, gossip.extensions.group.as_ref())
-            }
+        let peer = Peer { is_member: is_member(state, &header.sender), is_at_address: true, ..Peer::default() };
+        let verdict = match message.body {
+            Body::Pong(_) if header.kin.is_none() && state.is_in_group() => Err(Cause::OtherGroup),
+            Body::Pong(_) if header.kin.is_none() => rules::check_without_secret(self.own_facts(state), peer),
             _ => Err(Cause::BadHandshake),
         };
         match verdict {
-            Ok(basis) => {
-                self.unproven.insert(message.header.sender);
-                self.admit(&remote, Admission::without_handshake(&message.header, basis), waiting);
+            Ok(()) => {
+                self.unproven.insert(header.sender);
+                self.admit(&remote, Admission::without_handshake(header, Basis::Lasting), waiting);
             }
             Err(cause) => self.note_refusal(machine, now, &remote, (cause, false), false),
         }
-    }
-
-    fn judge_earlier(
-        &self,
-        machine: &Machine,
-        remote: &Remote,
-        header: &Header,
-        told: Option<&GroupContact>,
-    ) -> Result<Basis, Cause> {
-        let state = machine.state();
-        if !state.is_own_group(told.map(|told| (told.name.as_bytes(), told.origin))) {
-            return Err(Cause::OtherGroup);
-        }
-        let peer = Peer {
-            is_member: is_member(state, &header.sender),
-            is_at_address: true,
-            is_listed: machine.group().lists(&remote.ip, remote.bus_port),
-            has_secret: false,
-            has_joined: told.is_some_and(|told| told.origin != CopyId::NONE),
-            is_witness: told.is_some_and(|told| told.starting_role == StartingRole::Witness),
-        };
-        let own_digest = state.group_users.summary().files_digest;
-        let has_same_users = told.and_then(|told| told.users).is_some_and(|users| users.files_digest == own_digest);
-        rules::judge_earlier(self.own_facts(state), peer, has_same_users, self.open_user())
     }
 
     /// Judges a link that another node has opened, and whose first packet is no hello.
     pub(super) fn handle_first_packet(&mut self, machine: &mut Machine, now: Now, link: LinkId, message: &Message) {
         let (state, header) = (machine.state(), &message.header);
         let remote = Remote::of(machine, link, header.bus_port);
-        let told = if let Body::Ping(gossip) = &message.body { gossip.extensions.group.as_ref() } else { None };
         let own = self.own_facts(state);
-        let cause = match told {
-            // Members of this release always begin with a hello, so this is a recording.
-            Some(_) if knows_handshake(header) => Cause::BadHandshake,
-            None if own.is_in_group && knows_handshake(header) => Cause::OtherGroup,
-            Some(told) if !state.is_own_group(Some((told.name.as_bytes(), told.origin))) => Cause::OtherGroup,
-            _ if self.admits_without_handshake(state, &header.sender) => {
-                return self.admit(
-                    &remote,
-                    Admission::without_handshake(header, Basis::NoHandshake),
-                    Waiting::default(),
-                );
+        let cause = match &message.body {
+            // The members of a group always begin with a hello, so this is a recording.
+            Body::Ping(gossip) if gossip.extensions.group.is_some() => Cause::BadHandshake,
+            _ if own.is_in_group => Cause::OtherGroup,
+            _ if self.unproven.contains(&header.sender) => {
+                let admission = Admission::without_handshake(header, Basis::NoHandshake);
+                return self.admit(&remote, admission, Waiting::default());
             }
-            _ if own.has_secret => Cause::NoSecret,
-            _ => Cause::EarlierRelease,
+            _ => Cause::NoSecret,
         };
-        let is_witness = told.is_some_and(|told| told.starting_role == StartingRole::Witness);
-        let peer = Peer { is_member: is_member(state, &header.sender), is_witness, ..Peer::default() };
-        let is_provisional =
-            rules::is_provisional(own, peer) || cause == Cause::EarlierRelease || header.is_anonymous();
-        match knows_handshake(header) {
-            true => self.refuse(machine, now, &remote, cause, is_provisional),
-            false => self.note_refusal(machine, now, &remote, (cause, is_provisional), false),
+        let peer = Peer { is_member: is_member(state, &header.sender), ..Peer::default() };
+        let is_provisional = rules::is_provisional(own, peer) || header.is_anonymous();
+        match header.kin {
+            Some(_) => self.refuse(machine, now, &remote, cause, is_provisional),
+            None => self.note_refusal(machine, now, &remote, (cause, is_provisional), false),
         }
     }
 
@@ -305,10 +278,6 @@ impl Admission {
     fn without_handshake(header: &Header, basis: Basis) -> Admission {
         Admission { node: header.sender, bus_port: header.bus_port, basis, secret: None, session: None, key: None }
     }
-}
-
-fn knows_handshake(header: &Header) -> bool {
-    header.kin.is_some_and(|kin| kin.revision >= HANDSHAKE_REVISION)
 }
 
 fn key_of(hello: &Hello) -> Option<KeyId> {

@@ -45,6 +45,7 @@ use bytes::Bytes;
 use super::group_key::KeyId;
 use super::machine::{Action, Event, LinkId, Machine, Now};
 use super::message::{Body, Header, Message};
+use super::standing::REVISION;
 use super::state::ClusterState;
 use crate::base::hex::HexId;
 use message::{AuthMessage, Hello, PublicKey};
@@ -66,7 +67,7 @@ pub struct Authenticator {
     links: BTreeMap<LinkId, Stage>,
     /// In a group: the process that has last answered at each dialled address, the oldest first.
     reached: Vec<Reached>,
-    /// The nodes that have answered at their address, and are admitted without the handshake or without the secret.
+    /// The nodes that have answered at their address, and are admitted without the secret.
     unproven: BTreeSet<HexId>,
     /// This node had joined its group at the end of the last step.
     has_joined: bool,
@@ -123,7 +124,7 @@ struct Reached {
 /// What INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthStatus {
-    /// How many members lack `cluster-secret`, or run a release without the handshake.
+    /// How many members lack `cluster-secret`.
     pub unproven_count: usize,
     /// The refusals of the last minute, one for each address.
     pub refusals: Vec<Refusal>,
@@ -164,7 +165,7 @@ impl Authenticator {
                 *stage = Stage::Ended;
             }
         }
-        if secrets.is_empty() && !machine.state().is_in_group() {
+        if secrets.is_empty() {
             self.unproven.clear();
         }
     }
@@ -184,6 +185,9 @@ impl Authenticator {
         if machine.peers().link(link).is_none() {
             return;
         }
+        if message.header.kin.is_some_and(|kin| kin.revision < REVISION) {
+            return self.refuse_earlier_release(machine, now, link, &message.header);
+        }
         if let Body::Auth(bytes) = &message.body {
             return self.handle_handshake(machine, now, link, bytes);
         }
@@ -197,7 +201,7 @@ impl Authenticator {
             Some(Stage::Proving(..) | Stage::Ended) => _ = self.links.insert(link, Stage::Ended),
         }
         let Some(Stage::Admitted(admission)) = self.links.get(&link) else { return };
-        if self.counts(machine.state(), admission, &message) {
+        if self.counts(admission, &message) {
             machine.handle(now, Event::Packet { link, message });
         } else {
             self.links.insert(link, Stage::Ended);
@@ -246,7 +250,7 @@ impl Authenticator {
         self.refusals.tick(now.ms);
         let limit_ms = machine.state().timeout_ms().max(HANDSHAKE_MIN_MS);
         let has_ended = |(id, stage): &(&LinkId, &Stage)| match stage {
-            Stage::Admitted(admission) => !self.holds(machine.state(), admission),
+            Stage::Admitted(admission) => !self.holds(admission),
             // Nothing is sent while this end waits, so TCP would not notice that the peer has gone.
             Stage::Greeted(..) | Stage::Proving(..) => {
                 machine.peers().link(**id).is_some_and(|link| now.ms.saturating_sub(link.created_ms) > limit_ms)
@@ -278,32 +282,22 @@ impl Authenticator {
             is_in_group: state.is_in_group(),
             has_joined: state.map().is_group(),
             is_witness: state.settings.group.as_ref().is_some_and(|group| group.is_witness),
-            has_earlier_voter: state.map().group.iter().any(|voter| self.unproven.contains(voter)),
         }
     }
 
     /// Whether the reason for an admission still holds.
-    fn holds(&self, state: &ClusterState, admission: &Admission) -> bool {
+    fn holds(&self, admission: &Admission) -> bool {
         match &admission.basis {
             Basis::Lasting | Basis::Myself => true,
             Basis::Open(user) => self.credentials.is_open(user),
-            Basis::NoHandshake => self.admits_without_handshake(state, &admission.node),
+            Basis::NoHandshake => self.unproven.contains(&admission.node),
         }
     }
 
-    fn admits_without_handshake(&self, state: &ClusterState, node: &HexId) -> bool {
-        rules::admits_without_handshake(self.own_facts(state), self.unproven.contains(node), self.open_user().is_some())
-    }
-
-    /// The user as which a node with this node's settings, or with none, may replicate without a password.
-    fn open_user(&self) -> Option<Vec<u8>> {
-        self.credentials.open_user(self.credentials.own_users().iter().map(Vec::as_slice))
-    }
-
     /// Whether a packet of an admitted link may reach the machine.
-    fn counts(&self, state: &ClusterState, admission: &Admission, Message { header, body }: &Message) -> bool {
+    fn counts(&self, admission: &Admission, Message { header, body }: &Message) -> bool {
         let is_allowed = admission.basis != Basis::Myself || matches!(body, Body::Ping(_) | Body::Pong(_));
-        (header.sender == admission.node || header.is_anonymous()) && is_allowed && self.holds(state, admission)
+        (header.sender == admission.node || header.is_anonymous()) && is_allowed && self.holds(admission)
     }
 
     fn send(&mut self, link: LinkId, message: &AuthMessage) {

@@ -38,7 +38,11 @@ const CAUSES: [(Cause, &str, &str); 7] = [
         "unlisted-witness",
         "a witness needs the group's password, or its address in the group-members of all members",
     ),
-    (Cause::EarlierRelease, "earlier-release", "a node of a release before 0.11 cannot prove that it may join"),
+    (
+        Cause::EarlierRelease,
+        "earlier-release",
+        "it runs a slotcore before 0.11. Upgrade all nodes to 0.13 first, or stop all of them and then upgrade",
+    ),
     (Cause::NoSecret, "no-secret", "only one of the two nodes has a cluster-secret"),
     (Cause::OtherSecret, "other-secret", "the two nodes have different values of cluster-secret"),
 ];

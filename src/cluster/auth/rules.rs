@@ -6,7 +6,7 @@
 //! | In a group, a peer is admitted if it | So that |
 //! |---|---|
 //! | Has the key, or a password or certificate that may replicate | |
-//! | Is a voter, and has answered at its address | Members get their first key, and can go back to an earlier release |
+//! | Is a voter, and has answered at its address | Members get their first key |
 //! | Is a witness, and has answered at a listed address | A witness needs no password |
 //! | Has joined a group, and this new node would follow it | A new node needs no users of its own |
 //! | May replicate without a password | A group without a password admits everybody |
@@ -24,8 +24,6 @@ pub(super) struct Own {
     pub is_in_group: bool,
     pub has_joined: bool,
     pub is_witness: bool,
-    /// A voter of its group runs a release without the handshake. That one admits everybody.
-    pub has_earlier_voter: bool,
 }
 
 /// What this node knows of the other end, and what that claims.
@@ -49,7 +47,7 @@ pub(super) enum Basis {
     Lasting,
     /// While anybody may replicate as this user.
     Open(Vec<u8>),
-    /// While [`admits_without_handshake`] says so.
+    /// While the peer is a member without `cluster-secret` that has answered at its address.
     NoHandshake,
     /// The other end is this process, which has dialled its own address. A stranger can pass bytes between the two ends,
     /// so only pings and pongs count.
@@ -73,38 +71,13 @@ pub(super) fn judge(own: Own, peer: Peer, evidence: &Evidence, would_follow: boo
     evidence.open_user.clone().map(Basis::Open).ok_or(cause)
 }
 
-/// Judges a peer that does not know the handshake, and has answered at an address. In a group it runs an earlier release.
-/// `has_same_users` is true if its files have the same users as this node's, which is all that it can show.
-///
-/// # Errors
-/// Why it is refused.
-pub(super) fn judge_earlier(
-    own: Own,
-    peer: Peer,
-    has_same_users: bool,
-    open_user: Option<Vec<u8>>,
-) -> Result<Basis, Cause> {
-    check_without_secret(own, peer)?;
-    let is_trusted_by_new_node = !own.has_joined && (own.is_witness || peer.has_joined);
-    let is_expected = peer.is_listed && (peer.is_witness || has_same_users);
-    if !own.is_in_group || peer.is_member || own.has_earlier_voter || is_expected || is_trusted_by_new_node {
-        return Ok(Basis::Lasting);
-    }
-    open_user.map(Basis::Open).ok_or(Cause::EarlierRelease)
-}
-
-/// Whether the packets of a link that another node has opened count without a handshake. `is_unproven_peer` is true if
-/// this node has dialled their sender, and has admitted it without a proof.
-pub(super) fn admits_without_handshake(own: Own, is_unproven_peer: bool, is_open: bool) -> bool {
-    is_unproven_peer || !own.has_secret && (own.has_earlier_voter || is_open)
-}
-
 /// Whether a refusal may end as soon as this node has dialled the peer.
 pub(super) fn is_provisional(own: Own, peer: Peer) -> bool {
     !peer.is_at_address && (peer.is_member || peer.is_witness || own.is_in_group && !own.has_joined)
 }
 
-fn check_without_secret(own: Own, peer: Peer) -> Result<(), Cause> {
+/// Judges a peer that has not proved this node's `cluster-secret`.
+pub(super) fn check_without_secret(own: Own, peer: Peer) -> Result<(), Cause> {
     match (own.has_secret, peer.has_secret) {
         (false, _) => Ok(()),
         (true, true) => Err(Cause::OtherSecret),

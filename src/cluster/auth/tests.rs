@@ -6,13 +6,13 @@ use crate::acl::PasswordDigest;
 use crate::base::clock::UnixMillis;
 use crate::base::member::CopyId;
 use crate::base::random::Random;
-use crate::cluster::group::{GroupContact, StartingRole};
+use crate::cluster::group::GroupContact;
 use crate::cluster::group_key::GroupKey;
-use crate::cluster::machine::{Ends, Fact};
+use crate::cluster::machine::Ends;
 use crate::cluster::message::{Extensions, Gossip, decode};
 use crate::cluster::nodes_conf;
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::{Kin, OVERTIME_REVISION};
+use crate::cluster::standing::Kin;
 use crate::config::Config;
 
 /// The two ends of a link: the dialler's, and the acceptor's. `number` stands for their nonces.
@@ -84,13 +84,12 @@ fn a_message_is_read_as_it_was_written_and_no_beginning_of_it_is_one() {
     }
 }
 
-// ---- earlier releases -----------------------------------------------------------------------------------------------
+// ---- no handshake ---------------------------------------------------------------------------------------------------
 
 const NOW: Now = Now { ms: 1000, unix: UnixMillis(1000) };
 const VOTER: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
-const STRANGER: &str = "cccccccccccccccccccccccccccccccccccccccc";
 
-/// A member of a group with a password. Its other voter is at 10.0.0.2, and 10.0.0.3 is listed.
+/// A member of a group with a password. Its other voter is at 10.0.0.2.
 struct Member {
     machine: Machine,
     auth: Authenticator,
@@ -108,9 +107,6 @@ impl Member {
         let mut member =
             Member { machine: Machine::new(state, Random::new(1), NOW), auth: Authenticator::new(&[1; 32]) };
         member.auth.set_credentials(&member.machine, credentials("word", "word"));
-        member
-            .machine
-            .note(Fact::ListedAddresses { addresses: vec![("10.0.0.3".to_owned(), 2)], are_names_resolved: true });
         member
     }
 
@@ -143,53 +139,24 @@ impl Member {
     }
 }
 
-fn pong(sender: &str, revision: u8, name: &str, files_digest: u64) -> Message {
-    let group = GroupContact::parse(&format!("{name} 1f empty 0 0 0 - 0 1 0 0 0 0 {files_digest} 0"));
-    let sender = HexId::parse(sender.as_bytes()).unwrap();
-    let header = Header { sender, kin: Some(Kin { revision, ..Kin::default() }), ..Header::anonymous() };
+/// A pong of the other voter. Without a revision it is from another server.
+fn pong(revision: Option<u8>) -> Message {
+    let group = revision.and(GroupContact::parse("jobs 1f empty 0 0 0 - 0 1 0 0 0 0 0 0"));
+    let kin = revision.map(|revision| Kin { revision, ..Kin::default() });
+    let header = Header { sender: HexId::parse(VOTER.as_bytes()).unwrap(), kin, ..Header::anonymous() };
     let extensions = Extensions { are_known: true, group, ..Extensions::default() };
     Message { header, body: Body::Pong(Gossip { nodes: Vec::new(), extensions }) }
 }
 
-fn earlier(sender: &str) -> Message {
-    pong(sender, OVERTIME_REVISION, "jobs", 1)
-}
-
 #[test]
-fn a_voter_of_an_earlier_release_counts_once_it_has_answered_at_its_address() {
-    let mut member = Member::new();
-    assert!(!member.accept(earlier(VOTER)) && !member.accept(earlier(STRANGER)));
-    assert!(member.dial("10.0.0.2", earlier(VOTER)));
-    assert_eq!(member.auth.status(member.machine.state()), AuthStatus { unproven_count: 1, refusals: Vec::new() });
-    // That voter admits everybody, so this member may as well.
-    assert!(member.accept(earlier(VOTER)) && member.accept(earlier(STRANGER)));
-    assert!(!member.accept(pong(STRANGER, OVERTIME_REVISION, "staging", 1)));
-}
-
-#[test]
-fn no_other_answer_at_a_voters_address_counts() {
-    let recorded = pong(VOTER, crate::cluster::standing::HANDSHAKE_REVISION, "jobs", 1);
-    for (answer, cause) in [
-        (earlier(STRANGER), Cause::EarlierRelease),
-        (recorded, Cause::BadHandshake),
-        (pong(VOTER, OVERTIME_REVISION, "staging", 1), Cause::OtherGroup),
-    ] {
+fn not_even_a_voter_at_its_address_counts_without_the_handshake() {
+    for (revision, cause) in
+        [(Some(REVISION - 1), Cause::EarlierRelease), (Some(REVISION), Cause::BadHandshake), (None, Cause::OtherGroup)]
+    {
         let mut member = Member::new();
-        assert!(!member.dial("10.0.0.2", answer));
+        assert!(!member.dial("10.0.0.2", pong(revision)));
         assert_eq!(member.auth.status(member.machine.state()).refusals[0].cause, cause);
-    }
-}
-
-#[test]
-fn a_new_node_of_an_earlier_release_needs_a_listed_address_and_the_same_users_or_no_data() {
-    let mut witness = earlier(STRANGER);
-    if let Body::Pong(Gossip { extensions: Extensions { group: Some(told), .. }, .. }) = &mut witness.body {
-        told.starting_role = StartingRole::Witness;
-    }
-    let with_same_users = pong(STRANGER, OVERTIME_REVISION, "jobs", 0);
-    assert!(!Member::new().dial("10.0.0.3", earlier(STRANGER)));
-    for answer in [witness, with_same_users] {
-        assert!(Member::new().dial("10.0.0.3", answer.clone()) && !Member::new().dial("10.0.0.2", answer));
+        assert!(!member.accept(pong(revision)));
     }
 }
 

@@ -21,7 +21,7 @@ use history::History;
 pub(super) const DEFAULT_USER: &[u8] = b"default";
 /// Only so many deletions are kept, because users with a short life would fill nodes.conf.
 const DELETIONS_MAX: usize = 10_000;
-/// Earlier releases read versions as signed numbers.
+/// The highest version that nodes.conf and the bus may have.
 const VERSION_MAX: u64 = i64::MAX as u64;
 
 /// Users by name, as lines of a configuration file.
@@ -51,8 +51,6 @@ pub enum UserEvent {
     Ignored(NamedLines),
     /// It has written its files, which have these users now.
     Saved(UserLines),
-    /// A member of an earlier release has told of these changes. It calls all of them commands, also those that it got from here.
-    ToldByEarlierRelease(Changes),
 }
 
 /// What a member tells of its users in each ping.
@@ -109,7 +107,6 @@ pub struct GroupUsers {
     histories: BTreeMap<Vec<u8>, History>,
     /// The sum of the digests of all histories.
     changes_digest: u64,
-    deletions_digest: u64,
     /// No known change, and no start of a member, has a higher version.
     highest_version: u64,
     /// `None` on a new member, and after an upgrade from a release that did not keep it.
@@ -154,16 +151,6 @@ impl GroupUsers {
         UsersSummary { changes_digest: self.changes_digest, files_digest, started_ms }
     }
 
-    /// The digest by which earlier releases compare their deletions.
-    pub fn deletions_digest(&self) -> u64 {
-        self.deletions_digest
-    }
-
-    /// The deletions as earlier releases read them.
-    pub fn deletions_text(&self) -> String {
-        self.deletions().map(|(name, version)| text::format_entry(version, name, None)).collect::<Vec<_>>().join(",")
-    }
-
     /// Takes over changes, and returns those that are new.
     pub fn merge(&mut self, mut changes: Changes) -> Changes {
         changes.retain(|(name, change)| {
@@ -183,8 +170,6 @@ impl GroupUsers {
         }
         if !changes.is_empty() {
             self.limit_deletions();
-            let bytes = self.deletions().flat_map(|(name, version)| name.iter().copied().chain(version.to_le_bytes()));
-            self.deletions_digest = digest_of(bytes);
         }
         changes
     }
@@ -214,10 +199,6 @@ impl GroupUsers {
                 let saved = new_changes(self.first_saved_in(&lines), Source::Save, version);
                 self.note_files(lines, version);
                 saved
-            }
-            UserEvent::ToldByEarlierRelease(mut changes) => {
-                changes.retain(|(name, told)| self.latest_of(name).is_none_or(|known| known.version < told.version));
-                changes
             }
         };
         self.merge(changes)

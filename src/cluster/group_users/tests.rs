@@ -47,7 +47,7 @@ fn a_member_whose_clock_is_behind_still_changes_a_user() {
 fn the_variables_are_read_as_they_were_written() {
     let mut users = member();
     users.read_variable(b"group-users", b"2:61,2:622c3a,3:61:6e6577").unwrap();
-    assert_eq!(users.deletions_text(), "2:622c3a");
+    assert!(users.deletions().eq([(&b"b,:"[..], 2)]));
     users.record(UserEvent::Saved(file("new")), 20);
     users.record(UserEvent::Started(file("edited")), 30);
     let mut read = GroupUsers::default();

@@ -3,7 +3,7 @@
 //! ```text
 //! changes   change,change...
 //! change    [source/]version:name[:line]     name and line are hexadecimal; a deletion has no line
-//! source    `load`, `save`, or the time of `Source::Start`. A command has none, and earlier releases know only commands
+//! source    `load`, `save`, or the time of `Source::Start`. A command has none
 //! files     started_ms/read_ms/changes
 //! digests   digest,digest...                 hexadecimal
 //! ```
@@ -77,7 +77,7 @@ pub fn format_changes<'a>(changes: impl IntoIterator<Item = (&'a [u8], &'a Chang
 }
 
 /// A change without its source.
-pub(super) fn format_entry(version: u64, name: &[u8], line: Option<&[u8]>) -> String {
+fn format_entry(version: u64, name: &[u8], line: Option<&[u8]>) -> String {
     let mut text = version.to_string().into_bytes();
     for field in [name].into_iter().chain(line) {
         text.push(b':');

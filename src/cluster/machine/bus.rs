@@ -6,7 +6,7 @@ use super::{LinkId, Now};
 use crate::base::slot::SlotSet;
 use crate::cluster::message::{Body, Header, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
-use crate::cluster::standing::{HANDSHAKE_REVISION, Kin};
+use crate::cluster::standing::{Kin, REVISION};
 use crate::cluster::state::{ClusterState, Health};
 use crate::cluster::sync::message::SyncMessage;
 use crate::config::announced_ip;
@@ -147,7 +147,7 @@ pub(super) fn header(state: &ClusterState) -> Header {
         is_paused: false,
         is_ordered: false,
         kin: Some(Kin {
-            revision: HANDSHAKE_REVISION,
+            revision: REVISION,
             map_version: state.map().version,
             wants_sync: settings.wants_sync,
             ..Kin::default()

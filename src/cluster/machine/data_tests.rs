@@ -284,15 +284,15 @@ fn a_later_word_of_the_paused_primary_counts() {
 
 #[test]
 fn a_request_for_votes_that_cannot_be_given_back_waits_for_the_disk() {
-    for knows_overtime in [false, true] {
+    for is_slotcore in [false, true] {
         let Case { mut machine, primary, sibling } = Case::new(true);
-        for (node, knows_overtime) in [(primary, knows_overtime), (sibling, true)] {
-            machine.state.node_mut(node).contact.sync = Some(SyncContact { knows_overtime, ..SyncContact::default() });
+        for (node, is_slotcore) in [(primary, is_slotcore), (sibling, true)] {
+            machine.state.node_mut(node).contact.sync = is_slotcore.then(SyncContact::default);
         }
         machine.storing.pledge(&mut machine.outbox);
         let pledge = machine.storing.last_pledge();
         let link = Others::of(&machine).next_link;
         let sent = machine.storing.pass(&machine.state, link, &Body::VoteRequest, bytes::Bytes::new(), pledge);
-        assert_eq!(sent.is_some(), knows_overtime);
+        assert_eq!(sent.is_some(), is_slotcore);
     }
 }

@@ -209,7 +209,6 @@ pub(super) fn handle_sync_message(
         }
         SyncMessage::TakeOver => machine.apply(|scope| failover::handle_takeover_order(scope, now, sender)),
         SyncMessage::Users(text) => machine.apply(|scope| group::merge_users(scope, now, header.sender, &text)),
-        SyncMessage::DeletedUsers(text) => machine.apply(|scope| group::merge_deletions(scope, header.sender, &text)),
         SyncMessage::Map(_) | SyncMessage::Version => {}
         // `peers` has taken these before.
         SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}

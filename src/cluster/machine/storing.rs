@@ -262,13 +262,12 @@ impl Storing {
     }
 }
 
-/// Whether votes that this replica cannot use would keep a sibling from being elected. Other servers and earlier releases
-/// neither take a vote back nor stand by.
+/// Whether votes that this replica cannot use would keep a sibling from being elected. Other servers neither
+/// take a vote back nor stand by.
 fn would_votes_block_sibling(state: &ClusterState) -> bool {
     let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary() == state.myself().primary();
-    let is_other_kind = |node: &ClusterNode| !node.contact.sync.is_some_and(|sync| sync.knows_overtime);
     let others = || state.nodes().iter().skip(1).filter(|node| !node.is_unreachable());
-    others().any(is_sibling) && others().any(|node| is_other_kind(node) && (state.is_voter(node) || is_sibling(node)))
+    others().any(is_sibling) && others().any(|node| !node.is_slotcore() && (state.is_voter(node) || is_sibling(node)))
 }
 
 fn has_room_beside(state: &ClusterState, packets_count: usize) -> bool {

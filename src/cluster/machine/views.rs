@@ -244,10 +244,6 @@ impl GroupView<'_> {
         group::group_route(self.0.read(), &|node| self.0.peers.ip_of(node))
     }
 
-    pub fn needs_users_in_stream(self) -> bool {
-        group::needs_users_in_stream(&self.0.state)
-    }
-
     pub fn lists(self, ip: &str, bus_port: u16) -> bool {
         self.0.group.lists(ip, bus_port)
     }

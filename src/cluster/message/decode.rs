@@ -159,7 +159,7 @@ fn header(fields: &mut Fields<'_>) -> Result<(Header, Frame), Damage> {
     Ok((header, Frame { kind, nodes_count, has_extensions: flags & HAS_EXTENSIONS != 0, extensions_count }))
 }
 
-/// What one of our kind says in the reserved bytes; an older one has only the mark there.
+/// What one of our kind says in the reserved bytes.
 fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
     if reserved.array()? != KIN_MARK {
         return Ok(None);

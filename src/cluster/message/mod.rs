@@ -19,7 +19,7 @@ use super::clones::KnownClones;
 use super::core_ports::CorePorts;
 use super::group::GroupContact;
 use super::node::{Epoch, NodeFlags};
-use super::standing::{HANDSHAKE_REVISION, Kin};
+use super::standing::{Kin, REVISION};
 use super::sync::message::SyncMessage;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
@@ -130,7 +130,7 @@ impl Header {
             is_ok: false,
             is_paused: false,
             is_ordered: false,
-            kin: Some(Kin { revision: HANDSHAKE_REVISION, ..Kin::default() }),
+            kin: Some(Kin { revision: REVISION, ..Kin::default() }),
         }
     }
 

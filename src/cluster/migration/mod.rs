@@ -328,8 +328,6 @@ pub struct Job {
     is_claiming: bool,
     /// Of a target: why its keys must not be served, if that has come about while it claims.
     pub claim_obstacle: Option<&'static str>,
-    /// Of a target: the source has said that it waits while the keys are made safe.
-    pub is_source_patient: bool,
     /// The connection is there, as far as the job knows.
     is_linked: bool,
     /// It was cancelled and cannot end at once: a source has granted the slots already, or a target drops the keys.
@@ -362,7 +360,6 @@ impl Job {
             asked_ms: 0,
             is_claiming: false,
             claim_obstacle: None,
-            is_source_patient: false,
             is_linked: false,
             is_cancelled: false,
         }

@@ -10,7 +10,7 @@
 //! member   node:copy
 //! ```
 //!
-//! Reserves follow the members, behind a member whose node and copy are zeros. Earlier releases keep such a list as it is.
+//! Reserves follow the members, behind a member whose node and copy are zeros.
 
 use std::fmt;
 

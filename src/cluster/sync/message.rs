@@ -62,8 +62,6 @@ pub enum SyncMessage {
     TakeOver,
     /// In a failover group: changes of `cluster::group_users`, as its text.
     Users(String),
-    /// The same from or for an earlier release, which exchanges only deletions.
-    DeletedUsers(String),
     /// In all modes: a node has heard two processes with one id, and asks whether the first still runs.
     AskUptime {
         probe: u64,
@@ -100,7 +98,6 @@ impl SyncMessage {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
             ["take-over"] => SyncMessage::TakeOver,
             ["users", text] => SyncMessage::Users(text.to_owned()),
-            ["deleted-users", text] => SyncMessage::DeletedUsers(text.to_owned()),
             ["ask-uptime", probe] => SyncMessage::AskUptime { probe: number(probe)? },
             ["uptime", probe, uptime_ms] => {
                 SyncMessage::Uptime { probe: number(probe)?, uptime_ms: number(uptime_ms)? }
@@ -153,7 +150,6 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Map(map) => write!(out, "map {map}"),
             SyncMessage::TakeOver => write!(out, "take-over"),
             SyncMessage::Users(text) => write!(out, "users {text}"),
-            SyncMessage::DeletedUsers(text) => write!(out, "deleted-users {text}"),
             SyncMessage::AskUptime { probe } => write!(out, "ask-uptime {probe}"),
             SyncMessage::Uptime { probe, uptime_ms } => write!(out, "uptime {probe} {uptime_ms}"),
             SyncMessage::Duplicate { uptime_ms, address } => write!(out, "duplicate {uptime_ms} {address}"),

@@ -13,7 +13,7 @@ mod slot_stats;
 mod slots;
 mod topology;
 
-pub use slots::{set_slot_of, set_slot_words};
+pub use slots::set_slot_of;
 
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;

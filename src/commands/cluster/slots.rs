@@ -21,7 +21,7 @@ use crate::engine::node::Node;
 use crate::engine::spec::{CommandResult, Part};
 use crate::engine::waiters::Timeout;
 use crate::keyspace::{Key, Lookup};
-use crate::resp::{Args, write_request};
+use crate::resp::Args;
 
 const IN_SYNC_MODE: CommandError = CommandError::text_static(
     "ERR With replication-mode sync, slots move only as a whole, because a failover could lose keys otherwise. Use \
@@ -280,20 +280,6 @@ fn form_of(args: &Args<'_>) -> Result<SetSlot, CommandError> {
 /// What CLUSTER SETSLOT in a primary's stream says.
 pub fn set_slot_of(args: &Args<'_>) -> Option<(Slot, SetSlot)> {
     Some((slot(args.get(2)?).ok()?, form_of(args).ok()?))
-}
-
-/// The same in words, for slots that are open.
-pub fn set_slot_words(slot: Slot, form: SetSlot, into: &mut Vec<u8>) {
-    let number = slot.to_string();
-    let (word, id) = match form {
-        SetSlot::Migrating(id) => ("MIGRATING", Some(id)),
-        SetSlot::Importing(id) => ("IMPORTING", Some(id)),
-        SetSlot::Node(id) => ("NODE", Some(id)),
-        SetSlot::Stable => ("STABLE", None),
-    };
-    let mut words: Vec<&[u8]> = vec![b"CLUSTER", b"SETSLOT", number.as_bytes(), word.as_bytes()];
-    words.extend(id.as_ref().map(|id| id.as_str().as_bytes()));
-    write_request(into, words.into_iter());
 }
 
 fn set_slot_refusal(refusal: SetSlotRefusal, args: &Args<'_>) -> CommandError {

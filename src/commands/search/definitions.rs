@@ -158,9 +158,6 @@ pub(super) fn commit(
     update: Update,
     count: Option<usize>,
 ) -> CommandResult {
-    if call.attempt.has_older_shard && update.needs_format_14() {
-        return Err(CommandError::text_static("ERR this needs slotcore 0.6 or later on all primaries"));
-    }
     let mut buffer = ReplyBuffer::new();
     let mut reply = Reply::new(&mut buffer, call.resp);
     match count {

@@ -105,8 +105,7 @@ pub fn define(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let own = &cx.core.node().search;
     let is_wanted = cx.caller.origin.applies(Check::Consequences)
         && senders_digest != Some(&own.catalog.full_digest().to_le_bytes());
-    let catalog =
-        is_wanted.then(|| own.catalog.encode()).filter(|catalog| *catalog != args[1] || senders_digest.is_some());
+    let catalog = is_wanted.then(|| own.catalog.encode());
     let reply = reply_to_exchange(own.flushed_until_ms(cx.core.time.clock.monotonic_us() / 1000), catalog.as_deref());
     cx.reply.bulk(&reply);
     Ok(())

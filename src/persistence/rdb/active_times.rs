@@ -17,7 +17,7 @@ pub enum ActiveTimes {
     /// Nowhere. Every server reads that.
     #[default]
     Dropped,
-    /// In the fact, behind the value. Other servers ignore it, and earlier releases refuse it.
+    /// In the fact, behind the value. Other servers ignore it.
     InFact,
     /// In type 21, which Redis 7.0 refuses.
     InValue,

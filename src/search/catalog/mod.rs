@@ -34,7 +34,7 @@ pub use vocabulary::{Vocabulary, WordList};
 
 use super::codec::{Reader, put_bytes, put_list, put_number};
 use super::error::{SearchError, SearchResult, check_limit, refuse};
-use super::schema::{Definition, Field, FieldKind};
+use super::schema::Definition;
 use super::words::Words;
 use crate::base::account::Account;
 use crate::base::immutable::Immutable;
@@ -435,13 +435,6 @@ impl Update {
     /// An update without entries, encoded.
     pub fn encode_empty() -> Vec<u8> {
         header(false)
-    }
-
-    /// Whether it has something that releases before 0.6 take for damage.
-    pub fn needs_format_14(&self) -> bool {
-        let has_sounds = |field: &Field| matches!(field.kind, FieldKind::Text { has_sounds: true, .. });
-        self.entries.iter().any(|(kind, ..)| matches!(kind, Kind::Synonyms | Kind::Dictionary))
-            || self.definitions().any(|it| it.language_path.is_some() || it.fields.iter().any(has_sounds))
     }
 
     /// The definitions that the update brings.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The first request has only the latest change, because mostly nothing else differs. A node refuses a sender that it does not
-//! know, so nothing passes between two clusters through a node that was reset. Releases before 0.6 take only the update.
+//! know, so nothing passes between two clusters through a node that was reset.
 //!
 //! FLUSHALL drops indexes, but in a cluster it reaches one shard at a time. They are dropped when every shard was flushed.
 
@@ -20,8 +20,6 @@ use crate::search::codec::{Reader, put_number};
 const PATIENCE_MS: u64 = 2000;
 /// The error of a node that does not know the sender, or not yet.
 pub const UNKNOWN_SENDER: &str = "TRYAGAIN this node does not know the sender";
-/// How the error of a release begins that takes only the update.
-const WRONG_ARITY: &str = "ERR wrong number of arguments";
 
 /// What an exchange has brought.
 #[derive(Debug, Default)]
@@ -34,8 +32,6 @@ pub struct Exchanged {
     pub flushed_until_ms: Option<u64>,
     /// This node knows no other primary.
     pub is_alone: bool,
-    /// Some primary has a release before 0.6.
-    pub has_older_shard: bool,
 }
 
 /// The reply to FT._DEFINE. `own` is the encoded catalog, unless it is the sender's.
@@ -53,23 +49,18 @@ pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>, news: Option
     let mut exchanged = Exchanged { is_alone: members.is_empty(), ..Exchanged::default() };
     let sender = [own_id.as_ref().map_or("", HexId::as_str).as_bytes(), &full_digest.to_le_bytes()];
     let news = news.unwrap_or_else(Update::encode_empty);
-    let (mut answers, mut differing, mut older) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut answers, mut differing) = (Vec::new(), Vec::new());
     for (member, answer) in ask(port, members.iter().filter(is_asked).cloned().collect(), &news, &sender).await {
         match answer {
             Ok(bytes) => {
                 differing.extend(has_catalog(&bytes).then(|| member.clone()));
                 answers.push((member.id, bytes));
             }
-            Err(reason) if reason.starts_with(WRONG_ARITY) => older.push(member),
             Err(reason) => exchanged.strangers.extend((reason == UNKNOWN_SENDER).then_some(member.id)),
         }
     }
-    exchanged.has_older_shard = !older.is_empty();
-    if !(differing.is_empty() && older.is_empty()) {
-        let catalog = port.catalog().await;
-        ask(port, differing, &catalog, &sender).await;
-        let of_older = ask(port, older, &catalog, &[]).await.into_iter();
-        answers.extend(of_older.filter_map(|(member, answer)| Some((member.id, answer.ok()?))));
+    if !differing.is_empty() {
+        ask(port, differing, &port.catalog().await, &sender).await;
     }
     let mut flushes = Vec::new();
     for (id, bytes) in answers {

@@ -4,7 +4,7 @@
 //! because one of the nodes has not learned of a move or a failover. The remaining slots are asked for again.
 
 use super::port::{Member, Port, Round, Topology};
-use super::wire::{Answer, Asker, Part, Question, UNREADABLE};
+use super::wire::{Answer, Asker, Part, Question};
 use super::{Order, Stop};
 use crate::base::hex::HexId;
 use crate::base::slot::{SlotSet, key_slot};
@@ -149,9 +149,6 @@ impl Gather<'_> {
                     None => silent.push((id, "ERR its answer is damaged".to_owned())),
                 },
             }
-        }
-        if self.part.is_recent() && silent.iter().any(|(_, reason)| reason == UNREADABLE) {
-            return Err(Stop::OlderShard);
         }
         Ok((all, silent))
     }

@@ -70,8 +70,6 @@ pub enum Stop {
     Interrupted,
     /// The command must run again after an exchange.
     CatalogsDiffer,
-    /// A shard has an earlier release, and does not know the question. The job asks another way, and never ends with this.
-    OlderShard,
 }
 
 impl From<SearchError> for Stop {
@@ -155,10 +153,8 @@ impl Subject {
             && !matches!(request.output, Output::Aggregate { cursor: Some(_), .. })
             && request.plans.iter().all(keeps_few);
         if request.defers_loading(first_loaded_count(port)) && !is_contended {
-            match self.table(port, 0, request.plans[0].clone(), false).await {
-                Err(Stop::OlderShard) => {}
-                table => return Ok((table?, request.plans.pop().map(Immutable::new))),
-            }
+            let table = self.table(port, 0, request.plans[0].clone(), false).await?;
+            return Ok((table, request.plans.pop().map(Immutable::new)));
         }
         let mut table = Table::default();
         for (index, plan) in request.plans.drain(..).enumerate() {
@@ -340,10 +336,7 @@ impl Job {
     pub fn delete(subject: Subject) -> Job {
         Job::new(async move |port| {
             if subject.cluster.is_some() {
-                match subject.gather(&port, Work::Nothing, Part::MayDelete).await {
-                    Ok(_) | Err(Stop::OlderShard) => {}
-                    Err(stop) => return Err(stop),
-                }
+                subject.gather(&port, Work::Nothing, Part::MayDelete).await?;
             }
             subject.gather(&port, Work::Delete, Part::Delete).await.map(|_| Outcome::Deleted)
         })

@@ -7,8 +7,6 @@
 //!           | 5, plan, row of statistics | 6, count, row ... | 7 for the check before deleting | 8, database
 //! answer    0, total, coverage, row ... | 1 if the catalogs differ | 2, error
 //! ```
-//!
-//! Releases before 0.6 answer the parts from 5 on with [`UNREADABLE`], and releases before 0.7 the part 8.
 
 use crate::base::immutable::Immutable;
 use crate::resp::{Args, RespVersion, write_request};
@@ -22,7 +20,7 @@ use super::port::Port;
 
 const VERSION: u64 = 1;
 /// The error for a question that a node does not understand.
-pub(super) const UNREADABLE: &str = "ERR this node cannot read the request";
+const UNREADABLE: &str = "ERR this node cannot read the request";
 
 /// Who has sent a command, and what it means there.
 #[derive(Clone, Debug)]
@@ -66,13 +64,6 @@ pub(super) enum Answer {
     Share(Share),
     CatalogsDiffer,
     Refused(SearchError),
-}
-
-impl Part {
-    /// Whether a shard of an earlier release may not know it, and the coordinator can do without.
-    pub(super) fn is_recent(&self) -> bool {
-        matches!(self, Part::Keys(..) | Part::MayDelete)
-    }
 }
 
 impl Question {

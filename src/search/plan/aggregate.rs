@@ -65,7 +65,7 @@ pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Opt
 }
 
 /// The checks take scores and distances from the finished row. One that APPLY replaces gets a copy for them. That comes
-/// behind all other columns, whose indexes must be the same on shards of earlier releases.
+/// behind all other columns, which keep their indexes.
 fn keep_replaced_inputs(plan: &mut Plan) {
     let column_of = |step: &Step| if let Step::Apply(column, _) = step { Some(*column) } else { None };
     let computed: Vec<usize> = plan.checks.iter().filter_map(column_of).collect();

@@ -28,7 +28,7 @@ pub struct Figures {
 impl Figures {
     /// The figures of one node, which has counted its documents.
     ///
-    /// Six numbers, four values for each field's failures, and a list of all sizes. Earlier releases lack that list.
+    /// Six numbers, four values for each field's failures, and a list of all sizes.
     pub fn row_of(status: &Status, docs_count: usize) -> Row {
         let Sizes { terms_count, vectors_bytes, unlinked_count, .. } = status.sizes;
         let other_bytes = status.sizes.memory_bytes() - vectors_bytes;

@@ -9,7 +9,7 @@ use slotcore::base::hex::HexId;
 use slotcore::cluster::auth::message::AuthMessage;
 use slotcore::cluster::group_users::{Change, Source, format_changes};
 use slotcore::cluster::message::{Body, Header, Message, decode, packet_len};
-use slotcore::cluster::standing::{Kin, OVERTIME_REVISION};
+use slotcore::cluster::standing::{Kin, REVISION};
 use slotcore::cluster::sync::message::SyncMessage;
 
 use crate::cluster::{Node, PORT};
@@ -101,11 +101,11 @@ fn relay(dialler: &mut TcpStream, acceptor: &mut TcpStream) -> Recording {
     recording
 }
 
-/// Sends a new user in the name of a member of the release before. Nothing that comes back may have the group's users.
+/// Sends a new user in the name of a member of a release without the handshake. Nothing that comes back may have the group's users.
 fn intrude(link: &mut TcpStream, sender: HexId) {
     let change = Change { version: 1, source: Source::Command, line: Some(b"user intruder on nopass".to_vec()) };
     let body = Body::Sync(Box::new(SyncMessage::Users(format_changes([(&b"intruder"[..], &change)]))));
-    let kin = Some(Kin { revision: OVERTIME_REVISION, ..Kin::default() });
+    let kin = Some(Kin { revision: REVISION - 1, ..Kin::default() });
     send(link, &[Message { header: Header { sender, kin, ..Header::anonymous() }, body }]);
     assert!(!receive(link).iter().any(|packet| matches!(packet.body, Body::Sync(_))), "a stranger is told secrets");
 }

@@ -306,21 +306,6 @@ fn a_move_fails_if_the_disk_of_its_target_is_full_or_stalls() {
 }
 
 #[test]
-fn a_source_of_an_earlier_release_does_not_wait_for_a_snapshot() {
-    simulate(1, |_| {
-        let cluster = Cluster::joined(3, &[], SAVE_POINTS);
-        let [source, target] = cluster.first();
-        target.must("CONFIG SET rdb-key-save-delay 60000000");
-        let mut link = target.client();
-        let establish = format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {0} NAME {0} SLOTSRANGE 0 0", source.id());
-        assert_eq!(link.ask(&establish), "+OK");
-        link.send(&["CLUSTER SYNCSLOTS ACK", &format!("SET {TAG} old"), "CLUSTER SYNCSLOTS SNAPSHOT-EOF"]).unwrap();
-        let mut words = (0..3).map(|_| link.receive().unwrap().items()[2].text());
-        assert_eq!(words.find(|word| word != "ACK").as_deref(), Some("REQUEST-PAUSE"));
-    });
-}
-
-#[test]
 fn a_replica_whose_address_another_node_has_taken_holds_up_no_move() {
     simulate(2, |seed| {
         let cluster = Cluster::joined(3, &[1], PATIENT);

@@ -24,7 +24,12 @@ impl Loader {
     }
 
     /// Begins to send a value in pieces, or to compare it with the target's. `record` has its first portion, or all of it.
-    pub(super) fn begin_large_value(&mut self, record: &KeyRecord<'_>, plain_type: PlainType, expiry_ms: i64) -> Result<(), Failure> {
+    pub(super) fn begin_large_value(
+        &mut self,
+        record: &KeyRecord<'_>,
+        plain_type: PlainType,
+        expiry_ms: i64,
+    ) -> Result<(), Failure> {
         let name = describe_key(&record.key, record.kind);
         let length = string_length(record.kind, &record.value).unwrap_or(0);
         let exists = self.exists(&record.key)?;

@@ -424,7 +424,8 @@ impl Loader {
                             .iter()
                             .any(|text| refusal.error.starts_with(text)) => {}
                 (_, words) => {
-                    let is_refused = |value: &&LargeValue| value.partial().is_some_and(|own| words.get(1) == Some(&own.key));
+                    let is_refused =
+                        |value: &&LargeValue| value.partial().is_some_and(|own| words.get(1) == Some(&own.key));
                     let large = self.large_values.values().find(is_refused);
                     return Err(large.map_or_else(|| describe(refusal), |value| refused(refusal, &value.name)));
                 }

@@ -8,23 +8,16 @@ use crate::admin::output::count;
 
 impl<'a> Findings<'a> {
     pub(super) fn check_bus(&mut self) {
-        let is_cluster = self.snapshot.is_cluster;
-        let words = if is_cluster { "info cluster cluster_info" } else { "info group" };
+        let words = if self.snapshot.is_cluster { "info cluster cluster_info" } else { "info group" };
         if let Some((node, refused)) = self.node_with_most(|bus| bus.refused_count) {
             let (title, advice) = describe_refusals(node, refused);
             self.add(Severity::Warning, title, &advice, self.cli(node, words));
         }
         if let Some((node, unproven)) = self.node_with_most(|bus| bus.unproven_count) {
-            let (severity, kind, advice) = match is_cluster {
-                true => (
-                    Severity::Warning,
-                    "node",
-                    "Such a node lacks cluster-secret. Give it the secret, or replace it if it is no slotcore node.",
-                ),
-                false => (Severity::Note, "member", "Such a member runs a release before 0.11. Upgrade it."),
-            };
-            let title = format!("{} admits {} to the bus without a proof", node.address(), count(unproven, kind));
-            self.add(severity, title, advice, self.cli(node, words));
+            let advice =
+                "Such a node lacks cluster-secret. Give it the secret, or replace it if it is no slotcore node.";
+            let title = format!("{} admits {} to the bus without a proof", node.address(), count(unproven, "node"));
+            self.add(Severity::Warning, title, advice, self.cli(node, words));
         }
     }
 
@@ -64,7 +57,7 @@ fn remedy(cause: &str) -> &'static str {
         "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
         "other-group" => "Correct group-name or group-members.",
-        "earlier-release" => "Upgrade the node that runs a release before 0.11.",
+        "earlier-release" => "Upgrade all nodes to 0.13 first, or stop all of them and then upgrade.",
         "bad-handshake" => "Find out what else uses the bus port.",
         _ => "The logs of both nodes explain the cause.",
     }

@@ -19,7 +19,7 @@
 //! In a failover group the candidates are voters too. A candidate gives itself only the last vote that it needs. Until
 //! then it can still vote for a better rival, so two candidates that need each other do not both fail.
 //!
-//! Other servers and earlier releases never find a primary failing whose address another node has taken. Its replicas stand
+//! Other servers never find a primary failing whose address another node has taken. Its replicas stand
 //! all the same, by the same rule and in the same order, and mark their requests as ordered so that they get votes.
 
 use std::cmp::Ordering;
@@ -427,7 +427,7 @@ fn has_all_last_words(state: &ClusterState) -> bool {
         || rivals(state).all(|node| node.is_unreachable() || node.contact.standing.is_last_word)
 }
 
-/// Whether the nodes that a failover concerns would follow it. Redis and earlier releases see only slots change their
+/// Whether the nodes that a failover concerns would follow it. Redis sees only slots change their
 /// owner. Their primary without slots would stay one, and their sources would go on sending keys to it.
 ///
 /// A primary that has been silent since this node's start may never speak again, so it gets the benefit of the doubt.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A primary that pauses or recovers takes writes again when its replica's time is over. So that replica uses only the
-//! time that was granted, counted from before it has asked. Other servers and earlier releases grant none.
+//! time that was granted, counted from before it has asked. Other servers grant none.
 //!
 //! A candidate cannot tell a slow disk from one that has just hung. So it gives way to a sibling whose disk is much quicker.
 

@@ -121,7 +121,6 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         primary: primary.map(|primary| (primary.id, primary.config_epoch())),
         is_announced: settings.is_announced,
         is_handing_over: state.outlook.is_handing_over,
-        deletions_digest: Some(state.group_users.deletions_digest()),
-        users: Some(state.group_users.summary()),
+        users: state.group_users.summary(),
     })
 }

@@ -10,7 +10,7 @@ pub use status::GroupFailoverRefusal;
 
 pub(super) use meetings::{is_needed_for_data, is_of_own_group, own_group_contact};
 pub(super) use status::{choose_replica, group_route, group_status};
-pub(super) use users::{merge_deletions, merge_users, needs_users_in_stream, record_users, tick_users, users_for};
+pub(super) use users::{merge_users, record_users, tick_users, users_for};
 pub(super) use voters::{
     follow_primary_of_group, note_new_voters, note_starting_role, plan_takeover, takes_replicaof, wanted_voters,
 };

@@ -1,8 +1,7 @@
 //! How the members of a failover group come to the same users (`cluster::group_users`).
 //!
 //! A member sends its own changes to all others at once, and all that it knows to a member whose ping has another digest.
-//! That needs no primary and no replication link, which a changed password may have broken. Members of earlier releases
-//! exchange only deletions here.
+//! That needs no primary and no replication link, which a changed password may have broken.
 
 use super::{GroupState, voters};
 use crate::base::hex::HexId;
@@ -42,24 +41,11 @@ pub fn merge_users(scope: &mut Scope<'_, GroupState>, now: Now, sender: HexId, t
     apply(scope, changes);
 }
 
-/// Takes over the deletions that a member of an earlier release has sent.
-pub fn merge_deletions(scope: &mut Scope<'_, GroupState>, sender: HexId, text: &str) {
-    let Some(changes) = parse_changes(text).filter(|_| takes_users_from(scope.state, sender)) else { return };
-    let changes = scope.state.group_users.record(UserEvent::ToldByEarlierRelease(changes), 0);
-    apply(scope, changes);
-}
-
 /// The message for a member whose ping or pong has shown that it knows other changes than this node.
 pub fn users_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
     let own = &state.group_users;
-    let told = state.node(member).contact.group.as_ref()?;
-    let message = match told.users {
-        Some(summary) if summary.changes_digest == own.summary().changes_digest => return None,
-        Some(_) => SyncMessage::Users(format_changes(own.all())),
-        None if told.deletions_digest? == own.deletions_digest() => return None,
-        None => SyncMessage::DeletedUsers(own.deletions_text()),
-    };
-    Some(Body::Sync(Box::new(message)))
+    let differs = summary_of(state.node(member))?.changes_digest != own.summary().changes_digest;
+    differs.then(|| Body::Sync(Box::new(SyncMessage::Users(format_changes(own.all())))))
 }
 
 /// Only voters count: a member with stale users may have admitted any other node. A newcomer sends its changes again later.
@@ -96,11 +82,6 @@ pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
     announce(scope, changes);
 }
 
-/// Whether a member may run a release that takes users only from the replication stream.
-pub fn needs_users_in_stream(state: &ClusterState) -> bool {
-    state.is_in_group() && other_members(state).any(|node| summary_of(node).is_none())
-}
-
 /// The version at which the longest-running member with data has started, if all of them answer and have the same users in their files.
 fn first_start_with_same_files(state: &ClusterState) -> Option<u64> {
     let own = state.group_users.summary();
@@ -118,7 +99,7 @@ fn other_members(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
 }
 
 fn summary_of(node: &ClusterNode) -> Option<UsersSummary> {
-    node.contact.group.as_ref()?.users
+    node.contact.group.as_ref().map(|told| told.users)
 }
 
 fn announce(scope: &mut Scope<'_, GroupState>, changes: Changes) {

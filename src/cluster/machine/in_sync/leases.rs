@@ -161,7 +161,7 @@ pub(super) fn ask_for_confirmations(scope: &mut Scope<'_, SyncState>, now: Now) 
         reserves.count_answer(state, state.myself().id, now.ms);
     }
     let voters = state.map().voters().filter_map(|id| state.find(&id));
-    let asked: Vec<NodeIndex> = voters.filter(|index| reserves::knows_reserves(state.node(*index))).collect();
+    let asked: Vec<NodeIndex> = voters.filter(|index| state.node(*index).is_slotcore()).collect();
     for voter in asked {
         scope.send_to(voter, Body::Sync(Box::new(SyncMessage::AskConfirmation(now.ms))));
     }

@@ -76,7 +76,7 @@ pub fn may_grant(reader: Reader<'_, SyncState>, now: Now, target: &HexId) -> Res
     let Some(index) = reader.state.find(target) else { return Err("The target was forgotten") };
     let contact = &reader.state.node(index).contact;
     match contact.sync {
-        None if contact.has_mending_rules.is_some() => Err("The target does not know replication-mode sync"),
+        None if contact.has_spoken => Err("The target does not know replication-mode sync"),
         _ if reader.state.own_set().is_none() => Err("The source has no in-sync set yet. Please try again"),
         sync => {
             Ok(super::is_serving(reader, now) && sync.is_some_and(|sync| sync.version >= reader.state.map().version))

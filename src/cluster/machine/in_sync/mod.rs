@@ -120,7 +120,7 @@ impl SyncState {
         let leaving = self.followers.iter().filter(is_leaving).map(Follower::as_reserve);
         let is_wanted = |Reserve { member, offset, lease_ms }: &Reserve| {
             let node = state.find(&member.node).map(|index| state.node(index));
-            node.is_some_and(|node| node.shard == state.myself().shard && reserves::knows_reserves(node))
+            node.is_some_and(|node| node.shard == state.myself().shard && node.is_slotcore())
                 && *lease_ms > 0
                 && (state.settings.needs_replica || *offset >= self.data_end)
         };

@@ -11,7 +11,6 @@
 
 use crate::base::hex::HexId;
 use crate::base::member::Member;
-use crate::cluster::node::ClusterNode;
 use crate::cluster::state::ClusterState;
 
 /// The voters are asked so many times in the length of a lease.
@@ -76,7 +75,7 @@ impl Reserves {
         let has_failed =
             silent_since_ms.zip(self.lease_ms(state)).is_some_and(|(ms, lease_ms)| now_ms > ms + lease_ms / 4 * 3);
         let voters = state.map().voters().filter_map(|id| state.find(&id));
-        !has_failed && voters.filter(|index| knows_reserves(state.node(*index))).count() >= quorum(state)
+        !has_failed && voters.filter(|index| state.node(*index).is_slotcore()).count() >= quorum(state)
     }
 
     /// Whether the voters must be asked now. `expects_reserve` is true while a member is about to leave.
@@ -118,11 +117,6 @@ fn listed(state: &ClusterState) -> &[Member] {
 /// Whether this voter can confirm that no version after its own is chosen: it has accepted none.
 pub fn can_confirm(state: &ClusterState) -> bool {
     state.sync.acceptor.accepted.is_none()
-}
-
-/// Whether a node follows these rules. Earlier releases take a reserve for a member.
-pub(super) fn knows_reserves(node: &ClusterNode) -> bool {
-    node.is_myself() || node.contact.sync.is_some_and(|sync| sync.knows_reserves)
 }
 
 fn quorum(state: &ClusterState) -> usize {

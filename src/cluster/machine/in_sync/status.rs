@@ -46,7 +46,7 @@ pub enum SyncDelay {
 /// Why a cluster cannot use `replication-mode sync` yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncObstacle {
-    /// This primary is another kind of server, or an earlier release.
+    /// This primary is another kind of server.
     OtherServer(HexId),
     /// This primary does not have the setting.
     NotWanted(HexId),
@@ -83,7 +83,7 @@ impl SyncProgress {
 impl fmt::Display for SyncObstacle {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SyncObstacle::OtherServer(id) => write!(out, "the primary {id} is another server or an earlier release"),
+            SyncObstacle::OtherServer(id) => write!(out, "the primary {id} is another server"),
             SyncObstacle::NotWanted(id) => write!(out, "the primary {id} has replication-mode async"),
             SyncObstacle::Silent(id) => write!(out, "the primary {id} does not answer"),
             SyncObstacle::UncoveredSlots => write!(out, "some slots have no owner"),
@@ -132,7 +132,7 @@ pub fn sync_obstacle(state: &ClusterState) -> Option<SyncObstacle> {
     let owners = || state.nodes().iter().filter(|node| node.slots_count() > 0);
     let of_node = |node: &ClusterNode| match node.contact.sync {
         _ if node.is_myself() => None,
-        None if node.contact.has_mending_rules.is_some() => Some(SyncObstacle::OtherServer(node.id)),
+        None if node.contact.has_spoken => Some(SyncObstacle::OtherServer(node.id)),
         Some(sync) if !node.is_unreachable() => (!sync.is_wanted).then_some(SyncObstacle::NotWanted(node.id)),
         _ => Some(SyncObstacle::Silent(node.id)),
     };

@@ -188,7 +188,7 @@ fn hold(
             let link = links::connect_aside(scope, now, member);
             let last_tick = scope.own.ticks + CONNECT_TICKS + 2 * connect_ms * links::TICKS_PER_SECOND / 1000;
             let clones = match &packet.1.body {
-                Body::Ping(gossip) | Body::Pong(gossip) if vacancies::knows_clones(scope.state.node(member)) => {
+                Body::Ping(gossip) | Body::Pong(gossip) if scope.state.node(member).is_slotcore() => {
                     gossip.extensions.clones.clone()
                 }
                 _ => KnownClones::default(),

@@ -103,7 +103,7 @@ fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {
 fn extensions_for(reader: Reader<'_, Peers>, contact: &Contact, ordered: &[OrderedSlots]) -> Extensions {
     let myself = reader.state.myself();
     // The first ping must have them, and this node does not know the kind of its receiver then.
-    let may_be_kin = contact.is_kin || contact.has_mending_rules.is_none();
+    let may_be_kin = contact.is_kin || !contact.has_spoken;
     let clones = if may_be_kin { reader.state.clones.known.clone() } else { KnownClones::default() };
     if !contact.takes_extensions {
         return Extensions { clones, ..oldest_extensions(reader.state) };

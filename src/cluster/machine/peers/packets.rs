@@ -43,7 +43,7 @@ pub fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: NodeIndex)
     let Some(link) = scope.own.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
     // During a handshake, a node sends only the link's first ping. But other servers send the second one seconds
     // later, and may be told to forget this node before.
-    if link.pings_count > 1 || scope.state.node(sender).contact.has_mending_rules != Some(true) {
+    if link.pings_count > 1 || !scope.state.node(sender).contact.is_kin {
         scope.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
     }
     let before = link.node.replace(sender);

@@ -56,7 +56,7 @@ impl Peers {
 
 /// Tells the members with which files this process ends.
 pub fn tell_last_files(scope: &mut Scope<'_, Peers>, files: FilesVersion) {
-    scope.broadcast(Body::Sync(Box::new(SyncMessage::Files(files))), &knows_clones);
+    scope.broadcast(Body::Sync(Box::new(SyncMessage::Files(files))), &ClusterNode::is_slotcore);
 }
 
 /// A member has kept a clone of this node out.
@@ -69,7 +69,7 @@ pub fn handle_clone(scope: &mut Scope<'_, Peers>, clone: ProcessMark) {
 
 /// Tells a member that this process is its clone.
 pub(super) fn report_clone(scope: &mut Scope<'_, Peers>, member: NodeIndex, clone: Option<ProcessMark>) {
-    if let Some(clone) = clone.filter(|_| knows_clones(scope.state.node(member))) {
+    if let Some(clone) = clone.filter(|_| scope.state.node(member).is_slotcore()) {
         scope.send_to(member, Body::Sync(Box::new(SyncMessage::Clone(clone))));
     }
 }
@@ -106,9 +106,8 @@ fn count_other_voters(state: &ClusterState, id: &HexId) -> usize {
 fn vacancy_of(state: &ClusterState, now: Now, member: NodeIndex) -> Vacancy {
     let node = state.node(member);
     let is_failing = node.is_unreachable() && now.ms.saturating_sub(node.contact.data_ms) > state.timeout_ms();
-    // An earlier release remembers no clone, so it could not take its place back.
-    let is_of_earlier_release = node.contact.has_mending_rules.is_some() && !knows_clones(node);
-    if !is_failing || is_of_earlier_release {
+    // Another server remembers no clone, so it could not take its place back.
+    if !is_failing || node.contact.has_spoken && !node.is_slotcore() {
         return Vacancy::Taken;
     }
     if node.slots_count() == 0 {
@@ -119,10 +118,6 @@ fn vacancy_of(state: &ClusterState, now: Now, member: NodeIndex) -> Vacancy {
         node.config_epoch(),
         if is_only_copy { node.contact.last_process.files } else { FilesVersion::Unknown },
     )
-}
-
-pub(super) fn knows_clones(node: &ClusterNode) -> bool {
-    node.contact.sync.is_some_and(|sync| sync.knows_clones)
 }
 
 // ---- the duplicate --------------------------------------------------------------------------------------------------

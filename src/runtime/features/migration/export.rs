@@ -152,7 +152,7 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
     }
 }
 
-/// The walks do not wait for the answer, because earlier releases give none.
+/// Tells a slotcore target what this node can send. The walks do not wait for the answer.
 fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
     if safeguard::is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
         say_words(host, job, &bundle::OFFER);

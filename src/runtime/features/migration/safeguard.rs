@@ -10,8 +10,6 @@
 //!
 //! All replicas count that have an address and that the cluster has not declared failed, connected or not: any of them could
 //! be elected. If they do not have the keys in time, or the disk fails or stalls, the move fails, and the source keeps its keys.
-//!
-//! A source of an earlier release gives up after `repl-timeout`, whatever it hears. For its slots the snapshot follows.
 
 use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, send, state_mut, step};
 use crate::base::client_ref::ClientRef;
@@ -52,7 +50,7 @@ const STALLED_LIMIT_MS: u64 = 20_000;
 const SNAPSHOTS_MAX: u64 = 3;
 /// The source of whole slots is told so often that the target is still at work.
 const PROGRESS_EVERY_MS: u64 = 1_000;
-/// What follows CLUSTER SYNCSLOTS then. A source says the same once, to show that it understands it. Earlier releases ignore it.
+/// What follows CLUSTER SYNCSLOTS then. A source says the same once: without that, a target of 0.13 awaits no snapshot.
 pub(super) const PROGRESS: [&[u8]; 2] = [b"CAPA", b"securing"];
 
 /// Who waits for the keys to be safe.
@@ -112,9 +110,8 @@ pub(super) fn begin(host: &mut impl FirstHost, job: HexId, word: Word) {
         return step(host, job, Event::Heard(word));
     }
     let needs_snapshot = word == Word::SnapshotEof && relies_on_snapshots(&host.core().view.config);
-    // Valkey sets no limit for this step.
-    let patient = job_named(host, job).filter(|job| job.is_source_patient || !is_slotcore(host, job.source));
-    let slots = patient.filter(|_| needs_snapshot).map(|job| job.slots.clone());
+    // Valkey sets no limit for this step, and slotcore waits while it hears of progress.
+    let slots = job_named(host, job).filter(|_| needs_snapshot).map(|job| job.slots.clone());
     wait(host, job, Purpose::Job(word), true, slots);
 }
 
@@ -214,9 +211,9 @@ fn poll_waits(host: &mut impl FirstHost) -> bool {
     has_ended
 }
 
-/// Keeps a patient source from giving up.
+/// Keeps a slotcore source from giving up.
 fn report_progress(host: &mut impl FirstHost, job: HexId) {
-    if job_named(host, job).is_some_and(|job| job.is_source_patient) {
+    if is_slotcore(host, job_named(host, job).and_then(|job| job.source)) {
         say_words(host, job, &PROGRESS);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::feed;
 use crate::cluster::slot_changes::SlotChanges;
-use crate::commands::cluster::{set_slot_of, set_slot_words};
+use crate::commands::cluster::set_slot_of;
 use crate::commands::replication::upstream;
 use crate::config::Primary;
 use crate::replication::state::Hold;
@@ -32,19 +32,12 @@ pub fn tell_open_slots(host: &mut impl FirstHost) {
 
 /// Writes changes of open slots to the stream, also while no replica is connected: one may continue from the backlog.
 pub fn report_slots(host: &mut impl FirstHost, changes: &SlotChanges) {
-    let replication = &host.node().replication;
-    if replication.upstream.is_some() {
+    if host.node().replication.upstream.is_some() {
         return;
     }
-    // Earlier releases of slotcore understand only CLUSTER SETSLOT, which is an error on a redis-server replica.
-    let uses_set_slot = replication.replicas.know_slot_states();
+    // CLUSTER SETSLOT would be an error on a redis-server replica.
     let mut bytes = Vec::new();
-    if changes.is_whole_set || !uses_set_slot {
-        write_request(&mut bytes, [b"REPLCONF", &b"capa"[..], changes.to_string().as_bytes()].into_iter());
-    }
-    if uses_set_slot {
-        changes.slots.iter().for_each(|(slot, form)| set_slot_words(*slot, *form, &mut bytes));
-    }
+    write_request(&mut bytes, [b"REPLCONF", &b"capa"[..], changes.to_string().as_bytes()].into_iter());
     feed::append(host, bytes);
 }
 

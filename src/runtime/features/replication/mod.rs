@@ -42,7 +42,6 @@ use crate::base::guards::Guard;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
-use crate::engine::group_users::group_stream;
 use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
@@ -339,7 +338,6 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::ReplicasChanged => bus::beat(host),
         Action::TellState => {
             cluster::tell_open_slots(host);
-            group_stream::tell_replicas(&mut host.first_core());
             crate::engine::compression::setting::tell_replicas(&mut host.first_core());
         }
         Action::RenewReceipts => state_mut(host).machines.waits.are_receipts_stale = true,

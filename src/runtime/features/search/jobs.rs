@@ -344,9 +344,8 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
         }
         Stand::Needs(Need::Round(round)) => return begin_round(host, number, *round),
         Stand::Ended(Ok(Outcome::Exchanged(exchanged))) => {
-            let has_older_shard = exchanged.has_older_shard;
             cluster::take_exchanged(host, exchanged);
-            return run_again(host, number, |it| *it = Attempt { has_exchanged: true, has_older_shard, ..*it });
+            return run_again(host, number, |it| it.has_exchanged = true);
         }
         Stand::Ended(Ok(Outcome::Deleted)) => return run_again(host, number, |attempt| attempt.has_deleted = true),
         Stand::Ended(Err(Stop::CatalogsDiffer)) if state(host).jobs.attempts_count(number) >= ATTEMPTS_MAX => {

@@ -165,7 +165,7 @@ pub(super) fn report_redirects(host: &mut impl Host) {
 
 /// The replicas that are connected and could be elected, whether or not they have the data yet.
 fn candidates<'a>(node: &'a Node, machine: &'a Machine) -> impl Iterator<Item = (&'a Replica, Heir)> {
-    // An earlier release of slotcore says no id, and cannot be asked. Nor can a tool that only reads the stream.
+    // A slotcore outside of the cluster says no id, and cannot be asked. Nor can a tool that only reads the stream.
     let can_be_asked = |replica: &&Replica| {
         let facts = &replica.facts;
         facts.node_id.is_some() || !facts.slot_states && !facts.rdb_only && facts.port != 0

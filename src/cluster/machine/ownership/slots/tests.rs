@@ -488,9 +488,10 @@ fn a_shard_without_slots_fails_over_only_if_its_primary_and_its_source_would_fol
         [(new, new, true), (old, new, false), (new, old, false), (unheard, new, true), (new, unheard, false)]
     {
         let mut machine = machine(&[2, 3]);
-        for (number, has_rules) in [(2, primary), (3, source)] {
+        for (number, is_kin) in [(2, primary), (3, source)] {
             let index = machine.state.find(&id(number)).expect("known");
-            machine.state.node_mut(index).contact.has_mending_rules = has_rules;
+            let contact = &mut machine.state.node_mut(index).contact;
+            (contact.has_spoken, contact.is_kin) = (is_kin.is_some(), is_kin == Some(true));
         }
         let leader = machine.state.find(&id(2)).expect("known");
         machine.apply(|scope| roles::become_replica_of(scope, NOW, leader));

@@ -13,7 +13,6 @@ use crate::engine::client::CloseReason;
 use crate::engine::compression;
 use crate::engine::core::Core;
 use crate::engine::flush;
-use crate::engine::group_users::group_stream;
 use crate::engine::large_writes;
 use crate::engine::monitor;
 use crate::engine::origin::Origin;
@@ -287,7 +286,6 @@ fn run_item(
             compression::setting::follow(&mut host.first_core(), *is_on);
             host.publish_effects();
         }
-        Action::Users => group_stream::follow(&mut host.first_core(), &args[2], args.get(4)),
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => {
             state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);

@@ -2,8 +2,6 @@
 //!
 //! Commands and files report to `cluster::group_users`, which decides what counts, and [`apply`] follows it.
 
-pub mod group_stream;
-
 use super::access;
 use super::call::{Caller, ClientPort};
 use super::core::FirstCore;
@@ -147,7 +145,6 @@ pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &
 
 /// Sets the users with these names as the group has them.
 pub fn apply(core: &mut FirstCore<'_>, names: &[Vec<u8>]) {
-    group_stream::pass_on(core, names);
     let of_group = |name: &Vec<u8>| user_after(name, stored(core)?.latest_of(name)?);
     let users: Vec<NamedUser> = names.iter().filter_map(of_group).filter(|user| differs(core, user)).collect();
     if users.is_empty() {

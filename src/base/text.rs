@@ -13,8 +13,7 @@ use std::path::Path;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 const DAMAGED_UTF16: &str = "the encoding is UTF-16, but the text is damaged or mixed with another. Save it as UTF-8";
-const UTF32: &str = "the encoding is UTF-32. Save it as UTF-8";
-const HAS_NUL: &str = "it has NUL bytes, so it is damaged or partly in an encoding such as UTF-16. Save it as UTF-8";
+const HAS_NUL: &str = "it has NUL bytes, so it is damaged or in an encoding such as UTF-16 or UTF-32. Save it as UTF-8";
 
 /// Reads a whole file as it is.
 ///
@@ -52,32 +51,17 @@ pub fn normalize(bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
     Ok(lines(&decode(bytes)?).map(trim).collect::<Vec<_>>().join(&b'\n'))
 }
 
-/// Converts UTF-16, with or without a byte order mark, to UTF-8. Other text stays as it is. [`lines`] removes the mark.
+/// Converts text with the byte order mark of UTF-16 to UTF-8. Other bytes stay as they are. [`lines`] removes the mark.
 ///
 /// # Errors
-/// A reason that names the encoding: damaged UTF-16, or UTF-32.
+/// The UTF-16 is damaged.
 pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    // In UTF-16 of most alphabets, the high byte of a unit is below the first white space of ASCII. The first unit must
-    // be like that too, or the text may begin in UTF-8.
-    let is_high = |byte_of: fn(&[u8; 2]) -> u8| {
-        let is_small = |pair: &&[u8; 2]| byte_of(pair) < b'\t';
-        pairs.first().filter(is_small).is_some() && pairs.iter().filter(is_small).count() > pairs.len() / 2
-    };
     let unit_of = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(UTF32),
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ if is_high(|pair| pair[1]) => u16::from_le_bytes,
-        _ if is_high(|pair| pair[0]) => u16::from_be_bytes,
         _ => return Ok(Cow::Borrowed(bytes)),
     };
-    // Lines that a shell has appended in UTF-8 would decode as other characters. In UTF-16, a line end has a NUL byte.
-    let ascii_tail =
-        bytes.rsplit(|byte| !byte.is_ascii_graphic() && !byte.is_ascii_whitespace()).next().unwrap_or(bytes);
-    if ascii_tail.len() > 1 && memchr::memchr2(b'\n', b'\r', ascii_tail).is_some() {
-        return Err(DAMAGED_UTF16);
-    }
+    let (pairs, rest) = bytes.as_chunks::<2>();
     match char::decode_utf16(pairs.iter().copied().map(unit_of)).collect::<Result<String, _>>() {
         Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
         _ => Err(DAMAGED_UTF16),
@@ -166,12 +150,11 @@ pub(crate) mod tests {
     pub fn saved_forms(text: &str) -> Vec<Vec<u8>> {
         let mut forms = Vec::new();
         for line_end in ["\n", "\r\n", "\r", " \t\n", "\u{a0}\r\n"] {
-            for mark in ["", "\u{feff}"] {
-                let text = format!("{mark}{}", text.replace('\n', line_end));
-                forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-                forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-                forms.push(text.into_bytes());
-            }
+            let text = text.replace('\n', line_end);
+            let marked = format!("\u{feff}{text}");
+            forms.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
+            forms.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+            forms.extend([marked.into_bytes(), text.into_bytes()]);
         }
         forms
     }
@@ -188,14 +171,11 @@ pub(crate) mod tests {
 
     #[test]
     fn text_that_cannot_be_decoded_is_refused_with_its_encoding() {
-        let table: [(&[u8], &str); 10] = [
-            (b"\xff\xfe#\0\nrequirepass secret\n", DAMAGED_UTF16),
-            (b"\xfe\xff\0#\nrequirepass secret1", DAMAGED_UTF16),
-            (b"\xff\xfep\0w\0\r\n", DAMAGED_UTF16),
+        let table: [(&[u8], &str); 7] = [
             (b"\xff\xfea\0b", DAMAGED_UTF16),
             (b"\xff\xfe\x00\xd8a\0", DAMAGED_UTF16),
-            (b"\xff\xfe\0\0a\0\0\0", UTF32),
-            (b"a\0\0\0b\0\0\0", HAS_NUL),
+            (b"\xff\xfe\0\0a\0\0\0", HAS_NUL),
+            (b"a\0b\0", HAS_NUL),
             (b"maxmemory 1gb\nh\0z\0", HAS_NUL),
             (b"key\nm\0o\0r\0e\0", HAS_NUL),
             (b"\0\0\0\0", HAS_NUL),

@@ -16,7 +16,6 @@ from benchmark.rounds import ROUNDS_DEFAULT
 from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
-DEFAULT = "get,set,latency,memory"
 # The modules that have options of their own.
 WITH_OPTIONS = (
     tls_and_users,
@@ -48,31 +47,24 @@ DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
 
 All servers (see --peers and --server) run on loopback of this machine and take turns, so that what else the machine
-does hits all of them. Ratios matter, absolute values belong to the machine. In the summary and in the tables in pairs,
+does hits all of them. Ratios matter, absolute values belong to the machine. In the tables in pairs,
 a ratio has its 95 percent interval in brackets. docs/internals/benchmarks.md has the method.
 
-    tools/bench                               the whole run, about ten minutes with --peers redis
-    tools/bench --only paired                 the main loads in pairs, under ten minutes
+    tools/bench                               the main loads in pairs, under ten minutes
     tools/bench --only paired,commands --before HEAD~10    marks the rows that are better or worse
     tools/bench --quick                       a look, about two minutes
     tools/bench --page README.md              rewrites the page's table and chart, about five minutes
     tools/bench --only curve --chart curve.svg
-    tools/bench --only get --pipelines 16 --rounds 5 --json out.json
-    tools/bench --only get,set --cores 1 --epoll --rounds 5
-    tools/bench --only get,set --tls --acl
+    tools/bench --only commands --rounds 5 --json out.json
+    tools/bench --tls --acl
     tools/bench --server 'other=other-server --port {port} --dir {dir} --save ""'
 
-slotcore is built with the profile local, as in the README. Its two-core run is a one-node cluster with all slots, so
-that half of the requests reach a core that does not own their key. Needs redis-server and redis-benchmark.
+slotcore is built with the profile local, as in the README. Needs redis-server and redis-benchmark.
 The variables REDIS8 and VALKEY9 name the peers' programs; the first lines of the output have all versions.
 Every command line without `--bind` gets `--bind 127.0.0.1`.
 
 The measurements of --only (those with * use the peers):
 """
-
-
-def number_list(text: str) -> list[int]:
-    return [int(part) for part in text.split(",")]
 
 
 def core_counts(text: str) -> list[int | str]:
@@ -84,7 +76,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=DESCRIPTION + listing, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="fewer requests, shorter pacing, one memory round")
+    parser.add_argument("--quick", action="store_true", help="fewer requests and rounds")
     parser.add_argument(
         "--rounds",
         type=int,
@@ -92,16 +84,13 @@ def make_parser() -> argparse.ArgumentParser:
         metavar="ROUNDS",
         help=f"more give narrower intervals (default: 6 to 10 for the tables in pairs, else {ROUNDS_DEFAULT})",
     )
-    parser.add_argument(
-        "--only", help=f"the measurements above, with commas between them (default: {DEFAULT}; with --before: paired)"
-    )
+    parser.add_argument("--only", help="the measurements above, with commas between them (default: paired)")
     parser.add_argument(
         "--command",
         help="only rows that contain this: of paired, commands, shards, mixes, projection, scaling, defaults, "
         "redis-benchmark, six-nodes, active-cores, complexity, growth, pauses, shapes, compression, "
         "compressed-cache, compression-latency, sweep-memory and sweep-times",
     )
-    parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(
         "--cores",
         type=core_counts,
@@ -119,10 +108,10 @@ def make_parser() -> argparse.ArgumentParser:
         default=1_000_000,
         help="keys that are saved, loaded and synchronised (default 1,000,000)",
     )
-    parser.add_argument("--rate", type=int, default=10_000, help="requests per second of the latency run")
+    parser.add_argument("--rate", type=int, default=10_000, help="requests per second of the latency measurements")
     parser.add_argument("--server", action="append", default=[], metavar="NAME=COMMAND", help="one more server")
     parser.add_argument("--pin", action="store_true", help="one-core servers on CPU 0, the client on the last CPU")
-    parser.add_argument("--json", metavar="FILE", help="every round and the summary")
+    parser.add_argument("--json", metavar="FILE", help="the figures of all tables")
     for module in WITH_OPTIONS:
         module.add_arguments(parser)
     return parser
@@ -153,11 +142,10 @@ def parse() -> argparse.Namespace:
         if not 0 < getattr(options, name) < math.inf:
             parser.error(f"--{name.replace('_', '-')} needs a number above 0")
     is_secured = options.tls or options.acl
-    default = "page" if options.page else "get,set" if is_secured else "paired" if options.before else DEFAULT
+    default = "page" if options.page else "redis-benchmark" if is_secured else "paired"
     options.only = (options.only or default).split(",")
-    options.pipelines = options.pipelines or (tls_and_users.PIPELINES if options.tls else [1, 16, 64])
-    if is_secured and not set(options.only) <= set(tls_and_users.TESTS):
-        parser.error("--tls and --acl go with --only get,set")
+    if is_secured and options.only != ["redis-benchmark"]:
+        parser.error("--tls and --acl go with --only redis-benchmark")
     if options.rows and "scaling" not in options.only:
         parser.error("--rows goes with --only scaling")
     if options.page and options.command:

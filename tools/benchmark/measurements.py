@@ -17,7 +17,6 @@ from benchmark.memory import (
     policy_model,
     resident,
     shapes,
-    sizes,
     sweep,
 )
 from benchmark.replicas import compressed_link, group_port, new_replica, replication, stream, sync_mode
@@ -28,8 +27,6 @@ from benchmark.speed import (
     background,
     defaults,
     floor,
-    get_set,
-    latency,
     metrics,
     modules,
     paired,
@@ -42,25 +39,12 @@ Beside = enum.Enum("Beside", ["PEERS", "REDIS", "NOTHING"])
 PEERS, REDIS, NOTHING = Beside.PEERS, Beside.REDIS, Beside.NOTHING
 
 
-class When(enum.Enum):
-    # It is called in each round, and records figures for the summary.
-    EACH_ROUND = enum.auto()
-    # It is called in the first round and makes its own rounds. Its table follows the summary.
-    FIRST_ROUND = enum.auto()
-    # It is called after the rounds and makes its own. Its table is printed at once, so a later failure cannot lose it.
-    AFTER_ROUNDS = enum.auto()
-
-
-EACH_ROUND, FIRST_ROUND, AFTER_ROUNDS = When
-
-
 @dataclasses.dataclass(frozen=True)
 class Measurement:
     name: str
     help: str
     beside: Beside
-    function: Callable[[Run], Report | None]
-    when: When = AFTER_ROUNDS
+    function: Callable[[Run], Report]
     # `--page` writes its table below the line `<!-- NAME -->` with this name.
     page: str | None = None
     # The part of the table that the page shows.
@@ -72,52 +56,38 @@ class Measurement:
 # The rows run in this order. The formatter would give each field a line.
 # fmt: off
 TABLE = (
-    Measurement("get", "throughput, latency and CPU time of GET, at each of --pipelines", PEERS,
-                lambda run: get_set.measure(run, "get"), EACH_ROUND),
-    Measurement("set", "the same for SET", PEERS,
-                lambda run: get_set.measure(run, "set"), EACH_ROUND),
-    Measurement("latency", "latency of GET and SET at a fixed --rate", PEERS,
-                latency.measure, EACH_ROUND),
-    Measurement("elements", "memory per element of each type, small and big", PEERS,
-                sizes.of_elements, FIRST_ROUND),
     Measurement("complexity", "how every command grows with its data", REDIS,
-                lambda run: complexity.complexity(run.start, run.standalone(), run.options.command), FIRST_ROUND),
+                lambda run: complexity.complexity(run.start, run.standalone(), run.options.command)),
     Measurement("growth", "what grows faster than in redis-server: three sizes, small and large elements", REDIS,
-                lambda run: complexity.growth(run.start, run.standalone(), run.options.command), FIRST_ROUND),
+                lambda run: complexity.growth(run.start, run.standalone(), run.options.command)),
     Measurement("stalls", "GETs beside long commands", REDIS,
-                lambda run: complexity.stalls(run.start, run.standalone()), FIRST_ROUND),
+                lambda run: complexity.stalls(run.start, run.standalone())),
     Measurement("pauses", "the known pauses of docs/reference/costs.md (use --cores 1)", REDIS,
-                lambda run: pauses.pauses(run.start, run.standalone(), run.rounds, run.options.command), FIRST_ROUND),
-    Measurement("fsync", "GETs and SETs under each appendfsync policy", REDIS,
-                lambda run: persistence.fsync(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: pauses.pauses(run.start, run.standalone(), run.rounds, run.options.command)),
     Measurement("everysec", "CPU per SET with appendfsync everysec, and the longest GET beside a busy disk", REDIS,
-                lambda run: everysec.measure(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: everysec.measure(run.start, run.servers, run.rounds)),
     Measurement("save", "BGSAVE and BGREWRITEAOF under writes (full size: --save-keys 5000000)", REDIS,
-                lambda run: persistence.save(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+                lambda run: persistence.save(run.start, run.servers, run.rounds, run.options.save_keys)),
     Measurement("load", "the start with data (full size: --save-keys 5000000)", REDIS,
-                lambda run: persistence.load(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
-    Measurement("replica", "SETs with a replica and without", REDIS,
-                lambda run: replication.replica(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: persistence.load(run.start, run.servers, run.rounds, run.options.save_keys)),
     Measurement("sync", "a full synchronisation under writes (full size: --save-keys 5000000)", REDIS,
-                lambda run: replication.sync(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+                lambda run: replication.sync(run.start, run.servers, run.rounds, run.options.save_keys)),
     Measurement("failover", "six nodes: kill -9 of a primary (full size: --rounds 20)", REDIS,
-                lambda run: failover.failover(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: failover.failover(run.start, run.servers, run.rounds)),
     Measurement("handover", "six nodes: CLUSTER FAILOVER under writes (full size: --rounds 20)", REDIS,
-                lambda run: failover.handover(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: failover.handover(run.start, run.servers, run.rounds)),
     Measurement("idle", "six nodes: CPU time and memory at rest", REDIS,
-                lambda run: failover.idle(run.start, run.servers), FIRST_ROUND),
+                lambda run: failover.idle(run.start, run.servers)),
     Measurement("reshard", "the reshard commands under load (full size: --save-keys 2000000)", REDIS,
-                lambda run: reshard.reshard(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+                lambda run: reshard.reshard(run.start, run.servers, run.rounds, run.options.save_keys)),
     Measurement("core-ports", "CPU per request with a port for each core", REDIS,
-                lambda run: core_ports.core_ports(run.start, run.servers, run.rounds), FIRST_ROUND),
+                lambda run: core_ports.core_ports(run.start, run.servers, run.rounds)),
     Measurement("migrate-slots", "slots that move under load (full size: SLOTS_KEYS=2000000 SLOTS_BIG=20)", REDIS,
-                lambda run: slot_migration.migrate_slots(run.start, run.servers), FIRST_ROUND),
+                lambda run: slot_migration.migrate_slots(run.start, run.servers)),
     Measurement("slot-handover", "slots that change their core (HANDOVER_KEYS=1000000)", REDIS,
-                lambda run: slot_handover.slot_handover(run.start, run.all_cores_active()), FIRST_ROUND),
+                lambda run: slot_handover.slot_handover(run.start, run.all_cores_active())),
     Measurement("slots-rebalance", "slots that change their core by themselves (REBALANCE_SECONDS=10)", REDIS,
-                lambda run: slots_rebalance.slots_rebalance(run.start, run.all_cores_active()), FIRST_ROUND),
-    Measurement("memory", "memory per key (--memory-keys)", PEERS,
-                sizes.of_keys, EACH_ROUND),
+                lambda run: slots_rebalance.slots_rebalance(run.start, run.all_cores_active())),
     Measurement("overview", "the README's table: the main loads, memory, snapshots and failover", PEERS,
                 lambda run: overview.table(run.options, run.slotcore, run.peers), page="overview", chart=overview.draw),
     Measurement("paired", "requests a second and CPU time on one CPU, also with files and a replica", PEERS,

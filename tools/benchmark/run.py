@@ -1,18 +1,14 @@
-"""The state of one run of tools/bench: its options, its servers, and the figures for the summary."""
+"""The state of one run of tools/bench: its options and its servers."""
 
 import argparse
 import functools
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from benchmark import programs
 from benchmark.cores import projection
-from benchmark.rounds import in_order
 from benchmark.server import Server, cpu_list
 from benchmark.speed.tls_and_users import Access
 
-# The name of a test and its parameter, such as the depth of the pipeline.
-Test = tuple[str, int]
 Figures = dict[str, float]
 
 
@@ -50,16 +46,7 @@ class Run:
         self.peers = programs.peers(options) if uses_peers else {programs.BASELINE: self.redis}
         # It comes last, so that a missing peer is reported before a long build.
         self.slotcore = programs.slotcore(options)
-        # `compared` has the peers. `servers` has the redis-server on PATH instead.
-        self.compared = contestants(options, self.peers, self.slotcore)
         self.servers = contestants(options, {programs.BASELINE: self.redis}, self.slotcore)
-        self.round_number = 0
-        # The figures of each round, by test and server.
-        self.results: dict[Test, dict[str, list[Figures]]] = {}
-
-    def in_turn(self) -> Sequence[Contestant]:
-        """`compared` in the order of this round."""
-        return in_order(self.compared, self.round_number)
 
     def standalone(self) -> list[Contestant]:
         return [server for server in self.servers if not server.cluster]
@@ -90,9 +77,3 @@ class Run:
     def start(self, name: str, template: str, cluster: bool = False, access: Access | None = None) -> Server:
         """Starts a server as `--pin`, `--tls` and `--acl` ask."""
         return Server(name, template, cluster, self.cpus_of(name), access or self.options.access)
-
-    def record(self, name: str, test: Test, figures: Figures) -> None:
-        """Prints the figures of one server in this round, and keeps them for the summary."""
-        self.results.setdefault(test, {}).setdefault(name, []).append(figures)
-        shown = "  ".join(f"{what} {value:,.3f}" for what, value in figures.items())
-        print(f"round {self.round_number + 1}  {' '.join(map(str, test)):<12} {name:<12} {shown}", flush=True)

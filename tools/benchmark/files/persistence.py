@@ -1,7 +1,5 @@
-"""What keeping data costs: `tools/bench --only fsync,save,load`.
+"""What keeping data costs: `tools/bench --only save,load`.
 
-fsync   GETs on one connection while eight write under `appendfsync always`, beside the same with `no`; and the SETs that fifty
-        connections get through under each policy.
 save    BGSAVE and BGREWRITEAOF of many keys while clients write: how long it takes, how much resident memory grows (children
         included), and what GETs wait beside what they wait when nothing is saved. Who sends the GETs does nothing else; who
         looks at memory and progress does so in both halves; short saves are repeated until there are as many GETs.
@@ -84,46 +82,6 @@ class Load:
     def __exit__(self, *_):
         self.process.kill()
         self.process.wait()
-
-
-def fsync(start, servers, rounds):
-    """The table of reads beside writes, and of writes, by policy."""
-    reads, writes = {}, {}
-    for number in range(rounds):
-        for name, template, cluster in servers if number % 2 == 0 else servers[::-1]:
-            for policy in ("no", "always"):
-                with start(name, f"{template} {AOF} {policy}", cluster) as server:
-                    load = ("redis-benchmark", "-p", str(server.port), "-t", "set", "-c", str(WRITERS), "-r", "100000", "-l", "-q")
-                    with Load(*load):
-                        time.sleep(0.3)
-                        reads.setdefault((name, policy), []).append(at(gets(server.port, READS_S), 0.99))
-            for policy in ("off", "everysec", "always"):
-                words = "" if policy == "off" else f"{AOF} {policy}"
-                with start(name, f"{template} {words}", cluster) as server:
-                    count = 30_000 if policy == "always" else 150_000
-                    row = benchmark(server.port, "-t", "set", "-c", SET_CLIENTS, "-r", 100_000, "-n", count)
-                    writes.setdefault((name, policy), []).append(float(row["rps"]))
-            print(f"fsync: round {number + 1}, {name} measured", flush=True)
-    names = [name for name, _, _ in servers]
-    table, rows = [("GET p99 beside 8 writers", "no, ms", "always, ms", "ratio", "limit")], []
-    for name in names:
-        ratio = statistics.median(b / a for a, b in zip(reads[name, "no"], reads[name, "always"]))
-        no, always = (statistics.median(reads[name, policy]) for policy in ("no", "always"))
-        promised = "" if name == names[0] else "<= 1.20x " + ("ok" if ratio <= 1.2 else "OVER")
-        table.append((name, f"{no:.3f}", f"{always:.3f}", f"{ratio:.2f}x", promised))
-        rows.append({"test": "fsync reads", "server": name, "no": no, "always": always, "ratio": ratio})
-    table.append(("SET, 50 connections", "off/s", "everysec/s", "always/s", "limit"))
-    for name in names:
-        off, every, always = (statistics.median(writes[name, policy]) for policy in ("off", "everysec", "always"))
-        cost = statistics.median(b / a for a, b in zip(writes[name, "off"], writes[name, "everysec"]))
-        beside = statistics.median(b / a for a, b in zip(writes[names[0], "always"], writes[name, "always"]))
-        promised = ""
-        if name != names[0]:
-            promised = f"everysec {cost:.2f}x of off (>= 0.90x) {'ok' if cost >= 0.9 else 'OVER'}, "
-            promised += f"always {beside:.2f}x of {names[0]} (>= 1.00x) {'ok' if beside >= 1 else 'OVER'}"
-        table.append((name, f"{off:,.0f}", f"{every:,.0f}", f"{always:,.0f}", promised))
-        rows.append({"test": "fsync writes", "server": name, "off": off, "everysec": every, "always": always})
-    return table, rows
 
 
 class Reader:

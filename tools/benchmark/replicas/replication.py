@@ -1,7 +1,5 @@
-"""What replicas cost: `tools/bench --only replica,sync`.
+"""What a new replica costs: `tools/bench --only sync`.
 
-replica  SETs that fifty connections get through with one replica beside none. The replica that is judged only reads and
-         acknowledges, so that on a small machine the primary's own cost shows; one of the server's own kind stands beside it.
 sync     The full synchronisation of many keys to a replica of the same kind while clients write: how long until the link is up,
          how much resident memory of the primary grows (children included), and what GETs wait beside a quiet time.
 
@@ -13,15 +11,12 @@ import signal
 import statistics
 import time
 
-from benchmark.files.persistence import LOOK_S, MEMORY_LOOK_S, READS_S, SET_CLIENTS, Reader, at, benchmark, write_steadily
-from benchmark.resp import Connection, info, request
+from benchmark.files.persistence import LOOK_S, MEMORY_LOOK_S, READS_S, Reader, at, write_steadily
+from benchmark.resp import info
 
 PROMPT = "--repl-diskless-sync yes --repl-diskless-sync-delay 0"
 BACKLOG_BYTES = 1 << 20
 SYNC_LIMIT_S = 600
-LINK_LIMIT_S = 30
-PIPELINES = {1: 100_000, 16: 800_000}
-ACKNOWLEDGEMENT = request("REPLCONF", "ACK", "0")
 
 
 def wait_for(port, holds, limit_s, what):
@@ -30,85 +25,6 @@ def wait_for(port, holds, limit_s, what):
         if time.monotonic() > deadline:
             raise ValueError(f"no {what} within {limit_s} s")
         time.sleep(0.02)
-
-
-class Sink:
-    """A replica in a process of its own that reads all and keeps nothing."""
-
-    def __init__(self, port):
-        self.pid = os.fork()
-        if self.pid == 0:
-            try:
-                self.read(port)
-            finally:
-                os._exit(0)
-
-    @staticmethod
-    def read(port):
-        connection = Connection(port, 60)
-        connection.ask("REPLCONF", "listening-port", 1, "capa", "eof", "capa", "psync2")
-        link = connection.socket
-        link.sendall(request("PSYNC", "?", "-1"))
-        said, room = 0.0, bytearray(1 << 20)
-        while link.recv_into(room):
-            # Said often at first: the stream begins with an acknowledgement that follows the file.
-            if time.monotonic() - said > 0.2:
-                said = time.monotonic()
-                link.sendall(ACKNOWLEDGEMENT)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        os.kill(self.pid, signal.SIGKILL)
-        os.waitpid(self.pid, 0)
-
-
-def is_online(facts):
-    return "state=online" in facts.get("slave0", "")
-
-
-def sets(server, pipeline):
-    row = benchmark(server.port, "-t", "set", "-c", SET_CLIENTS, "-P", pipeline, "-r", 100_000, "-n", PIPELINES[pipeline])
-    return float(row["rps"])
-
-
-def steady(server):
-    """`sets` with the replica that is attached; none may have come or gone meanwhile."""
-    wait_for(server.port, is_online, LINK_LIMIT_S, "replica")
-    speeds = {pipeline: sets(server, pipeline) for pipeline in PIPELINES}
-    if not is_online(info(server.port, "replication")) or info(server.port, "stats")["sync_full"] != "1":
-        raise ValueError(f"{server.name} has lost its replica")
-    return speeds
-
-
-def replica(start, servers, rounds):
-    """The table of writes with and without a replica."""
-    measured = {}
-    for number in range(rounds):
-        for name, template, _ in servers if number % 2 == 0 else servers[::-1]:
-            template = f"{template} {PROMPT}"
-            with start(name, template, False) as server:
-                alone = {pipeline: sets(server, pipeline) for pipeline in PIPELINES}
-            with start(name, template, False) as server, Sink(server.port):
-                reading = steady(server)
-            with start(name, template, False) as server, start(name, template, False) as other:
-                other.call("REPLICAOF", "127.0.0.1", server.port)
-                copying = steady(server)
-            for pipeline in PIPELINES:
-                found = (alone[pipeline], reading[pipeline], copying[pipeline])
-                measured.setdefault((pipeline, name), []).append(found)
-                print(f"replica: round {number + 1}, {name} P={pipeline} {found}", flush=True)
-    table, rows = [(f"SET, {SET_CLIENTS} connections", "server", "alone/s", "one that reads/s", "one that copies/s", "limit")], []
-    for pipeline in PIPELINES:
-        for name, _, _ in servers:
-            found = measured[pipeline, name]
-            alone, reading, copying = (statistics.median(one[what] for one in found) for what in range(3))
-            reads, copies = (statistics.median(one[what] / one[0] for one in found) for what in (1, 2))
-            promised = "" if name == servers[0][0] else f"reads >= 0.85x {'ok' if reads >= 0.85 else 'OVER'}"
-            table.append((f"P={pipeline}", name, f"{alone:,.0f}", f"{reading:,.0f} ({reads:.2f}x)", f"{copying:,.0f} ({copies:.2f}x)", promised))
-            rows.append({"test": f"replica P={pipeline}", "server": name, "alone": alone, "reading": reading, "copying": copying, "reads": reads, "copies": copies})
-    return table, rows
 
 
 def synchronised(server, other, keys):

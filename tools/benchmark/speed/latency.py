@@ -1,4 +1,4 @@
-"""Latency at a fixed rate of requests: `tools/bench --only latency`."""
+"""Measures latency at a fixed rate of requests."""
 
 import argparse
 import collections
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Self
 
 from benchmark.resp import receive, request
-from benchmark.run import Figures, Run
+from benchmark.run import Figures
 from benchmark.server import VALUE, Failure, Server, key
 
 
@@ -100,12 +100,3 @@ def paced(server: Server, rate: int, seconds: float, options: argparse.Namespace
         latencies = pacer.send(itertools.cycle(payloads), total, rate)
         throughput, used = total / (time.perf_counter() - start), server.cpu_ns() - cpu_before
     return {"throughput": throughput, **percentiles(latencies), "cpu": used / total / 1000}
-
-
-def measure(run: Run) -> None:
-    options = run.options
-    for contestant in run.in_turn():
-        with run.start(*contestant) as server, server.explained():
-            server.load(options.keyspace)
-            figures = paced(server, options.rate, 2 if options.quick else 5, options)
-            run.record(server.name, ("paced", options.rate), figures)

@@ -4,6 +4,7 @@ The servers have their default settings, so they rewrite their append-only files
 """
 
 import argparse
+import csv
 import functools
 import subprocess
 from collections.abc import Mapping
@@ -13,9 +14,9 @@ from benchmark import programs
 from benchmark.pairs.table import RATE, Comparison
 from benchmark.pairs.turns import Figures, Round, Schedule, Sides
 from benchmark.rounds import Report
-from benchmark.server import Failure, Server, wait_until
+from benchmark.server import PLAIN_ACCESS, Failure, Server, wait_until
 from benchmark.speed import comparison
-from benchmark.speed.get_set import benchmark_rows
+from benchmark.speed.tls_and_users import Access
 
 # A turn is one whole run of redis-benchmark, and a round has one pass.
 ROUNDS_COUNT = 8
@@ -54,9 +55,10 @@ LOADS = (
 def measure(server: Server, load: Load) -> Figures:
     """Returns when the server has ended its rewrite, which would slow the next server."""
     command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "--csv", *load.arguments.split()]
+    command += server.access.benchmark_flags()
     before_ns = server.process_cpu_ns()
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S)
-    rows = benchmark_rows(done.stdout)
+    rows = list(csv.DictReader(done.stdout.splitlines()))
     if done.returncode != 0 or not rows:
         raise Failure(f"redis-benchmark against {server.name}: {done.stdout}{done.stderr}\n{server.log()}")
     wait_until(
@@ -67,13 +69,15 @@ def measure(server: Server, load: Load) -> Figures:
     return Figures(float(rows[-1]["rps"]), cpu_ns, float(rows[-1]["max_latency_ms"]))
 
 
-def compare(schedule: Schedule, templates: Mapping[str, str], loads: Mapping[str, Load]) -> dict[str, list[Round]]:
+def compare(
+    schedule: Schedule, templates: Mapping[str, str], loads: Mapping[str, Load], access: Access = PLAIN_ACCESS
+) -> dict[str, list[Round]]:
     """The rounds of each load, by its title."""
     results: dict[str, list[Round]] = {title: [] for title in loads}
     for _ in schedule.rounds():
         for title, load in loads.items():
             lines = {name: f"{template} {load.settings()}" for name, template in templates.items()}
-            with schedule.started(lines, Server) as servers:
+            with schedule.started(lines, functools.partial(Server, access=access)) as servers:
                 results[title].append(schedule.take_turns(servers, functools.partial(measure, load=load), 1))
     return results
 
@@ -86,5 +90,7 @@ def rate_and_wait(figures: Figures) -> str:
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     schedule = Schedule("redis-benchmark", options, ROUNDS_COUNT)
     sides = Sides.of(options, slotcore, programs.without_io_threads(peers))
-    results = compare(schedule, sides.templates(), {str(load): load for load in comparison.chosen(LOADS, options)})
+    results = compare(
+        schedule, sides.templates(), {str(load): load for load in comparison.chosen(LOADS, options)}, options.access
+    )
     return Comparison(schedule, sides, results).report(rate_and_wait, [RATE])

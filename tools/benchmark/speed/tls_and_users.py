@@ -1,7 +1,7 @@
 """What TLS and accounts cost: `tools/bench --tls`, `tools/bench --acl`, or both.
 
 With --tls the servers have no plain port, and demand a client certificate. With --acl redis-benchmark logs in as a user with ten key patterns.
-With --tls, CPU per request leaves the handshakes of redis-benchmark out; its throughput and p99 include them.
+Both go with `--only redis-benchmark`, whose figures include the handshakes.
 Each flag adds a table. For both tables the servers run at the same time, and one client goes from one to the other, so a slow moment hits all of them.
 Use --pin for them: processes on different CPUs do not compare.
 """
@@ -12,7 +12,6 @@ import os
 import random
 import secrets
 import statistics
-import subprocess
 import time
 
 from lib import certificates
@@ -22,13 +21,6 @@ from benchmark.rounds import ratios, rounds_count
 
 TESTS = ("get", "set")
 PIPELINES = [1, 16]
-# The rows with big values, at P=1: name -> test.
-BIG_TESTS = {"get 1 kb": "get", "set 1 kb": "set"}
-BIG_VALUE = b"v" * 1024
-
-# What the project promises with TLS, in the form of LIMITS in summary.py.
-TLS_LIMITS = {("slotcore", "cpu", test, pipeline): limit for test in TESTS for pipeline, limit in ((1, 0.9), (16, 0.7))}
-TLS_LIMITS |= {("slotcore", "cpu", test, 1): 0.9 for test in BIG_TESTS}
 HANDSHAKES_RATIO_MIN = 1.0
 USER_RATIO_MAX = 1.10
 
@@ -39,9 +31,6 @@ ROUNDS_COUNT = 6
 HANDSHAKES_S = 2
 USER_COST_S = 0.4
 BATCHES_COUNT = 50
-RUN_LIMIT_S = 600
-# After so many batches for each of its connections, redis-benchmark has made all its handshakes.
-WARM_BATCHES_COUNT = 10
 
 
 class Access(collections.namedtuple("Access", "server client context password", defaults=[None] * 4)):
@@ -62,8 +51,8 @@ class Access(collections.namedtuple("Access", "server client context password", 
 
 
 def add_arguments(parser):
-    parser.add_argument("--tls", action="store_true", help="get and set over TLS, also with 1 KB values; full handshakes")
-    parser.add_argument("--acl", action="store_true", help="get and set as a user with ten key patterns, and beside the default user")
+    parser.add_argument("--tls", action="store_true", help="redis-benchmark over TLS, and full handshakes")
+    parser.add_argument("--acl", action="store_true", help="redis-benchmark as a user with ten key patterns, and beside the default user")
 
 
 def prepare(options, folder):
@@ -75,31 +64,6 @@ def prepare(options, folder):
         options.certificates = {kind: authority.issue(f"server-{number}", kind) for number, kind in enumerate(kinds)}
         client = authority.issue("client")
         options.access = options.access._replace(server=options.certificates[certificates.ECDSA], client=client, context=client.context())
-
-
-def run_past_handshakes(server, command, in_flight):
-    """Runs redis-benchmark, which keeps `in_flight` requests on their way. Returns its result, the server's CPU time in ns, and the requests.
-
-    The last two count from when all connections stand: one handshake costs as much as thousands of pipelined requests.
-    """
-    with server.connect() as connection:
-
-        def commands_count():
-            return int(connection.info("stats")["total_commands_processed"])
-
-        warm = commands_count() + WARM_BATCHES_COUNT * in_flight
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-            try:
-                deadline = time.monotonic() + RUN_LIMIT_S
-                while (first := commands_count()) < warm and process.poll() is None and time.monotonic() < deadline:
-                    warm += 1  # INFO counts as a command, too
-                    time.sleep(0.01)
-                before = server.cpu_ns()
-                output = process.communicate(timeout=max(0, deadline - time.monotonic()))
-            finally:
-                process.kill()
-        used = server.cpu_ns() - before
-        return subprocess.CompletedProcess(command, process.returncode, *output), used, commands_count() - first
 
 
 def exchange(connection, batch):
@@ -184,7 +148,7 @@ def user_cost(start, servers, options, key, value):
         names = [key(numbers.randrange(options.keyspace)) for _ in range(pipeline)]
         return b"".join(request("SET", name, value) if test == "set" else request("GET", name) for name in names)
 
-    wanted = [(test, pipeline) for test in TESTS if test in options.only for pipeline in options.pipelines]
+    wanted = [(test, pipeline) for test in TESTS for pipeline in PIPELINES]
     batches = {row: [batch(*row) for _ in range(BATCHES_COUNT)] for row in wanted}
     for number in range(rounds_count(options, ROUNDS_COUNT)):
         for server in servers:

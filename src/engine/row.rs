@@ -7,7 +7,7 @@ use super::context::{Context, DataContext, FirstContext};
 use super::core::FirstCore;
 use super::error::CommandError;
 use super::spec::Trait;
-use super::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, RunKind};
+use super::spec::{CommandResult, CommandSpec, Part, RunKind};
 use super::table::{self, Column, CommandId, Entry};
 use crate::config::{Config, ConfigError};
 use crate::resp::Args;
@@ -34,21 +34,8 @@ pub type MergeHandler = fn(&mut Context<'_>, &Args<'_>, Vec<Part>) -> CommandRes
 /// A [`MergeHandler`] that needs the node's state.
 pub type FirstMergeHandler = fn(&mut FirstContext<'_>, &Args<'_>, Vec<Part>) -> CommandResult;
 
-/// One row of the command table. [`CommandSpec`] explains the fields.
-#[derive(Clone, Copy)]
-pub struct CommandRow {
-    pub name: &'static str,
-    pub arity: Arity,
-    pub flags: Flags,
-    pub traits: &'static [Trait],
-    pub keys: Keys,
-    pub group: Group,
-    pub since: &'static str,
-    pub summary: &'static str,
-    pub complexity: &'static str,
-    pub syntax: &'static str,
-    pub run: Run,
-}
+/// One row of the command table: the facts of a command, with its handler.
+pub type CommandRow = CommandSpec<Run>;
 
 /// Where a command runs, and what its handler may use.
 #[derive(Clone, Copy)]
@@ -95,11 +82,10 @@ impl Run {
     }
 }
 
-impl CommandRow {
-    const fn spec(&self) -> CommandSpec {
-        let CommandRow { name, arity, flags, traits, keys, group, since, summary, complexity, syntax, run } = *self;
-        CommandSpec { name, arity, flags, traits, keys, group, since, summary, complexity, syntax, run: run.kind() }
-    }
+/// The facts of a row, without its handlers.
+const fn spec_of(row: &CommandRow) -> CommandSpec {
+    let CommandRow { name, arity, flags, traits, keys, group, since, summary, complexity, syntax, run } = *row;
+    CommandSpec { name, arity, flags, traits, keys, group, since, summary, complexity, syntax, run: run.kind() }
 }
 
 /// All rows, as a column of facts and a column of handlers. The last row is that of a migration's bundle.
@@ -123,13 +109,13 @@ static HANDLERS: Column<Run> = Column::unset();
 impl<const COUNT: usize> Rows<COUNT> {
     /// Splits the rows. `bundle` has the rights and the statistics of the row with [`Trait::MigrationProtocol`].
     pub const fn new(families: &[&[CommandRow]], bundle: &CommandRow) -> Rows<COUNT> {
-        let mut entries = [Entry { index: 0, position: COUNT - 1, spec: bundle.spec() }; COUNT];
+        let mut entries = [Entry { index: 0, position: COUNT - 1, spec: spec_of(bundle) }; COUNT];
         let mut handlers = [bundle.run; COUNT];
         let (mut family, mut position) = (0, 0);
         while family < families.len() {
             let mut rest = families[family];
             while let [row, later @ ..] = rest {
-                entries[position] = Entry { index: position, position, spec: row.spec() };
+                entries[position] = Entry { index: position, position, spec: spec_of(row) };
                 handlers[position] = row.run;
                 if is_migration_protocol(row.traits) {
                     entries[COUNT - 1].index = position;

@@ -22,9 +22,9 @@ pub type CommandResult = Result<(), CommandError>;
 /// Finds the keys of a command if their positions depend on its arguments. Adds the argument indexes to the list.
 pub type KeyFinder = fn(&Args<'_>, &mut Vec<usize>) -> Result<(), CommandError>;
 
-/// The facts of one row of the command table.
+/// The facts of one row of the command table. In `row::CommandRow`, `run` also has the handlers.
 #[derive(Clone, Copy)]
-pub struct CommandSpec {
+pub struct CommandSpec<Run = RunKind> {
     /// Lower case. `container|sub` for a subcommand.
     pub name: &'static str,
     pub arity: Arity,
@@ -38,7 +38,7 @@ pub struct CommandSpec {
     pub complexity: &'static str,
     /// The arguments, written as in the manual: `key [NX | XX] [EX seconds | KEEPTTL] [member ...]`.
     pub syntax: &'static str,
-    pub run: RunKind,
+    pub run: Run,
 }
 
 /// Where a command runs, and what its handler may use. `row::Run` explains each case, and has the handlers.

@@ -64,14 +64,8 @@ pub enum LinkEvent {
 
 /// The connections of one core to targets. Each has a number, and nothing here waits.
 pub trait Network {
-    /// A name that is being looked up.
-    type Search;
-
-    /// Begins to look up the target's name. `None` if that is not possible.
-    fn search(&mut self, target: &Target) -> Option<Self::Search>;
-
-    /// The addresses in the order in which they must be tried. `None` while the search goes on.
-    fn found(&self, search: &Self::Search) -> Option<Vec<SocketAddr>>;
+    /// The addresses of the target's name, in the order in which they must be tried. `None` while it is looked up.
+    fn addresses(&mut self, target: &Target) -> Option<Vec<SocketAddr>>;
 
     /// Takes a connection to this target that nobody uses.
     fn take_kept(&mut self, target: &Target) -> Option<u32>;
@@ -109,8 +103,9 @@ pub trait Network {
 pub type Ended = (usize, Vec<usize>, Outcome);
 
 /// Where a job stands.
-enum Stage<S> {
-    Searching(S),
+enum Stage {
+    /// The name of the target is looked up.
+    Searching,
     /// All connections that there may be are in use.
     InLine(Vec<SocketAddr>),
     /// `others` are tried if this one fails.
@@ -128,10 +123,10 @@ enum Stage<S> {
 }
 
 /// A job under way.
-struct Move<N: Network> {
+struct Move {
     number: usize,
     target: Target,
-    stage: Stage<N::Search>,
+    stage: Stage,
     dumper: Dumper,
     dialogue: Dialogue,
     confirmation: Option<Confirmation>,
@@ -142,17 +137,12 @@ struct Move<N: Network> {
 }
 
 /// The jobs of one core that have begun.
-pub struct Mover<N: Network>(Vec<Move<N>>);
+#[derive(Default)]
+pub struct Mover(Vec<Move>);
 
-impl<N: Network> Default for Mover<N> {
-    fn default() -> Self {
-        Mover(Vec::new())
-    }
-}
-
-impl<N: Network> Mover<N> {
+impl Mover {
     /// Begins the job of this number.
-    pub fn take_up(&mut self, core: &Core, network: &mut N, number: usize) {
+    pub fn take_up(&mut self, core: &Core, network: &mut impl Network, number: usize) {
         let Job { order, keys, db, .. } = core.key_users.key_moves.job(number);
         let is_move = !order.copies && usize::try_from(order.db) == Ok(*db);
         let target = Target { host: order.host.clone(), port: order.port.clone() };
@@ -175,12 +165,12 @@ impl<N: Network> Mover<N> {
     }
 
     /// Goes on with the jobs that wait for an address or for a connection.
-    pub fn connect_waiting(&mut self, core: &Core, network: &mut N) {
+    pub fn connect_waiting(&mut self, core: &Core, network: &mut impl Network) {
         self.0.iter_mut().for_each(|job| job.connect_if_waiting(core, network));
     }
 
     /// Dumps a few keys of the first job that has room for them. Returns false if none has.
-    pub fn dump_step(&mut self, core: &mut Core, network: &mut N) -> bool {
+    pub fn dump_step(&mut self, core: &mut Core, network: &mut impl Network) -> bool {
         let Some(job) = self.0.iter_mut().find(|job| job.wants_to_dump(core, network)) else { return false };
         let Stage::Talking { link } = job.stage else { return false };
         job.dumper.go_on(core, job.number, STEP_BYTES);
@@ -192,12 +182,12 @@ impl<N: Network> Mover<N> {
     }
 
     /// Sends what the sockets take, and ends the jobs in which everything is sent and answered.
-    pub fn send(&mut self, core: &Core, network: &mut N) {
+    pub fn send(&mut self, core: &Core, network: &mut impl Network) {
         self.0.iter_mut().for_each(|job| job.send(core, network));
     }
 
     /// Something has happened to a connection.
-    pub fn link_event(&mut self, core: &Core, network: &mut N, link: u32, event: LinkEvent) {
+    pub fn link_event(&mut self, core: &Core, network: &mut impl Network, link: u32, event: LinkEvent) {
         let Some(job) = self.0.iter_mut().find(|job| job.link() == Some(link)) else {
             // Nobody has asked for anything, so it is of no use any more.
             return network.close(link);
@@ -219,7 +209,7 @@ impl<N: Network> Mover<N> {
     }
 
     /// Ends the jobs in which nothing has happened for too long.
-    pub fn time_out(&mut self, core: &Core, network: &mut N) {
+    pub fn time_out(&mut self, core: &Core, network: &mut impl Network) {
         for job in self.0.iter_mut().filter(|job| job.deadline_ms().is_some_and(|ms| ms <= now_ms(core))) {
             // It is not the target's fault if this core has not got to the keys.
             match job.wants_to_dump(core, network) {
@@ -230,7 +220,7 @@ impl<N: Network> Mover<N> {
     }
 
     /// Ends all jobs as if their connections had broken. No key counts as moved.
-    pub fn call_off(&mut self, network: &mut N) {
+    pub fn call_off(&mut self, network: &mut impl Network) {
         for job in &mut self.0 {
             job.link().into_iter().for_each(|link| network.close(link));
             job.stage = Stage::Ended { moved: Vec::new(), outcome: Outcome::Broken { while_writing: false } };
@@ -249,6 +239,12 @@ impl<N: Network> Mover<N> {
         self.0.is_empty()
     }
 
+    /// Whether a job waits for the look-up of a name.
+    #[inline]
+    pub fn awaits_name(&self) -> bool {
+        self.0.iter().any(|job| matches!(job.stage, Stage::Searching))
+    }
+
     /// Whether a job waits for a free connection.
     pub fn has_line(&self) -> bool {
         self.0.iter().any(|job| matches!(job.stage, Stage::InLine(_)))
@@ -256,7 +252,7 @@ impl<N: Network> Mover<N> {
 
     /// Whether [`Mover::dump_step`] would do something.
     #[inline]
-    pub fn wants_to_dump(&self, core: &Core, network: &N) -> bool {
+    pub fn wants_to_dump(&self, core: &Core, network: &impl Network) -> bool {
         self.0.iter().any(|job| job.wants_to_dump(core, network))
     }
 
@@ -267,7 +263,7 @@ impl<N: Network> Mover<N> {
     }
 }
 
-impl<N: Network> Move<N> {
+impl Move {
     fn link(&self) -> Option<u32> {
         match self.stage {
             Stage::Connecting { link, .. } | Stage::Talking { link } => Some(link),
@@ -295,12 +291,12 @@ impl<N: Network> Move<N> {
             && !self.dumper.is_done(core.key_users.key_moves.job(self.number))
     }
 
-    fn wants_to_dump(&self, core: &Core, network: &N) -> bool {
+    fn wants_to_dump(&self, core: &Core, network: &impl Network) -> bool {
         matches!(self.stage, Stage::Talking { link } if self.has_keys_to_send(core) && network.queued_bytes(link) < WINDOW_BYTES)
     }
 
     /// Begins, or begins again: on a connection that is kept, or by finding out where the target is.
-    fn begin(&mut self, core: &Core, network: &mut N) {
+    fn begin(&mut self, core: &Core, network: &mut impl Network) {
         self.moved_ms = now_ms(core);
         if let Some(link) = network.take_kept(&self.target) {
             return self.talk(core, network, link);
@@ -308,16 +304,14 @@ impl<N: Network> Move<N> {
         if let Some(address) = self.target.address() {
             return self.connect(network, vec![address]);
         }
-        self.stage = match network.search(&self.target) {
-            Some(search) => Stage::Searching(search),
-            None => Stage::Ended { moved: Vec::new(), outcome: Outcome::Unreachable },
-        };
+        self.stage = Stage::Searching;
+        self.connect_if_waiting(core, network);
     }
 
-    fn connect_if_waiting(&mut self, core: &Core, network: &mut N) {
+    fn connect_if_waiting(&mut self, core: &Core, network: &mut impl Network) {
         match &mut self.stage {
-            Stage::Searching(search) => {
-                if let Some(addresses) = network.found(search) {
+            Stage::Searching => {
+                if let Some(addresses) = network.addresses(&self.target) {
                     self.connect(network, addresses);
                 }
             }
@@ -333,7 +327,7 @@ impl<N: Network> Move<N> {
     }
 
     /// Connects to the first of these addresses that does not refuse at once, when there may be one more connection.
-    fn connect(&mut self, network: &mut N, mut addresses: Vec<SocketAddr>) {
+    fn connect(&mut self, network: &mut impl Network, mut addresses: Vec<SocketAddr>) {
         if !network.make_room(&self.target) {
             self.stage = Stage::InLine(addresses);
             return;
@@ -347,7 +341,7 @@ impl<N: Network> Move<N> {
         self.end(Some(Outcome::Unreachable));
     }
 
-    fn talk(&mut self, core: &Core, network: &mut N, link: u32) {
+    fn talk(&mut self, core: &Core, network: &mut impl Network, link: u32) {
         let mut bytes = Vec::new();
         self.dialogue =
             Dialogue::begin(&core.key_users.key_moves.job(self.number).order, network.selection(link), &mut bytes);
@@ -359,7 +353,7 @@ impl<N: Network> Move<N> {
         (self.stage, self.moved_ms) = (Stage::Talking { link }, now_ms(core));
     }
 
-    fn send(&mut self, core: &Core, network: &mut N) {
+    fn send(&mut self, core: &Core, network: &mut impl Network) {
         let Stage::Talking { link } = self.stage else { return };
         match network.flush(link) {
             Ok(0) => {}
@@ -395,7 +389,7 @@ impl<N: Network> Move<N> {
 
     /// The connection is of no use any more. Before the target has answered for a key, the job is tried once more, unless
     /// it `is_late`.
-    fn lost(&mut self, core: &Core, network: &mut N, is_late: bool) {
+    fn lost(&mut self, core: &Core, network: &mut impl Network, is_late: bool) {
         match std::mem::replace(&mut self.stage, Stage::InLine(Vec::new())) {
             Stage::Connecting { link, others } => {
                 network.close(link);
@@ -417,12 +411,12 @@ impl<N: Network> Move<N> {
                     false => self.try_again(core, network, broken),
                 }
             }
-            Stage::Searching(_) | Stage::InLine(_) => self.end(Some(Outcome::Unreachable)),
+            Stage::Searching | Stage::InLine(_) => self.end(Some(Outcome::Unreachable)),
             ended @ Stage::Ended { .. } => self.stage = ended,
         }
     }
 
-    fn try_again(&mut self, core: &Core, network: &mut N, failure: Outcome) {
+    fn try_again(&mut self, core: &Core, network: &mut impl Network, failure: Outcome) {
         match std::mem::replace(&mut self.has_retried, true) {
             true => self.end(Some(failure)),
             false => self.begin(core, network),

@@ -5,6 +5,7 @@ pub mod admission;
 pub mod arrivals;
 pub mod connection;
 pub mod dial;
+pub mod link_pool;
 pub mod listen;
 pub mod names;
 pub mod peer_socket;

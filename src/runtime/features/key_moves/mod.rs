@@ -22,7 +22,7 @@ use links::Links;
 /// One core's state.
 #[derive(Default)]
 pub struct KeyMovesDriver {
-    mover: Mover<Links>,
+    mover: Mover,
     links: Links,
     decoding: Decoding,
 }
@@ -33,12 +33,18 @@ impl Feature for KeyMovesDriver {
     /// Closes connections that nobody has used for a while.
     fn tick(host: &mut impl Host) {
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
-        own.links.close_unused(now_ms);
-        core.key_users.key_moves.sockets_count = own.links.len();
+        own.links.pool.close_idle(now_ms, links::KEPT_MS);
+        core.key_users.key_moves.sockets_count = own.links.pool.links.len();
     }
 
     fn needs_ticks(host: &impl Host) -> bool {
-        host.state::<Self>().links.len() > 0
+        !host.state::<Self>().links.pool.links.is_empty()
+    }
+
+    /// Nothing wakes the core when a name has been looked up.
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        host.state::<Self>().mover.awaits_name()
     }
 
     fn time_out(host: &mut impl Host) {
@@ -60,7 +66,7 @@ impl Feature for KeyMovesDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         host.core().key_users.key_moves.has_fresh() && may_begin(host.core())
-            || !host.state::<Self>().links.orders.is_empty()
+            || !host.state::<Self>().links.pool.orders.is_empty()
     }
 
     #[inline]
@@ -78,7 +84,7 @@ impl Feature for KeyMovesDriver {
 
     #[inline]
     fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
-        let orders = &mut host.state_mut::<Self>().links.orders;
+        let orders = &mut host.state_mut::<Self>().links.pool.orders;
         if !orders.is_empty() {
             orders.drain(..).for_each(|order| order.give_to(backend));
         }
@@ -100,11 +106,8 @@ fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Opt
 
 /// Begins new jobs, and goes on with the others. Returns true if some have ended.
 fn go_on_moving(host: &mut impl Host) -> bool {
-    if host.state::<KeyMovesDriver>().links.waker.is_none() {
-        host.state_mut::<KeyMovesDriver>().links.waker = Some(host.waker());
-    }
     let (core, KeyMovesDriver { mover, links, .. }) = host.split();
-    links.dialer = Dialer::new(core, core.view.config.tls_cluster).with_any_source();
+    links.pool.dialer = Dialer::new(core, core.view.config.tls_cluster).with_any_source();
     if may_begin(core) {
         core.key_users.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
     }
@@ -113,7 +116,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
     }
     mover.connect_waiting(core, links);
     mover.send(core, links);
-    core.key_users.key_moves.sockets_count = links.len();
+    core.key_users.key_moves.sockets_count = links.pool.links.len();
     may_end(core) && answer_ended(host)
 }
 

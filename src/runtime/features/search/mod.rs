@@ -163,7 +163,7 @@ impl Feature for SearchDriver {
 
     fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
         if state(host).is_used {
-            state_mut(host).links.orders.drain(..).for_each(|order| order.give_to(backend));
+            state_mut(host).links.pool.orders.drain(..).for_each(|order| order.give_to(backend));
         }
     }
 

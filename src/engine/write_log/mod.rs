@@ -10,8 +10,8 @@
 //!
 //! All that a core records for clients in one loop iteration is a *batch*, and has one [`Lsn`]. Three [`Positions`] say
 //! which batches are *written* (in the kernel, so they survive a kill), *durable* (covered by an fsync) and *replicated*.
-//! A copy in a mapped file, the *tail*, counts as written too ([`WriteLog::copy_unwritten`]). Every wait is a condition on
-//! these positions:
+//! A copy in a mapped file, the *tail*, counts as written too ([`WriteLog::copy_unwritten`]). Every wait for the log is a
+//! condition on these positions:
 //!
 //! | Who waits | Until its LSN is | Decided by |
 //! |---|---|---|
@@ -25,6 +25,10 @@
 //! *Safe* is short for what the second and third rows demand. After a flush or a relocation it also needs the next file.
 //! A read waits like the last write to its slot, so that it shows nothing that a crash would undo (`dependencies`).
 //! Output whose condition can never be met is not sent: `runtime::server::held_output` closes its client.
+//!
+//! Two waits of replies are for snapshots, which have no LSN. No output leaves until all cores have begun the cut of a snapshot
+//! (`Connections::is_output_held`), and the reply to `FLUSHALL` waits until its snapshot is stored (`Connection::awaits_flush`).
+//! A wait for all cores, as that of `WAITAOF`, asks each one for its own position (`persistence::aof::waits`).
 //!
 //! The write log does no I/O. `runtime::features::aof::writer` drives the file, and `runtime::features::replication` feeds
 //! the backlog.

@@ -191,10 +191,9 @@ fn watch(kinds: [Kind; 3]) {
 }
 
 #[test]
+#[ignore = "tests only redis-server; SLOTCORE_TEST_PROOF=1 tools/test runs it"]
 fn sentinels_fail_over_redis_servers() {
-    if proves_itself() {
-        watch([Kind::Redis; 3]);
-    }
+    watch([Kind::Redis; 3]);
 }
 
 #[test]

@@ -88,12 +88,18 @@ impl Brake {
         self.last.map(|gauge| gauge.free_bytes)
     }
 
-    /// Whether the container is full of returnable memory, and the last measurement has shown no progress.
+    /// Whether returnable memory leaves no room, or none for the next long script, and the last measurement has shown no progress.
     pub fn is_stuck(&self) -> bool {
         self.last.is_some_and(|gauge| {
             let has_progress = self.braked != Braked::Nobody && self.progress.at_ms == gauge.now_ms;
-            gauge.free_bytes == 0 && gauge.returnable_bytes >= RETURNABLE_BYTES_MIN && !has_progress
+            let is_full = gauge.free_bytes <= self.script_bytes(gauge);
+            is_full && gauge.returnable_bytes >= RETURNABLE_BYTES_MIN && !has_progress
         })
+    }
+
+    /// What the next script may take.
+    fn script_bytes(&self, gauge: Gauge) -> usize {
+        if gauge.has_long_scripts { self.step.bytes } else { 0 }
     }
 
     /// Whether writes could have filled the container since the last measurement.
@@ -111,8 +117,7 @@ impl Brake {
     pub fn follow(&mut self, gauge: Gauge) {
         let Gauge { now_ms, resident_bytes, returnable_bytes, .. } = gauge;
         self.note_step(gauge);
-        let script_bytes = if gauge.has_long_scripts { self.step.bytes } else { 0 };
-        let spare_bytes = gauge.free_bytes.saturating_sub(gauge.needed_bytes + script_bytes);
+        let spare_bytes = gauge.free_bytes.saturating_sub(gauge.needed_bytes + self.script_bytes(gauge));
         self.due_ms = now_ms + (spare_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
         if now_ms >= self.stuck.at_ms + STUCK_KEPT_MS {
             self.stuck.bytes = self.stuck.bytes.min(returnable_bytes);

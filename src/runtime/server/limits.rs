@@ -250,6 +250,9 @@ impl CoreServer {
         let level_before = level(core);
         let excess_bytes = memory_limit::unevicted_bytes(core);
         core.memory.follow_brake(&core.view, &core.time.clock, excess_bytes, anonymous_bytes);
+        if core.memory.is_container_nearly_full() {
+            core.log.journal.free_spare_chunks();
+        }
         pages::follow_room(core.memory.container_free_bytes());
         if core.stalls.set(Guard::FullContainer, core.memory.braked() == Braked::Writes) {
             core.update_stalls();

@@ -84,6 +84,12 @@ impl Chunks {
         self.spare.truncate(kept_count);
     }
 
+    /// Frees all chunks that no reader has.
+    pub fn free_spares(&mut self) {
+        self.reclaim_oldest();
+        self.memory_bytes -= self.spare.drain(..).count() * block_bytes(CHUNK_BYTES);
+    }
+
     /// Gives up the newest chunk if nothing is being written to it.
     pub fn end_newest(&mut self) {
         if self.tail.is_empty() {
@@ -138,6 +144,16 @@ mod tests {
         drop(first);
         assert_eq!(fill(&mut chunks, CHUNK_BYTES).as_ptr(), address);
         assert_eq!(chunks.memory_bytes(), 3 * CHUNK_BYTES);
+    }
+
+    #[test]
+    fn without_spares_only_the_newest_chunk_and_those_of_readers_stay() {
+        let mut chunks = Chunks::default();
+        let _being_read = [(); 5].map(|()| fill(&mut chunks, CHUNK_BYTES)).into_iter().nth(3);
+        chunks.trim(10);
+        assert_eq!(chunks.memory_bytes(), 5 * CHUNK_BYTES);
+        chunks.free_spares();
+        assert_eq!(chunks.memory_bytes(), 2 * CHUNK_BYTES);
     }
 
     #[test]

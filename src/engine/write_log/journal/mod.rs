@@ -476,6 +476,12 @@ impl Journal {
         self.ordering.merge.output.stream.reclaim();
     }
 
+    /// Also frees the chunks that later writes would fill. Each core may keep as many as its largest script has needed.
+    pub fn free_spare_chunks(&mut self) {
+        self.stream.free_spares();
+        self.ordering.merge.output.stream.free_spares();
+    }
+
     /// Whether there is something for the log.
     #[inline]
     pub fn has_unfed(&self) -> bool {

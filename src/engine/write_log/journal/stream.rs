@@ -261,6 +261,12 @@ impl Stream {
         self.chunks.reclaim_oldest();
     }
 
+    /// As [`Chunks::free_spares`].
+    pub fn free_spares(&mut self) {
+        self.chunks.free_spares();
+        self.copies.free_spares();
+    }
+
     /// Frees memory as [`Chunks::trim`] does. Without `is_in_use`, no chunk is kept for further units.
     pub fn trim(&mut self, periods_count: usize, is_in_use: bool) {
         /// The lists keep room for so many items.

@@ -152,7 +152,7 @@ fn the_copies_of_a_snapshot_never_count_against_maxmemory() {
 fn a_replica_without_room_puts_a_write_off_until_its_snapshot_has_the_value() {
     let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
     let mut writer = primary.connect();
-    writer.pipeline(&Vec::from_iter((0..20).map(|number| format!("SET small{number} v"))));
+    writer.pipeline(&Vec::from_iter((0..5000).map(|number| format!("SET small{number} v"))));
     writer.must(&format!("SADD set {}", (0..50_000).map(|number| format!("m{number} ")).collect::<String>()));
     let replica =
         Server::slotcore(&["--enable-debug-command", "yes", "--rdb-key-save-delay", "1000000000", "--cores", "1"]);

@@ -57,7 +57,9 @@ impl fmt::Display for ProbeFailure {
             Self::Replacing => write!(out, "the member that this one replaces still counts as a voter"),
             Self::Rejoining => write!(out, "the node is rejoining its cluster"),
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
-            Self::Refused => write!(out, "the node fails the authentication on the bus, and reaches no other node"),
+            Self::Refused => {
+                write!(out, "the node reaches no other node, because of failed authentication or their old release")
+            }
             Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
             Self::CatchingUp => write!(out, "the replica is catching up with its primary"),
             Self::NotInSync => write!(out, "the replica has not joined the in-sync set yet"),

@@ -37,7 +37,7 @@ pub struct PeerFacts {
     pub rdb_only: bool,
     /// It wants a snapshot without keys.
     pub filter: Option<SnapshotFilter>,
-    /// It understands CLUSTER SETSLOT in the stream: it is a slotcore node.
+    /// It is a slotcore node, which reads the changes of open slots in the stream.
     pub slot_states: bool,
     /// Its id in the cluster. slotcore and Valkey 9 say it, Redis does not.
     pub node_id: Option<HexId>,

@@ -144,6 +144,15 @@ impl Authenticator {
         self.note_refusal(machine, now, &remote, (Cause::EarlierRelease, false), false);
     }
 
+    /// Whether this node has dialled an address where it has just refused such a release. A ping would keep that node from
+    /// finding this one failing, so the link begins with a hello, which has no sender.
+    pub(super) fn leads_to_earlier_release(&self, machine: &Machine, link: LinkId) -> bool {
+        !self.refusals.is_empty() && {
+            let remote = Remote::of(machine, link, 0);
+            remote.is_dialled && self.refusals.cause_at(&remote.ip, remote.bus_port) == Some(Cause::EarlierRelease)
+        }
+    }
+
     /// Handles a packet that has come in place of the peer's hello. Redis and Valkey answer the hello with a PONG.
     pub(super) fn handle_plain_answer(&mut self, machine: &mut Machine, now: Now, link: LinkId, message: &Message) {
         let (state, header) = (machine.state(), &message.header);

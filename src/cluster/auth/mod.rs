@@ -215,7 +215,7 @@ impl Authenticator {
             self.end_links_of_newcomers(machine.state());
         }
         let asks_for_proof = self.asks_for_proof(machine.state());
-        if !asks_for_proof && self.links.is_empty() && self.outbox.is_empty() {
+        if !asks_for_proof && self.links.is_empty() && self.outbox.is_empty() && self.refusals.is_empty() {
             return actions;
         }
         for action in actions {
@@ -223,7 +223,7 @@ impl Authenticator {
                 self.outbox.push(action);
                 continue;
             };
-            if asks_for_proof && !self.links.contains_key(&link) {
+            if !self.links.contains_key(&link) && (asks_for_proof || self.leads_to_earlier_release(machine, link)) {
                 self.greet(machine.state(), link);
             }
             match self.links.get_mut(&link) {

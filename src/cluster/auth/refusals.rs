@@ -129,6 +129,19 @@ impl Refusals {
         self.entries.retain(|entry| now_ms < entry.last_ms + if entry.is_reported { SHOWN_MS } else { PROVISIONAL_MS });
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Why the last link with this address was refused, if that was within the last minute.
+    pub fn cause_at(&self, ip: &str, bus_port: u16) -> Option<Cause> {
+        self.entries
+            .iter()
+            .map(|entry| &entry.refusal)
+            .find(|it| it.ip == ip && it.bus_port == bus_port)
+            .map(|it| it.cause)
+    }
+
     pub fn reported(&self) -> Vec<Refusal> {
         self.entries.iter().filter(|entry| entry.is_reported).map(|entry| entry.refusal.clone()).collect()
     }

@@ -97,16 +97,20 @@ struct Member {
 
 impl Member {
     fn new() -> Member {
+        Member::of("jobs", &format!(" sync-map 1.1f.{}+{VOTER}", "a".repeat(40)), credentials("word", "word"))
+    }
+
+    fn of(group_name: &str, variables: &str, credentials: BusCredentials) -> Member {
         let own = "a".repeat(40);
         let text = format!(
             "{own} 10.0.0.1:1@2 myself,master - 0 0 1 connected 0-16383\n{VOTER} 10.0.0.2:1@2 slave {own} 0 0 1 connected\n\
-             vars currentEpoch 1 lastVoteEpoch 0 sync-map 1.1f.{own}+{VOTER}\n"
+             vars currentEpoch 1 lastVoteEpoch 0{variables}\n"
         );
-        let settings = ClusterSettings::of(&Config { group_name: "jobs".to_owned(), ..Config::default() });
+        let settings = ClusterSettings::of(&Config { group_name: group_name.to_owned(), ..Config::default() });
         let state = nodes_conf::parse(text.as_bytes(), &settings, NOW.unix, &mut Random::new(1)).unwrap();
         let mut member =
             Member { machine: Machine::new(state, Random::new(1), NOW), auth: Authenticator::new(&[1; 32]) };
-        member.auth.set_credentials(&member.machine, credentials("word", "word"));
+        member.auth.set_credentials(&member.machine, credentials);
         member
     }
 
@@ -158,6 +162,17 @@ fn not_even_a_voter_at_its_address_counts_without_the_handshake() {
         assert_eq!(member.auth.status(member.machine.state()).refusals[0].cause, cause);
         assert!(!member.accept(pong(revision)));
     }
+}
+
+#[test]
+fn a_cluster_without_a_password_sends_an_earlier_release_no_ping_after_its_refusal() {
+    let mut member = Member::of("", "", BusCredentials::default());
+    let inbound = member.machine.accepted(NOW, Ends { peer_ip: "10.0.0.2".to_owned(), own_ip: String::new() });
+    let mut ping = pong(Some(REVISION - 1));
+    ping.header.bus_port = 2;
+    member.auth.receive(&mut member.machine, NOW, inbound, ping);
+    let link = member.greet("10.0.0.2");
+    assert!(!member.auth.may_send(member.machine.state(), link));
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl Rogue {
             is_ordered: self.below(4) == 0,
             kin: (self.below(2) == 0).then(|| Kin {
                 lifecycle: Default::default(),
-                revision: self.below(2) as u8,
+                revision: crate::cluster::standing::REVISION,
                 map_version: 0,
                 wants_sync: false,
                 process: None,

@@ -167,6 +167,30 @@ fn a_replica_without_room_puts_a_write_off_until_its_snapshot_has_the_value() {
 }
 
 #[test]
+fn a_replica_with_spread_slots_holds_the_stream_while_any_core_has_copies_without_room() {
+    // These keys are on different cores.
+    for key in ["a", "b", "c", "d"] {
+        let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
+        let mut writer = primary.connect();
+        writer.must(&format!("SADD {key} {}", (0..50_000).map(|number| format!("m{number} ")).collect::<String>()));
+        let replica = Server::slotcore(&["--enable-debug-command", "yes", "--cores", "2", "--active-cores", "all"]);
+        let mut client = replica.connect();
+        client.must(&format!("REPLICAOF {}", primary.address().replace(':', " ")));
+        assert!(holds_within(LIMIT, || client.must("INFO replication").text().contains("master_link_status:up")));
+        assert!(holds_within(LIMIT, || client.info_number("slot_cores") == 2));
+        client.must("CONFIG SET rdb-key-save-delay 1000000000");
+        client.must("BGSAVE");
+        writer.must(&format!("SADD {key} first"));
+        assert!(holds_within(LIMIT, || client.info_number("mem_work_snapshot_copies") > 0));
+        client.must("DEBUG SET-SNAPSHOT-ROOM 0");
+        writer.must(&format!("SADD {key} second"));
+        assert_eq!(writer.must("WAIT 1 100").integer(), 0, "{key}");
+        client.must("CONFIG SET rdb-key-save-delay 0");
+        assert!(holds_within(LIMIT, || client.must(&format!("SCARD {key}")).integer() == 50_002));
+    }
+}
+
+#[test]
 fn reads_of_large_values_and_writes_to_small_ones_do_not_wait() {
     let (_server, mut client) = filled(true);
     client.must(&format!("SADD {{b}}small {}", (0..200).map(|number| format!("m{number} ")).collect::<String>()));

@@ -7,6 +7,9 @@ use crate::engine::view::NodeView;
 
 /// Without any room, writes may still add so much. That is enough for the ends of some queues.
 const LEAST_BYTES: usize = 4 << 20;
+/// A byte of a primary's stream can replace a value of about so many bytes, if that value was compressed.
+const STREAM_EXPANSION: usize = 128;
+const STREAM_BYTES_MIN: usize = 64 << 10;
 
 /// What a snapshot has too much of. The later variant holds more writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +52,18 @@ impl SnapshotRoom {
     pub fn is_exceeded_by(memory: &CoreMemory, view: &NodeView, held_bytes: u64) -> bool {
         let room_bytes = || view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64);
         held_bytes > LEAST_BYTES as u64 && memory.work.is_on() && held_bytes > room_bytes()
+    }
+
+    /// How many bytes of a primary's stream the cores may have to apply at one time. It is 0 while the snapshot must first save
+    /// what earlier writes have left to it. Only valid during a snapshot.
+    pub fn stream_bytes_max(memory: &CoreMemory, view: &NodeView) -> u64 {
+        match SnapshotRoom::shortage(memory, view) {
+            Some(SnapshotShortage::Buffers) => 0,
+            // Without copies it is the data that have grown, and no wait would change that.
+            Some(SnapshotShortage::Copies) if memory.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0 => 0,
+            _ if !memory.work.is_on() => u64::MAX,
+            _ => (memory.room_bytes(view) / STREAM_EXPANSION).max(STREAM_BYTES_MIN) as u64,
+        }
     }
 
     /// `None` if writes need not wait. Only valid during a snapshot.

@@ -73,6 +73,11 @@ impl Applying {
         !self.blocks.is_empty()
     }
 
+    /// The memory of the blocks that cores have still to apply.
+    pub fn unapplied_bytes(&self) -> u64 {
+        self.unapplied_bytes
+    }
+
     /// Whether receiving must pause. `aside_bytes` wait on core 0.
     pub fn is_full(&self, aside_bytes: usize) -> bool {
         self.unapplied_bytes.max(aside_bytes as u64) >= UNAPPLIED_BYTES_MAX

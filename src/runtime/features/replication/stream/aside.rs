@@ -5,6 +5,7 @@
 
 use super::dealing::deal;
 use super::{buffered, dealer, is_dealing};
+use crate::engine::memory::SnapshotRoom;
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
 
@@ -115,7 +116,20 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
     let is_paused = (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted(host);
-    !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused)
+    !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused) && snapshot_window_bytes(host) > 0
+}
+
+/// How many more bytes may go to the cores now. With spread slots, a core gets its commands before anybody knows what they
+/// leave to a snapshot, and it cannot hold them. So during a snapshot, the stream goes on in steps that fit into the room.
+#[inline]
+pub(super) fn snapshot_window_bytes(host: &impl Host) -> u64 {
+    let core = host.core();
+    let is_saving = || core.node.as_ref().is_some_and(|node| node.persistence.saving.is_under_way());
+    if !core.view.are_slots_spread() || !is_saving() || is_wanted(host) {
+        return u64::MAX;
+    }
+    let unapplied_bytes = primary::following(host).applying.unapplied_bytes();
+    SnapshotRoom::stream_bytes_max(&core.memory, &core.view).saturating_sub(unapplied_bytes)
 }
 
 /// Whether a promotion waits for the bytes, which a pause or a snapshot must not hold then.

@@ -4,7 +4,7 @@
 //! apply their parts there. With append-only files each part gets a mark, so that a start finds all parts or none.
 //! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
 
-use super::aside::is_wanted;
+use super::aside::{is_wanted, snapshot_window_bytes};
 use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -57,6 +57,8 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     let mut is_readable = true;
     let lacks_disk = primary::awaits_disk(host) && !host.core().view.disk.is_hung;
     let may_await_snapshot = may_wait && large_writes::is_in_snapshot(host.core()) && !is_wanted(host);
+    let window_bytes = if may_wait { snapshot_window_bytes(host) } else { u64::MAX };
+    let pending_bytes = stream.pending_bytes();
     let mut refuses_write = false;
     loop {
         match stream.read(&routes) {
@@ -83,6 +85,10 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
                 halt = deal_group(host, client, &stream, begin, &mut scratch).err();
                 stream.pass();
                 if group.is_last || halt.is_some() {
+                    break;
+                }
+                if (pending_bytes - stream.pending_bytes()) as u64 >= window_bytes {
+                    dealer(host).aside_bytes = stream.pending_bytes();
                     break;
                 }
             }

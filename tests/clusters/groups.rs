@@ -347,6 +347,21 @@ fn members_can_be_replaced_in_turn_as_soon_as_all_are_ready() {
 }
 
 #[test]
+fn a_voter_that_the_new_member_never_knew_is_removed() {
+    in_both_modes(|group, primary, [kept, gone]| {
+        primary.must("SET a 1");
+        gone.kill();
+        gone.dismiss();
+        sleep_ms(300);
+        let new = group.start_node_with("");
+        wait_for(&new, "readiness", "ready");
+        assert_eq!(group.wait_for_group().info("group_voters"), "3");
+        primary.kill();
+        wait_until("another member serves", || [&kept, &new].iter().any(|member| member.ask("INCR a") == ":2"));
+    });
+}
+
+#[test]
 fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
     on_three_members("", |group, _, _| {
         // A new member that has not met its group knows no primary, so its clients wait.

@@ -169,8 +169,10 @@ pub fn wanted_voters(state: &ClusterState, now: Now) -> Option<ShardMap> {
         let knows_map = node.contact.sync.is_some_and(|sync| sync.version == map.version);
         !state.is_voter(node) && (node.is_myself() || is_up(node) && has_place && knows_map)
     };
+    // The members that have joined since a voter fell silent do not know it, so it may never be declared failed. It still takes
+    // a majority to agree to its removal.
     let is_gone = |id: &&HexId| match state.find(id) {
-        Some(index) => state.node(index).has_failed() && !meetings::is_needed_for_data(state, index),
+        Some(index) => state.node(index).is_unreachable() && !meetings::is_needed_for_data(state, index),
         None => true,
     };
     // Another node has the address of one that was replaced. Any other may come back.

@@ -167,8 +167,10 @@ fn form(members: &mut [Member], plan: &Plan, settings: &Settings, output: &mut O
         add_slots(&mut members[primary.node], (primary.first, primary.last))?;
     }
     let meeting = members[0].meeting();
-    for member in &mut members[1..] {
-        member.meet(&meeting)?;
+    for index in 1..members.len() {
+        let newcomer = members[index].meeting();
+        members[0].invite(&newcomer)?;
+        members[index].meet(&meeting)?;
     }
     let ids: Vec<HexId> = members.iter().map(Member::id).collect();
     let mut expected: Vec<Expected> =

@@ -85,6 +85,14 @@ impl Member {
         self.client.ask(&words).map(drop)
     }
 
+    /// Lets the node at `newcomer` in without the password, if this node asks for a proof.
+    ///
+    /// # Errors
+    /// The node is gone or refuses.
+    pub fn invite(&mut self, newcomer: &Meeting) -> Result<(), Trouble> {
+        if self.info.refused_count.is_some() { self.meet(newcomer) } else { Ok(()) }
+    }
+
     /// Sends CLUSTER FORGET. The node may have forgotten `id` already, in a run that was interrupted.
     ///
     /// # Errors

@@ -56,6 +56,7 @@ pub fn add(
         expected.push(Expected { id, primary, slots: Vec::new() });
         expected
     };
+    cluster.entry().invite(&member.meeting())?;
     member.meet(&cluster.entry().meeting())?;
     cluster.members.push(member);
     let role = match primary {

@@ -217,6 +217,8 @@ pub struct ClusterInfo {
     pub is_ok: bool,
     /// The config epoch of the node, of a replica that of its primary; 0 for none yet.
     pub my_epoch: u64,
+    /// How many addresses it has lately refused on the bus, or was refused by. `None` if it asks nobody for a proof.
+    pub refused_count: Option<u64>,
 }
 
 impl ClusterInfo {
@@ -226,6 +228,7 @@ impl ClusterInfo {
         ClusterInfo {
             is_ok: info.text("cluster_state") == "ok",
             my_epoch: info.number("cluster_my_epoch").unwrap_or(0),
+            refused_count: info.number("cluster_refused_nodes"),
         }
     }
 }
@@ -303,7 +306,7 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001,,shard-id=1 myself,master 
     #[test]
     fn info_is_read_where_it_has_fields() {
         let text = b"cluster_state:ok\r\ncluster_slots_assigned:0\r\ncluster_known_nodes:6\r\ncluster_my_epoch:3\r\n";
-        assert_eq!(ClusterInfo::parse(text), ClusterInfo { is_ok: true, my_epoch: 3 });
+        assert_eq!(ClusterInfo::parse(text), ClusterInfo { is_ok: true, my_epoch: 3, refused_count: None });
         assert_eq!(ClusterInfo::parse(b"cluster_state:fail\r\n"), ClusterInfo::default());
     }
 

@@ -166,9 +166,11 @@ impl Node {
         let tasks = self.migrations.requests().chain(self.migrations.iter());
         let active_count = tasks.filter(|job| !job.state.is_over() && !job.is_only_known()).count();
         let of_auth = membership.auth_status().map(|status| {
+            let first = status.first_unproven.map(|address| format!("cluster_unproven_node:{address}\r\n"));
             format!(
-                "cluster_unproven_nodes:{}\r\ncluster_refused_nodes:{}\r\n",
+                "cluster_unproven_nodes:{}\r\n{}cluster_refused_nodes:{}\r\n",
                 status.unproven_count,
+                first.unwrap_or_default(),
                 status.refusals.len()
             )
         });

@@ -8,6 +8,7 @@ mod checker;
 mod clocks;
 mod clones;
 mod cluster;
+mod cluster_password;
 mod cluster_secret;
 mod cut_off;
 mod defragmentation;

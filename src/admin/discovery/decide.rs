@@ -52,6 +52,8 @@ pub struct Situation<'a> {
     pub was_member: bool,
     /// Nodes that were well when they were taken out of the cluster, a short while ago: they are not met.
     pub removed: Vec<HexId>,
+    /// The IP addresses and bus ports of nodes that want to join, and cannot prove the password.
+    pub refused: Vec<(String, u64)>,
 }
 
 /// One thing to do.
@@ -192,7 +194,8 @@ fn introduce(situation: &Situation<'_>) -> Option<Step> {
 }
 
 /// Whether this member must make itself known to the other node: one that was forgotten while it was away and is back, or one that is
-/// at another address than others think. Newcomers come by themselves, and nodes of other clusters are left alone.
+/// at another address than others think. Newcomers come by themselves unless they need an invitation, and nodes of other
+/// clusters are left alone.
 fn wants_meeting(situation: &Situation<'_>, told: &Told) -> bool {
     let me = situation.me;
     if told.id() == me.myself().id || situation.removed.contains(&told.id()) {
@@ -200,6 +203,10 @@ fn wants_meeting(situation: &Situation<'_>, told: &Told) -> bool {
     }
     match me.get(told.id()) {
         Some(node) => !is_well(node),
+        None if is_alone(&told.view) => {
+            let bus = (told.address.ip().to_string(), told.view.myself().bus_port.into());
+            !told.has_keys && situation.refused.contains(&bus)
+        }
         None => told.view.settled().any(|node| node.id != told.id() && me.get(node.id).is_some()),
     }
 }
@@ -304,6 +311,7 @@ mod tests {
             replicas: 1,
             was_member: false,
             removed: Vec::new(),
+            refused: Vec::new(),
         };
         change(&mut situation);
         decide(&situation)
@@ -354,6 +362,14 @@ mod tests {
         assert_eq!((claims[0].epoch, claims[0].slots, claims[1].epoch), (None, None, None));
         assert_eq!(claims[2].epoch, Some(3));
         assert!(claims[1].slots.is_some() && claims[2].slots.is_some());
+    }
+
+    #[test]
+    fn a_member_invites_only_a_newcomer_that_it_has_refused() {
+        let nodes = [told(1, &cluster(1, &[])), alone(4)];
+        assert_eq!(steps(&nodes, 1, |_| {}), []);
+        let refuse = |situation: &mut Situation<'_>| situation.refused = vec![("127.0.0.1".to_owned(), 1)];
+        assert_eq!(steps(&nodes, 1, refuse), [Step::Meet(address(4))]);
     }
 
     #[test]

@@ -174,6 +174,7 @@ impl Discoverer {
         }
         self.was_member |= member.view.settled().count() > 1;
         self.note_removed(&member.view);
+        let refused = refused_newcomers(&mut member)?;
         let situation = Situation {
             me: &member.view,
             has_keys,
@@ -184,6 +185,7 @@ impl Discoverer {
             replicas: self.arranger.replicas(),
             was_member: self.was_member,
             removed: self.removed.iter().map(|(id, _)| *id).collect(),
+            refused,
         };
         let (steps, is_settled) = (decide(&situation), is_settled(&situation));
         for step in steps {
@@ -422,7 +424,19 @@ fn form(claims: &[Claim], others: &mut [Other]) -> Result<(), Trouble> {
     }
     // They are in the order of their addresses.
     let Some((lowest, rest)) = others.split_first_mut() else { return Ok(()) };
-    rest.iter_mut().try_for_each(|other| other.member.meet(&lowest.meeting))
+    rest.iter_mut().try_for_each(|other| {
+        lowest.member.invite(&other.meeting)?;
+        other.member.meet(&lowest.meeting)
+    })
+}
+
+/// The IP addresses and bus ports of the nodes that have lately tried to join this one without the password.
+fn refused_newcomers(member: &mut Member) -> Result<Vec<(String, u64)>, Trouble> {
+    if member.info.refused_count.unwrap_or(0) == 0 {
+        return Ok(Vec::new());
+    }
+    let refusals = member.client.info(&["cluster"])?.bus_refusals().into_iter();
+    Ok(refusals.filter(|it| !it.is_by_peer && it.cause == "not-invited").map(|it| (it.ip, it.bus_port)).collect())
 }
 
 /// Letters that nobody can guess.

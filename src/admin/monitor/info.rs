@@ -231,7 +231,7 @@ impl Info {
         guards
     }
 
-    fn bus_refusals(&self) -> Vec<BusRefusal> {
+    pub fn bus_refusals(&self) -> Vec<BusRefusal> {
         let refusal = |(_, line): (u64, &str)| BusRefusal {
             ip: printable(item(line, "ip").as_bytes()),
             bus_port: count(line, "bus_port"),
@@ -247,6 +247,7 @@ impl Info {
         BusAuthentication {
             refused_count: either("group_refused_nodes", "cluster_refused_nodes"),
             unproven_count: either("group_unproven_members", "cluster_unproven_nodes"),
+            first_unproven: self.text("cluster_unproven_node").to_owned(),
         }
     }
 

@@ -308,12 +308,14 @@ impl Stats {
 }
 
 /// How a node's peers authenticate on the bus. All 0 if the node does not say.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct BusAuthentication {
     /// Addresses with which a link has failed authentication within the last minute, in either direction.
     pub refused_count: u64,
     /// Members that are admitted without a proof.
     pub unproven_count: u64,
+    /// The address of one of them. Empty if the node names none.
+    pub first_unproven: String,
 }
 
 /// The memory of a node's process.

@@ -30,6 +30,7 @@ pub struct BusCredentials {
     /// The field by which a certificate logs a replica in. `None` if it does not.
     certificate_field: Option<TlsClientUser>,
     replicates_with_tls: bool,
+    is_in_group: bool,
 }
 
 /// What a proof has shown.
@@ -58,6 +59,7 @@ impl BusCredentials {
             tls: tls.cloned(),
             certificate_field: certificate_field(config),
             replicates_with_tls: config.tls_replication,
+            is_in_group: config.is_in_group(),
         }
     }
 
@@ -104,9 +106,21 @@ impl BusCredentials {
         std::iter::once(DEFAULT_USER).chain(named).find(|user| self.is_open(user)).map(Vec::from)
     }
 
-    /// Whether a certificate of the other end could decide anything.
-    pub(super) fn wants_certificate(&self, has_joined: bool) -> bool {
-        self.tls.is_some() && (self.certificate_field.is_some() || self.replicates_with_tls && !has_joined)
+    /// Whether this is a node of a cluster that asks replicas for a password, and has no `cluster-secret` in its place.
+    pub(super) fn wants_password(&self) -> bool {
+        !self.is_in_group && self.secrets.is_empty() && !self.users.is_empty() && !self.is_open(DEFAULT_USER)
+    }
+
+    /// Whether any certificate of this node's CA counts for a password. Nodes that are set up like this one can show nothing else.
+    fn trusts_certificates(&self) -> bool {
+        !self.is_in_group && self.logins().next().is_none()
+    }
+
+    /// Whether a certificate of the other end could decide anything. `is_new` is true until a member has joined its group.
+    pub(super) fn wants_certificate(&self, is_new: bool) -> bool {
+        let has_use =
+            self.certificate_field.is_some() || self.trusts_certificates() || self.replicates_with_tls && is_new;
+        self.tls.is_some() && has_use
     }
 
     /// Whether this node, as a replica, would follow a primary that has shown `evidence`.
@@ -123,10 +137,15 @@ impl BusCredentials {
             return Proof { key: Some(outgoing.tag(Subject::Key(key))), ..proof };
         }
         let digests = peer.users.iter().flat_map(|user| self.digests_of(user));
-        let signer = self.tls.as_ref().filter(|_| peer.wants_certificate);
+        let digests = digests.map(|digest| outgoing.tag(Subject::Digest(digest))).collect();
+        self.with_logins(Proof { digests, ..proof }, outgoing, peer.wants_certificate)
+    }
+
+    /// Adds this node's passwords to a proof, and its certificate if that is wanted.
+    pub(super) fn with_logins(&self, proof: Proof, outgoing: &Direction, wants_certificate: bool) -> Proof {
+        let signer = self.tls.as_ref().filter(|_| wants_certificate);
         let certificate = signer.and_then(|tls| tls.sign(&outgoing.message_to_sign()));
         Proof {
-            digests: digests.map(|digest| outgoing.tag(Subject::Digest(digest))).collect(),
             passwords: self
                 .logins()
                 .map(|(user, password)| (user.to_vec(), outgoing.mask_password(password)))
@@ -150,7 +169,8 @@ impl BusCredentials {
         let field = self.certificate_field.unwrap_or(TlsClientUser::Off);
         let signed = self.tls.as_ref().zip(proof.certificate.as_ref());
         let names = signed.and_then(|(tls, signature)| tls.verify(signature, &incoming.message_to_sign(), field));
-        let has_certificate = names.iter().flatten().any(|name| self.users.contains_key(name));
+        let has_certificate = names.iter().flatten().any(|name| self.users.contains_key(name))
+            || names.is_some() && self.trusts_certificates();
         Some(Evidence {
             secret: self
                 .secrets

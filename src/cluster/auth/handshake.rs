@@ -11,8 +11,8 @@ use crate::cluster::machine::{Action, Event, LinkId, Machine, Now};
 use crate::cluster::message::{Body, Header, Message};
 use crate::cluster::state::ClusterState;
 
-/// The processes at so many addresses are remembered. A group has at most a few.
-const REACHED_MAX: usize = 256;
+/// The processes at so many addresses are remembered: more than a cluster has nodes.
+const REACHED_MAX: usize = 4096;
 
 /// The other end of a link, as the log and `group-members` name it.
 struct Remote {
@@ -89,7 +89,7 @@ impl Authenticator {
         let Some(session) = self.process.session(&peer.process, &own_hello, peer_hello, remote.is_dialled) else {
             return self.refuse(machine, now, remote, Cause::BadHandshake, false);
         };
-        if remote.is_dialled && state.is_in_group() {
+        if remote.is_dialled {
             self.note_reached(Reached { ip: remote.ip.clone(), bus_port: remote.bus_port, process: peer.process });
         }
         // The key cannot be guessed, so an acceptor may show it first. That saves a round trip.
@@ -97,7 +97,7 @@ impl Authenticator {
         let shows_only_key = key.is_some() && key == key_of(&peer) && self.credentials.secrets.is_empty();
         let mut exchange = Exchange { peer, session, has_sent_proof: false };
         if remote.is_dialled || shows_only_key {
-            self.send_proof(state, remote.link, &mut exchange);
+            self.send_proof(state, remote, &mut exchange);
         }
         self.links.insert(remote.link, Stage::Proving(Box::new(exchange), waiting));
     }
@@ -123,13 +123,17 @@ impl Authenticator {
         };
         let basis = match verdict {
             Ok(basis) => basis,
-            Err(cause) => return self.refuse(machine, now, remote, cause, rules::is_provisional(own, peer)),
+            Err(cause) => {
+                return self.refuse(machine, now, remote, cause, rules::is_provisional(own, peer, is_inviting(state)));
+            }
         };
         if !exchange.has_sent_proof {
-            self.send_proof(state, remote.link, &mut exchange);
+            self.send_proof(state, remote, &mut exchange);
         }
         let node = exchange.peer.node;
-        match own.has_secret && evidence.secret.is_none() {
+        let asks_nobody =
+            self.credentials.wants_password() && !exchange.peer.wants_password && !exchange.peer.has_secret;
+        match own.has_secret && evidence.secret.is_none() || asks_nobody {
             true => self.unproven.insert(node),
             false => self.unproven.remove(&node),
         };
@@ -182,14 +186,15 @@ impl Authenticator {
             // The members of a group always begin with a hello, so this is a recording.
             Body::Ping(gossip) if gossip.extensions.group.is_some() => Cause::BadHandshake,
             _ if own.is_in_group => Cause::OtherGroup,
-            _ if self.unproven.contains(&header.sender) => {
+            _ if rules::admits_without_handshake(own, self.unproven.contains(&header.sender)) => {
                 let admission = Admission::without_handshake(header, Basis::NoHandshake);
                 return self.admit(&remote, admission, Waiting::default());
             }
-            _ => Cause::NoSecret,
+            _ if own.has_secret => Cause::NoSecret,
+            _ => Cause::NotInvited,
         };
         let peer = Peer { is_member: is_member(state, &header.sender), ..Peer::default() };
-        let is_provisional = rules::is_provisional(own, peer) || header.is_anonymous();
+        let is_provisional = rules::is_provisional(own, peer, is_inviting(state)) || header.is_anonymous();
         match header.kin {
             Some(_) => self.refuse(machine, now, &remote, cause, is_provisional),
             None => self.note_refusal(machine, now, &remote, (cause, is_provisional), false),
@@ -198,7 +203,12 @@ impl Authenticator {
 
     fn peer_facts(&self, machine: &Machine, remote: &Remote, hello: &Hello) -> Peer {
         let addresses = || self.reached.iter().filter(|reached| reached.process == hello.process);
+        let is_met = |reached: &Reached| {
+            let mut met = machine.state().nodes().iter().filter(|node| node.is_in_handshake());
+            met.any(|node| node.address.ip == reached.ip && node.address.bus_port == reached.bus_port)
+        };
         Peer {
+            is_invited: !machine.state().is_in_group() && (remote.is_dialled || addresses().any(is_met)),
             is_member: is_member(machine.state(), &hello.node),
             is_at_address: remote.is_dialled || addresses().next().is_some(),
             is_listed: addresses().any(|reached| machine.group().lists(&reached.ip, reached.bus_port)),
@@ -224,7 +234,7 @@ impl Authenticator {
             origin: state.map().origin,
             key: state.group_key.as_ref().map(GroupKey::id),
             is_witness: settings.is_witness,
-            wants_certificate: self.credentials.wants_certificate(has_joined),
+            wants_certificate: self.credentials.wants_certificate(!has_joined),
             users: if has_joined { Vec::new() } else { self.credentials.own_users() },
         });
         let hello = Hello {
@@ -234,16 +244,22 @@ impl Authenticator {
             nonce: self.process.draw(),
             has_secret: !self.credentials.secrets.is_empty(),
             group,
+            wants_password: self.credentials.wants_password(),
+            wants_certificate: self.credentials.wants_certificate(false),
         };
         let bytes = AuthMessage::Hello(hello).encode();
         self.send_bytes(link, bytes.clone());
         bytes
     }
 
-    fn send_proof(&mut self, state: &ClusterState, link: LinkId, exchange: &mut Exchange) {
-        let proof =
-            self.credentials.prove(&exchange.session.outgoing, state.group_key.as_ref(), exchange.peer.group.as_ref());
-        self.send(link, &AuthMessage::Proof(proof));
+    fn send_proof(&mut self, state: &ClusterState, remote: &Remote, exchange: &mut Exchange) {
+        let Exchange { peer, session, .. } = exchange;
+        let mut proof = self.credentials.prove(&session.outgoing, state.group_key.as_ref(), peer.group.as_ref());
+        // A node of a cluster admits whom it dials, so only a dialler shows its passwords.
+        if peer.wants_password && remote.is_dialled {
+            proof = self.credentials.with_logins(proof, &session.outgoing, peer.wants_certificate);
+        }
+        self.send(remote.link, &AuthMessage::Proof(proof));
         exchange.has_sent_proof = true;
     }
 
@@ -287,6 +303,10 @@ impl Admission {
     fn without_handshake(header: &Header, basis: Basis) -> Admission {
         Admission { node: header.sender, bus_port: header.bus_port, basis, secret: None, session: None, key: None }
     }
+}
+
+fn is_inviting(state: &ClusterState) -> bool {
+    state.nodes().iter().any(|node| node.is_in_handshake())
 }
 
 fn key_of(hello: &Hello) -> Option<KeyId> {

@@ -43,7 +43,7 @@ impl Authenticator {
         let is_wanted = state.map().is_group() && state.group_key.as_ref().is_none_or(|own| id < own.id());
         // The sender may be a voter of a later version of the map, and sends the key only once.
         let is_known = is_member(state, &admission.node) || has_joined(state, admission);
-        let is_trusted = admission.basis != Basis::Myself && is_known && self.holds(admission);
+        let is_trusted = admission.basis != Basis::Myself && is_known && self.holds(state, admission);
         let session = admission.session.as_ref().filter(|_| is_wanted && is_trusted);
         if let Some(key) = session.and_then(|session| session.incoming.unmask_key(id, masked)) {
             machine.note(Fact::GroupKey(key));

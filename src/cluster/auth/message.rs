@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! message     1 kind, then its fields. Bytes after the last field are for later releases, and are ignored
-//! hello       40 node id, 2 bus port, 32 process key, 16 nonce, flag: has a secret, optional group
+//! hello       40 node id, 2 bus port, 32 process key, 16 nonce, flag: has a secret, optional group,
+//!             flag: wants a password, flag: wants a certificate for it. 0.13 ends before these two
 //!   group     text name, text origin, optional 16 key id, flag: witness, flag: wants a certificate, list of text users
 //! proof       32 process tag, optional 32 key tag, list of 32 secret tags, list of 32 digest tags,
 //!             list of (text user, text masked password), optional (list of text certificates, 2 scheme, text signature)
@@ -60,6 +61,9 @@ pub struct Hello {
     pub has_secret: bool,
     /// `None` from a node of a cluster.
     pub group: Option<GroupHello>,
+    /// Of a node of a cluster: a dialler must show a password, or with the second flag a certificate.
+    pub wants_password: bool,
+    pub wants_certificate: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +136,7 @@ fn write_hello(hello: &Hello, out: &mut Vec<u8>) {
         out.extend([u8::from(group.is_witness), u8::from(group.wants_certificate)]);
         write_list(&group.users, out, |user, out| write_text(user, out));
     });
+    out.extend([u8::from(hello.wants_password), u8::from(hello.wants_certificate)]);
 }
 
 fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
@@ -151,6 +156,8 @@ fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
                 users: fields.list(Reader::text)?,
             })
         })?,
+        wants_password: fields.flag().unwrap_or(false),
+        wants_certificate: fields.flag().unwrap_or(false),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Authentication of the links of the bus: in a failover group, and in a cluster with `cluster-secret`.
+//! Authentication of the links of the bus: in a failover group, and in a cluster with a password or `cluster-secret`.
 //!
 //! The [`Authenticator`] stands between the sockets and the machine. The machine gets no packet of a link before its other end
 //! is admitted, and its own packets wait until then. Nothing is encrypted, and packets are not signed: that needs `tls-cluster`.
@@ -45,6 +45,7 @@ use bytes::Bytes;
 use super::group_key::KeyId;
 use super::machine::{Action, Event, LinkId, Machine, Now};
 use super::message::{Body, Header, Message};
+use super::node::ClusterNode;
 use super::standing::REVISION;
 use super::state::ClusterState;
 use crate::base::hex::HexId;
@@ -65,9 +66,9 @@ pub struct Authenticator {
     credentials: BusCredentials,
     /// A link without an entry has carried no packet yet, or this node asks for no proof.
     links: BTreeMap<LinkId, Stage>,
-    /// In a group: the process that has last answered at each dialled address, the oldest first.
+    /// The process that has last answered at each dialled address, the oldest first.
     reached: Vec<Reached>,
-    /// The nodes that have answered at their address, and are admitted without the secret.
+    /// The nodes that have answered at their address, and are admitted without the secret, or ask nobody for the password.
     unproven: BTreeSet<HexId>,
     /// This node had joined its group at the end of the last step.
     has_joined: bool,
@@ -124,8 +125,10 @@ struct Reached {
 /// What INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthStatus {
-    /// How many members lack `cluster-secret`.
+    /// How many members lack `cluster-secret`, or ask nobody for the cluster's password.
     pub unproven_count: usize,
+    /// The address of one of them.
+    pub first_unproven: Option<String>,
     /// The refusals of the last minute, one for each address.
     pub refusals: Vec<Refusal>,
 }
@@ -150,12 +153,12 @@ impl Authenticator {
     }
 
     /// Takes over changed settings, users or certificates. If `cluster-secret` has changed, this ends the links on which
-    /// none of its present values was proved.
+    /// none of its present values was proved. A cluster's first password ends all links, and so does its removal.
     pub fn set_credentials(&mut self, machine: &Machine, credentials: BusCredentials) {
         let before = std::mem::replace(&mut self.credentials, credentials);
         self.end_links_of_newcomers(machine.state());
         let secrets = &self.credentials.secrets;
-        if before.secrets == *secrets {
+        if before.secrets == *secrets && before.wants_password() == self.credentials.wants_password() {
             return;
         }
         for (id, _) in machine.peers().links().filter(|(_, link)| link.is_up) {
@@ -201,7 +204,7 @@ impl Authenticator {
             Some(Stage::Proving(..) | Stage::Ended) => _ = self.links.insert(link, Stage::Ended),
         }
         let Some(Stage::Admitted(admission)) = self.links.get(&link) else { return };
-        if self.counts(admission, &message) {
+        if self.counts(machine.state(), admission, &message) {
             machine.handle(now, Event::Packet { link, message });
         } else {
             self.links.insert(link, Stage::Ended);
@@ -250,7 +253,7 @@ impl Authenticator {
         self.refusals.tick(now.ms);
         let limit_ms = machine.state().timeout_ms().max(HANDSHAKE_MIN_MS);
         let has_ended = |(id, stage): &(&LinkId, &Stage)| match stage {
-            Stage::Admitted(admission) => !self.holds(admission),
+            Stage::Admitted(admission) => !self.holds(machine.state(), admission),
             // Nothing is sent while this end waits, so TCP would not notice that the peer has gone.
             Stage::Greeted(..) | Stage::Proving(..) => {
                 machine.peers().link(**id).is_some_and(|link| now.ms.saturating_sub(link.created_ms) > limit_ms)
@@ -267,13 +270,24 @@ impl Authenticator {
     }
 
     pub fn status(&self, state: &ClusterState) -> AuthStatus {
-        let unproven_count = self.unproven.iter().filter(|id| is_member(state, id)).count();
-        AuthStatus { unproven_count, refusals: self.refusals.reported() }
+        let members = || self.unproven.iter().filter(|id| is_member(state, id));
+        let first = members().find_map(|id| state.find(id)).map(|index| &state.node(index).address);
+        AuthStatus {
+            unproven_count: members().count(),
+            first_unproven: first.map(|address| format!("{}:{}", address.ip, address.port.max(address.tls_port))),
+            refusals: self.refusals.reported(),
+        }
     }
 
     /// Whether this node's own links begin with the handshake.
     pub fn asks_for_proof(&self, state: &ClusterState) -> bool {
-        state.is_in_group() || !self.credentials.secrets.is_empty()
+        state.is_in_group() || !self.credentials.secrets.is_empty() || self.credentials.wants_password()
+    }
+
+    /// Whether a password would keep nobody out, because a member asks for none. Or this node is new, and has nothing to lose.
+    fn is_open_to_strangers(&self, state: &ClusterState) -> bool {
+        self.unproven.iter().any(|id| is_member(state, id))
+            || state.myself().slots_count() == 0 && state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
     }
 
     fn own_facts(&self, state: &ClusterState) -> Own {
@@ -282,22 +296,25 @@ impl Authenticator {
             is_in_group: state.is_in_group(),
             has_joined: state.map().is_group(),
             is_witness: state.settings.group.as_ref().is_some_and(|group| group.is_witness),
+            wants_password: self.credentials.wants_password() && !self.is_open_to_strangers(state),
         }
     }
 
     /// Whether the reason for an admission still holds.
-    fn holds(&self, admission: &Admission) -> bool {
+    fn holds(&self, state: &ClusterState, admission: &Admission) -> bool {
         match &admission.basis {
             Basis::Lasting | Basis::Myself => true,
             Basis::Open(user) => self.credentials.is_open(user),
-            Basis::NoHandshake => self.unproven.contains(&admission.node),
+            Basis::NoHandshake => {
+                rules::admits_without_handshake(self.own_facts(state), self.unproven.contains(&admission.node))
+            }
         }
     }
 
     /// Whether a packet of an admitted link may reach the machine.
-    fn counts(&self, admission: &Admission, Message { header, body }: &Message) -> bool {
+    fn counts(&self, state: &ClusterState, admission: &Admission, Message { header, body }: &Message) -> bool {
         let is_allowed = admission.basis != Basis::Myself || matches!(body, Body::Ping(_) | Body::Pong(_));
-        (header.sender == admission.node || header.is_anonymous()) && is_allowed && self.holds(admission)
+        (header.sender == admission.node || header.is_anonymous()) && is_allowed && self.holds(state, admission)
     }
 
     fn send(&mut self, link: LinkId, message: &AuthMessage) {

@@ -22,10 +22,11 @@ pub enum Cause {
     EarlierRelease = 4,
     NoSecret = 5,
     OtherSecret = 6,
+    NotInvited = 7,
 }
 
 /// Each cause with its word in INFO, and its explanation.
-const CAUSES: [(Cause, &str, &str); 7] = [
+const CAUSES: [(Cause, &str, &str); 8] = [
     (Cause::BadHandshake, "bad-handshake", "the handshake is not valid"),
     (Cause::OtherGroup, "other-group", "the two nodes belong to different groups, or to a group and a cluster"),
     (
@@ -45,6 +46,11 @@ const CAUSES: [(Cause, &str, &str); 7] = [
     ),
     (Cause::NoSecret, "no-secret", "only one of the two nodes has a cluster-secret"),
     (Cause::OtherSecret, "other-secret", "the two nodes have different values of cluster-secret"),
+    (
+        Cause::NotInvited,
+        "not-invited",
+        "a new node needs the cluster's password as masterauth or requirepass, or an invitation: send a member CLUSTER MEET with its address",
+    ),
 ];
 
 impl Cause {

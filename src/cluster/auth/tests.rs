@@ -25,7 +25,11 @@ fn sessions(number: u8) -> (Session, Session) {
 /// A node whose `masterauth` is `own`, and whose default user has the password `wanted`.
 fn credentials(own: &str, wanted: &str) -> BusCredentials {
     let users = ReplicaUsers::from([(b"default".to_vec(), Some(vec![PasswordDigest::of(wanted.as_bytes())]))]);
-    BusCredentials::new(&Config { masterauth: own.into(), ..Config::default() }, users, None)
+    BusCredentials::new(
+        &Config { masterauth: own.into(), group_name: "jobs".to_owned(), ..Config::default() },
+        users,
+        None,
+    )
 }
 
 fn new_member() -> GroupHello {
@@ -69,7 +73,16 @@ fn a_key_is_unmasked_only_at_the_other_end_of_its_link() {
 fn a_message_is_read_as_it_was_written_and_no_beginning_of_it_is_one() {
     let signature = crate::tls::Signature { chain: vec![vec![1, 2], vec![3]], scheme: 0x0403, bytes: vec![4] };
     let group = Some(GroupHello { key: Some(KeyId([3; 16])), ..new_member() });
-    let hello = Hello { node: HexId::ZEROS, bus_port: 7, process: [1; 32], nonce: [2; 16], has_secret: true, group };
+    let hello = Hello {
+        node: HexId::ZEROS,
+        bus_port: 7,
+        process: [1; 32],
+        nonce: [2; 16],
+        has_secret: true,
+        group,
+        wants_password: true,
+        wants_certificate: true,
+    };
     let proof = credentials("word", "word").prove(&sessions(1).0.outgoing, None, Some(&new_member()));
     for message in [
         AuthMessage::Hello(hello),
@@ -79,7 +92,8 @@ fn a_message_is_read_as_it_was_written_and_no_beginning_of_it_is_one() {
     ] {
         let packet = Message { header: Header::anonymous(), body: Body::Auth(message.encode()) }.encode();
         let Body::Auth(bytes) = decode(&packet).unwrap().body else { panic!("{message:?}") };
-        assert!((0..bytes.len()).all(|length| AuthMessage::parse(&bytes[..length]).is_none()));
+        let optional_bytes = if matches!(message, AuthMessage::Hello(_)) { 2 } else { 0 };
+        assert!((0..bytes.len() - optional_bytes).all(|length| AuthMessage::parse(&bytes[..length]).is_none()));
         assert_eq!(AuthMessage::parse(&[&bytes[..], b"later"].concat()), Some(message));
     }
 }

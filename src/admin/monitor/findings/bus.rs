@@ -14,10 +14,13 @@ impl<'a> Findings<'a> {
             self.add(Severity::Warning, title, &advice, self.cli(node, words));
         }
         if let Some((node, unproven)) = self.node_with_most(|bus| bus.unproven_count) {
-            let advice =
-                "Such a node lacks cluster-secret. Give it the secret, or replace it if it is no slotcore node.";
+            let first = node.stats.as_ref().map_or("", |stats| &stats.bus.first_unproven);
+            let advice = format!(
+                "Anybody can join through {}. Give it the password and any cluster-secret, or replace it with this release.",
+                if first.is_empty() { "such a node" } else { first }
+            );
             let title = format!("{} admits {} to the bus without a proof", node.address(), count(unproven, "node"));
-            self.add(Severity::Warning, title, advice, self.cli(node, words));
+            self.add(Severity::Warning, title, &advice, self.cli(node, words));
         }
     }
 
@@ -56,6 +59,7 @@ fn remedy(cause: &str) -> &'static str {
         "no-secret" | "other-secret" => "Give all nodes the same cluster-secret.",
         "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
+        "not-invited" => "Give the new node the cluster's password, or send a member CLUSTER MEET with its address.",
         "other-group" => "Correct group-name or group-members.",
         "earlier-release" => "Upgrade all nodes to 0.13 first, or stop all of them and then upgrade.",
         "bad-handshake" => "Find out what else uses the bus port.",

@@ -15,8 +15,7 @@ pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
         return;
     }
     *users_version = version;
-    let users = if config.is_in_group() { replica_users(core) } else { ReplicaUsers::new() };
-    let credentials = BusCredentials::new(config, users, core.view.tls.as_ref());
+    let credentials = BusCredentials::new(config, replica_users(core), core.view.tls.as_ref());
     if let Some(cluster) = &mut core.node_mut().cluster {
         cluster.set_credentials(credentials);
     }

@@ -9,7 +9,7 @@ use super::node::Node;
 use super::view::NodeView;
 use crate::base::clock::Clock;
 use crate::base::verdict::{Question, Reason, Verdict};
-use crate::cluster::auth::Refusal;
+use crate::cluster::auth::{Cause, Refusal};
 use crate::cluster::machine::Machine;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::view::GroupRole;
@@ -36,6 +36,7 @@ pub enum ProbeFailure {
     Rejoining,
     UnknownToCluster,
     Refused,
+    EarlierRelease,
     NotLinked,
     CatchingUp,
     NotInSync,
@@ -57,8 +58,11 @@ impl fmt::Display for ProbeFailure {
             Self::Replacing => write!(out, "the member that this one replaces still counts as a voter"),
             Self::Rejoining => write!(out, "the node is rejoining its cluster"),
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
+            Self::EarlierRelease => {
+                write!(out, "most other nodes run a slotcore before 0.11. Upgrade all to 0.13 first")
+            }
             Self::Refused => {
-                write!(out, "the node reaches no other node, because of failed authentication or their old release")
+                write!(out, "the node fails the authentication on the bus, and reaches no other node")
             }
             Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
             Self::CatchingUp => write!(out, "the replica is catching up with its primary"),
@@ -149,6 +153,8 @@ pub fn check(view: &NodeView, clock: &Clock, node: &Node, verdict: Verdict) -> R
     if state.myself().is_replica() && node.replication.upstream.is_none() {
         // It does not know the address of its primary.
         Err(ProbeFailure::NotLinked)
+    } else if is_among_earlier_releases(node) {
+        Err(ProbeFailure::EarlierRelease)
     } else if state.is_in_group() && !state.is_voter(state.myself()) {
         Err(ProbeFailure::NoGroup)
     } else if state.is_in_group() && !machine.state().reaches_majority() {
@@ -187,6 +193,15 @@ impl Readiness {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether this node refuses others for their release, and no majority of the voters has answered it.
+fn is_among_earlier_releases(node: &Node) -> bool {
+    let Some(cluster) = node.cluster.as_deref() else { return false };
+    let state = cluster.state();
+    let has_answered = |one: &&ClusterNode| state.is_voter(one) && (one.is_myself() || one.contact.answered_ms != 0);
+    cluster.auth_status().is_some_and(|status| status.refusals.iter().any(|it| it.cause == Cause::EarlierRelease))
+        && state.nodes().iter().filter(has_answered).count() < state.quorum()
 }
 
 /// Such a node would pass for the first one of a cluster that starts, and a rolling restart would spread its wrong secret.

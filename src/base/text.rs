@@ -61,6 +61,12 @@ pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => return Ok(Cow::Borrowed(bytes)),
     };
+    // Lines that a shell has appended in UTF-8 would decode as other characters, and be lost in a comment or a value. In
+    // UTF-16, a line end has a NUL byte.
+    let tail = bytes.rsplit(|byte| !byte.is_ascii_graphic() && !byte.is_ascii_whitespace()).next().unwrap_or(bytes);
+    if tail.len() > 1 && memchr::memchr2(b'\n', b'\r', tail).is_some() {
+        return Err(DAMAGED_UTF16);
+    }
     let (pairs, rest) = bytes.as_chunks::<2>();
     match char::decode_utf16(pairs.iter().copied().map(unit_of)).collect::<Result<String, _>>() {
         Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
@@ -115,6 +121,7 @@ pub fn lookalike(line: &[u8]) -> Option<String> {
     let describe = |character: char| {
         let (kind, remedy) = match character {
             '\t' | '\n' | '\r' | ' ' => return None,
+            '\0' => ("NUL byte", "The file is damaged, or in an encoding such as UTF-16. Save it as UTF-8"),
             '\u{2018}'..='\u{201f}' => ("typographic quote", "Replace it with a plain one"),
             '\u{2010}'..='\u{2015}' | '\u{2212}' => ("typographic dash", "Replace it with a hyphen"),
             '\u{ad}' | '\u{200c}'..='\u{200f}' | '\u{2060}' => ("invisible character", "Remove it"),
@@ -171,7 +178,9 @@ pub(crate) mod tests {
 
     #[test]
     fn text_that_cannot_be_decoded_is_refused_with_its_encoding() {
-        let table: [(&[u8], &str); 7] = [
+        let table: [(&[u8], &str); 9] = [
+            (b"\xff\xfe#\0\nrequirepass secret\n", DAMAGED_UTF16),
+            (b"\xff\xfep\0w\0\r\n", DAMAGED_UTF16),
             (b"\xff\xfea\0b", DAMAGED_UTF16),
             (b"\xff\xfe\x00\xd8a\0", DAMAGED_UTF16),
             (b"\xff\xfe\0\0a\0\0\0", HAS_NUL),

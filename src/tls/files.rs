@@ -166,6 +166,9 @@ impl<'a> Files<'a> {
         };
         self.digest.update(&contents.len().to_be_bytes());
         self.digest.update(&contents);
-        Ok(text::to_utf8(&contents)?.into_owned())
+        // NUL bytes do no harm beside a block of PEM.
+        let has_block = memchr::memmem::find(&contents, b"-----BEGIN").is_some();
+        let text = if has_block { text::to_utf8(&contents) } else { text::decode(&contents) };
+        Ok(text.map_err(|reason| format!("not in PEM format: {reason}"))?.into_owned())
     }
 }

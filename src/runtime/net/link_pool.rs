@@ -72,25 +72,31 @@ impl<State> LinkPool<State> {
         Ok(number)
     }
 
-    /// Adds what has come over a link to its `input`, and asks the backend for more.
+    /// Adds what has come over a link to its `input`, and asks the backend for more. It stops early once `input` ends with more
+    /// than `line_bytes_max` without a line end.
     ///
     /// # Errors
-    /// The link is broken, or closed by the other end. What has come before that is in `input`.
-    pub fn receive(&mut self, number: u32) -> io::Result<()> {
+    /// The link is broken, or was closed with nothing more before that. What has come is in `input`.
+    pub fn receive(&mut self, number: u32, line_bytes_max: usize) -> io::Result<()> {
         let Some(link) = self.links.get_mut(&number) else { return Ok(()) };
         self.scratch.resize(READ_BYTES, 0);
         // A TLS session may hold bytes of which the backend says nothing.
-        for _ in 0..if link.socket.is_tls() { usize::MAX } else { READS_MAX } {
+        for reads_count in 0..if link.socket.is_tls() { usize::MAX } else { READS_MAX } {
             match link.socket.read(&mut self.scratch) {
+                Ok(0) if reads_count > 0 => break,
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "it has closed the connection")),
                 Ok(count) => {
                     link.input.extend_from_slice(&self.scratch[..count]);
-                    if count < self.scratch.len() && !link.socket.is_tls() {
+                    let tail =
+                        link.input.len().checked_sub(line_bytes_max.saturating_add(1)).map(|at| &link.input[at..]);
+                    let is_too_long = tail.is_some_and(|tail| memchr::memrchr(b'\n', tail).is_none());
+                    if is_too_long || count < self.scratch.len() && !link.socket.is_tls() {
                         break;
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof && reads_count > 0 => break,
                 Err(error) => return Err(error),
             }
         }

@@ -23,6 +23,7 @@ const KEPT_MS: u64 = 600_000;
 const NAMES_MAX: usize = 4096;
 /// The stack of a thread: what the resolver needs.
 const STACK_BYTES: usize = 256 << 10;
+const TOO_MANY: &str = "too many host names are in use";
 
 /// What is known of a name.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,8 +73,34 @@ impl Default for Names {
 impl Names {
     /// Returns what is known of `host`, and begins a look-up if that is too old. Never waits.
     pub fn resolve(&mut self, host: &str, now_ms: u64) -> Answer<'_> {
+        let Some(name) = self.ask(host, now_ms) else { return Answer::Failed(TOO_MANY) };
+        match &name.lookup {
+            Some(lookup) if name.addresses.is_empty() || now_ms < lookup.begun_ms + PATIENCE_MS => Answer::Pending,
+            None if name.addresses.is_empty() => Answer::Failed(&name.failure),
+            _ => Answer::Found(&name.addresses),
+        }
+    }
+
+    /// The same, but never with an old answer. That is for a caller that cannot tell who answers at an address, and that asks
+    /// again at once while the look-up is pending.
+    pub fn resolve_strictly(&mut self, host: &str, now_ms: u64) -> Answer<'_> {
+        if let Some(name) = self.names.get_mut(host).filter(|name| now_ms >= name.asked_ms + FRESH_MS) {
+            // Nobody has waited for this answer, so its age is not known.
+            name.take_answer(now_ms);
+            name.answered_ms = None;
+        }
+        match self.ask(host, now_ms) {
+            None => Answer::Failed(TOO_MANY),
+            Some(Name { lookup: Some(_), .. }) => Answer::Pending,
+            Some(name) if name.failure.is_empty() => Answer::Found(&name.addresses),
+            Some(name) => Answer::Failed(&name.failure),
+        }
+    }
+
+    /// Begins a look-up if the last answer is too old. `None` if there is no room for another name.
+    fn ask(&mut self, host: &str, now_ms: u64) -> Option<&Name> {
         if self.names.len() >= NAMES_MAX && !self.names.contains_key(host) {
-            return Answer::Failed("too many host names are in use");
+            return None;
         }
         let name = self.names.entry(host.to_owned()).or_default();
         name.asked_ms = now_ms;
@@ -84,11 +111,7 @@ impl Names {
                 Err(error) => name.note(Err(format!("can't start a thread for the look-up: {error}")), now_ms),
             }
         }
-        match &name.lookup {
-            Some(lookup) if name.addresses.is_empty() || now_ms < lookup.begun_ms + PATIENCE_MS => Answer::Pending,
-            None if name.addresses.is_empty() => Answer::Failed(&name.failure),
-            _ => Answer::Found(&name.addresses),
-        }
+        Some(name)
     }
 
     /// Chooses the address for a new link to an IP address or host name. `None` while the name is being looked up.
@@ -138,6 +161,7 @@ impl Name {
             Ok(addresses) => {
                 let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses.into_iter().partition(IpAddr::is_ipv4);
                 self.addresses = [v4, v6].concat();
+                self.failure.clear();
             }
             Err(reason) => self.failure = reason,
         }
@@ -189,6 +213,17 @@ mod tests {
         assert_eq!(await_answer(&mut names, "a", 2 * FRESH_MS), Ok(vec![V6]));
         names.resolver = |_| Err(io::Error::other("unknown"));
         assert_eq!(await_answer(&mut names, "a", 3 * FRESH_MS), Ok(vec![V6]));
+    }
+
+    #[test]
+    fn a_strict_caller_gets_no_old_answer() {
+        let mut names = Names { resolver: |_| Ok(vec![V4]), ..Names::default() };
+        await_answer(&mut names, "a", 0).unwrap();
+        assert_eq!(names.resolve_strictly("a", 1), Answer::Found(&[V4]));
+        names.resolver = |_| Err(io::Error::other("unknown"));
+        assert_eq!(names.resolve_strictly("a", 2 * FRESH_MS), Answer::Pending);
+        assert_eq!(await_answer(&mut names, "a", 2 * FRESH_MS), Ok(vec![V4]));
+        assert_eq!(names.resolve_strictly("a", 2 * FRESH_MS), Answer::Failed("unknown"));
     }
 
     #[test]

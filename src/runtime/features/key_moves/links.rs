@@ -48,7 +48,7 @@ impl Links {
 
     /// The backend says that a connection can be read from. `None`: it is one no more, or nothing is complete.
     pub fn readable(&mut self, number: u32) -> Option<LinkEvent> {
-        let received = self.pool.receive(number);
+        let received = self.pool.receive(number, LINE_BYTES_MAX);
         let link = self.pool.links.get_mut(&number)?;
         let lines = take_lines(&mut link.input);
         match received {
@@ -70,7 +70,7 @@ impl Network for Links {
         let now_ms = monotonic_us() / 1000;
         // A core without links gets no ticks.
         self.pool.names.tick(now_ms);
-        match self.pool.names.resolve(&address.0, now_ms) {
+        match self.pool.names.resolve_strictly(&address.0, now_ms) {
             Answer::Found(ips) => Some(ips.iter().map(|ip| SocketAddr::new(*ip, address.1)).collect()),
             Answer::Failed(reason) => {
                 log_failure(&mut self.failures, &address, reason);

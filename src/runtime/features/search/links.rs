@@ -125,7 +125,7 @@ impl Links {
     }
 
     pub fn on_readable(&mut self, number: u32) {
-        let received = self.pool.receive(number);
+        let received = self.pool.receive(number, usize::MAX);
         let Some(link) = self.pool.links.get_mut(&number) else { return };
         match take_answer(link) {
             // After an error the link may not be logged in.

@@ -25,6 +25,8 @@ pub enum Purpose {
     Repeatable,
     /// It must run once, and in order with other writes of its key. `None` stands for several keys.
     Write { key_hash: Option<u64> },
+    /// It may run twice, but in order with the other pieces of its slot. The sender checks the result.
+    Piece,
     /// As `Repeatable`, and its reply is stored under this index.
     Query(usize),
 }
@@ -34,7 +36,7 @@ impl Purpose {
     pub fn is_ordered_with(self, other: Purpose) -> bool {
         match (self, other) {
             (Purpose::Write { key_hash: Some(one) }, Purpose::Write { key_hash: Some(other) }) => one == other,
-            (Purpose::Write { .. }, Purpose::Write { .. }) => true,
+            (Purpose::Write { .. }, Purpose::Write { .. }) | (Purpose::Piece, Purpose::Piece) => true,
             _ => false,
         }
     }

@@ -21,7 +21,7 @@ const ELEMENT_COPIES_COUNT: usize = 4;
 /// Where the elements go.
 pub enum Sink {
     Target(Partial),
-    Comparison(Fingerprint),
+    Comparison(Box<Fingerprint>),
 }
 
 pub struct LargeValue {
@@ -31,6 +31,8 @@ pub struct LargeValue {
     /// The expiry that the key gets in the target. 0 for none.
     pub expiry_ms: i64,
     pub sink: Sink,
+    /// How many stored bytes have come.
+    pub stored_bytes: usize,
     words_per_element: usize,
     decoder: ValueDecoder,
     /// What the decoder has found in its last step.
@@ -58,15 +60,17 @@ impl LargeValue {
             words_per_element: 1 + usize::from(is_in_pairs),
             decoder,
             found,
+            stored_bytes: 0,
             element_bytes: 0,
         })
     }
 
-    /// Takes the next portion of the stored bytes. After the last one, all elements are queued.
+    /// Takes the next portion of the stored bytes.
     ///
     /// # Errors
     /// The value is damaged, one element does not fit into memory, or those of [`Pipeline::push`].
     pub fn take(&mut self, record: &KeyRecord<'_>, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        self.stored_bytes += record.value.len();
         self.element_bytes += record.value.len();
         if self.element_bytes >= LARGE_BYTES_MIN {
             // A failed allocation would abort the process, so the memory is asked for beforehand.
@@ -76,10 +80,8 @@ impl LargeValue {
         loop {
             let step = self.decoder.step().map_err(|error| unreadable(&self.name, &error))?;
             self.pass_on(pipeline)?;
-            match (step, &mut self.sink) {
-                (Step::Paused, _) => {}
-                (Step::Done(_), Sink::Target(partial)) => return partial.flush(pipeline),
-                (Step::Done(_) | Step::NeedsBytes, _) => return Ok(()),
+            if !matches!(step, Step::Paused) {
+                return Ok(());
             }
         }
     }

@@ -142,6 +142,8 @@ impl Pipeline {
 
     /// Forgets all requests and closes all connections, so that the pipeline can be used again after an error.
     pub fn reset(&mut self) {
+        // Requests that have left must not run after those of the next connection.
+        (0..self.nodes.len()).for_each(|node| _ = self.collect(node));
         self.refusals.clear();
         self.deferred = Batch::default();
         self.close_all();
@@ -249,8 +251,16 @@ impl Pipeline {
     /// # Errors
     /// Those of `push`.
     pub fn ask_any(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
+        self.ask_owner(Slot::new(0), words)
+    }
+
+    /// The same for the owner of `slot`. The request may overtake earlier ones.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn ask_owner(&mut self, slot: Slot, words: &[&[u8]]) -> Result<Reply, Failure> {
         self.answers = vec![Reply::Nil];
-        self.push(Slot::new(0), Purpose::Query(0), words)?;
+        self.push(slot, Purpose::Query(0), words)?;
         self.drain()?;
         Ok(self.answers.pop().unwrap_or(Reply::Nil))
     }
@@ -514,7 +524,7 @@ fn exchange(client: &mut Client, request: &[u8], is_asking: bool) -> Result<Repl
 fn check_repeatable(request: Request<'_>, cause: &str) -> Result<(), Failure> {
     match request.label.purpose {
         Purpose::Write { .. } => Err(Failure::line(format!("{cause}; it is unknown whether the last writes have run"))),
-        Purpose::Repeatable | Purpose::Query(_) => Ok(()),
+        Purpose::Repeatable | Purpose::Piece | Purpose::Query(_) => Ok(()),
     }
 }
 

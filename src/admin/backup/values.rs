@@ -1,6 +1,6 @@
 //! Compares serialized values, whatever their encodings and the order of their elements. No I/O.
 
-use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::{LoadedValue, Value};
@@ -42,15 +42,15 @@ impl Decoder {
 #[derive(Clone)]
 pub struct Fingerprint {
     plain_type: PlainType,
-    ordered: Sha256,
+    ordered: Xxh3Default,
     /// The exclusive or of the elements' hashes.
-    unordered: [u8; 32],
+    unordered: u128,
 }
 
 impl Fingerprint {
     /// Of a value without elements.
     pub fn new(plain_type: PlainType) -> Fingerprint {
-        Fingerprint { plain_type, ordered: Sha256::new(), unordered: [0; 32] }
+        Fingerprint { plain_type, ordered: Xxh3Default::new(), unordered: 0 }
     }
 
     /// `None` if the payload is damaged, or its type is not plain.
@@ -63,26 +63,19 @@ impl Fingerprint {
 
     /// Adds an element. A string may be cut into pieces anywhere.
     pub fn add(&mut self, words: &[&[u8]]) {
-        let add_words = |hash: &mut Sha256| {
-            for word in words {
-                hash.update(word.len().to_le_bytes());
-                hash.update(word);
-            }
-        };
-        match self.plain_type {
-            PlainType::String => words.iter().for_each(|piece| self.ordered.update(piece)),
-            PlainType::List => add_words(&mut self.ordered),
-            PlainType::Set | PlainType::SortedSet | PlainType::Hash => {
-                let mut hash = Sha256::new();
-                add_words(&mut hash);
-                self.unordered.iter_mut().zip(hash.finalize()).for_each(|(sum, byte)| *sum ^= byte);
-            }
+        match (self.plain_type, words) {
+            (PlainType::String, [piece]) => self.ordered.update(piece),
+            (PlainType::List, [element]) => self.ordered.update(&xxh3_128(element).to_le_bytes()),
+            // Redis 7 drops the sign of a zero that ZADD gives to a small set.
+            (PlainType::SortedSet, [b"-0", member]) => self.add(&[b"0", member]),
+            (_, [first, second]) => self.unordered ^= xxh3_128_with_seed(second, xxh3_64(first)),
+            _ => words.iter().for_each(|member| self.unordered ^= xxh3_128(member)),
         }
     }
 
     /// Whether a payload has the type and the elements that were added.
     pub fn matches(self, payload: &[u8]) -> bool {
-        let result = |print: Fingerprint| (print.plain_type, print.ordered.finalize(), print.unordered);
+        let result = |print: Fingerprint| (print.plain_type, print.ordered.digest128(), print.unordered);
         Fingerprint::of_payload(payload).map(result) == Some(result(self))
     }
 }

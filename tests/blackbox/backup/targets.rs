@@ -95,6 +95,15 @@ fn large_values_of_several_shards_go_in_pieces_and_are_compared_in_pieces() {
 }
 
 #[test]
+fn a_user_with_a_key_pattern_imports_a_large_value() {
+    let (source, target) = (standalone(Kind::Redis, &["--rdbcompression", "no"]), standalone(Kind::Slotcore, &[]));
+    write(from_ref(&source), &vec![format!("RPUSH app:list {}", "x".repeat(100_000)); 120]);
+    target.connect().must("ACL SETUSER app on >word ~app:* +@all");
+    import(&target, &source, &["--user", "app", "-a", "word"]).must(0, &["has 1 key"]);
+    assert_equal(from_ref(&source), from_ref(&target));
+}
+
+#[test]
 fn a_large_value_that_does_not_fit_leaves_no_part_in_the_target() {
     let source = standalone(Kind::Redis, &["--rdbcompression", "no"]);
     let target = standalone(Kind::Slotcore, &["--maxmemory", "6mb"]);

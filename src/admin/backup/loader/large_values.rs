@@ -1,11 +1,12 @@
 //! The course of a large value: it is built under a temporary name and then renamed, or compared with the target's.
 
-use super::{CLOCK_MARGIN_S, Loader, conflict, describe_key, refused};
+use super::{CLOCK_MARGIN_S, Loader, conflict, describe_key};
 use crate::admin::Failure;
 use crate::admin::backup::expiries;
 use crate::admin::backup::large::{LargeValue, Sink};
 use crate::admin::backup::pieces::Partial;
-use crate::admin::backup::pipeline::{Purpose, Refusal};
+use crate::admin::backup::pipeline::Purpose;
+use crate::admin::backup::target::PAYLOAD_BYTES_MAX;
 use crate::admin::backup::values::Fingerprint;
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
@@ -34,7 +35,7 @@ impl Loader {
         let length = string_length(record.kind, &record.value).unwrap_or(0);
         let exists = self.exists(&record.key)?;
         let sink = match self.limits.string_bytes_max {
-            _ if exists && !self.options.replace => Sink::Comparison(Fingerprint::new(plain_type)),
+            _ if exists && !self.options.replace => Sink::Comparison(Box::new(Fingerprint::new(plain_type))),
             Some(limit) if length > limit => {
                 return Err(Failure::line(format!(
                     "the target refuses {name}: it has {length} bytes, and proto-max-bulk-len is {limit}; raise that"
@@ -42,7 +43,7 @@ impl Loader {
             }
             _ => {
                 self.tally.replaced += u64::from(exists);
-                Sink::Target(Partial::new(&record.key, plain_type, length, self.clock.now_ms()))
+                Sink::Target(Partial::new(&record.key, plain_type, length))
             }
         };
         let value = LargeValue::new(name, record.kind, self.pipeline.db(), expiry_ms, sink)?;
@@ -60,31 +61,63 @@ impl Loader {
         if !record.portion.is_last() {
             return Ok(());
         }
-        self.update_history()?;
-        let LargeValue { sink, expiry_ms, name, .. } = self.large_values.remove(&slot).expect("it was found");
-        match sink {
-            Sink::Target(partial) => self.finish_partial(&partial, &record.key, expiry_ms, &name),
-            Sink::Comparison(print) => self.compare_large_value(print, &record.key, expiry_ms),
+        // The value stays in the table until its end, so that a failure removes it from the target.
+        let value = self.large_values.get_mut(&slot).expect("it was found");
+        let (name, expiry_ms) = (value.name.clone(), value.expiry_ms);
+        match &mut value.sink {
+            Sink::Target(partial) => {
+                let is_intact = partial.finish(&mut self.pipeline)?;
+                let partial = partial.clone();
+                self.update_history()?;
+                self.rename_partial(&partial, is_intact, &record.key, expiry_ms, &name)?;
+            }
+            // No reply can be so long.
+            Sink::Comparison(_) if value.stored_bytes > PAYLOAD_BYTES_MAX => return Err(conflict("key", &record.key)),
+            Sink::Comparison(print) => {
+                let print = Fingerprint::clone(print);
+                self.compare_large_value(print, &record.key, expiry_ms)?;
+            }
         }
+        self.large_values.remove(&slot);
+        Ok(())
     }
 
-    /// Gives a value that has all its pieces its key. No refusal may be pending.
-    fn finish_partial(&mut self, partial: &Partial, key: &[u8], expiry_ms: i64, name: &str) -> Result<(), Failure> {
+    /// Gives a value whose pieces have all been sent its key.
+    fn rename_partial(
+        &mut self,
+        partial: &Partial,
+        is_intact: bool,
+        key: &[u8],
+        expiry_ms: i64,
+        name: &str,
+    ) -> Result<(), Failure> {
         if self.history.doubted().is_some() {
             // Pieces may be lost. The run begins again, or fails at its end.
             return partial.remove(&mut self.pipeline);
         }
-        if !partial.is_intact(&mut self.pipeline)? {
-            partial.remove(&mut self.pipeline)?;
+        if !is_intact {
             self.check_history()?;
-            return Err(Failure::line(format!("the target has lost a part of {name}; repeat the command")));
+            return Err(Failure::line(format!("the target has not taken all of {name}; repeat the command")));
         }
-        partial.rename(key, expiry_ms, &mut self.pipeline)?;
-        let has_expired = |refusal: &&Refusal| expiry_ms != 0 && refusal.error == "ERR no such key";
-        let refusals = self.pipeline.take_refusals();
-        let Some(refusal) = refusals.iter().find(|refusal| !has_expired(refusal)) else { return Ok(()) };
-        partial.remove(&mut self.pipeline)?;
-        Err(refused(refusal, name))
+        let reply = partial.rename(key, expiry_ms, self.options.replace, &mut self.pipeline)?;
+        self.settle()?;
+        match reply {
+            // Another client has created the key meanwhile.
+            Reply::Integer(0) => Err(conflict("key", key)),
+            // The value has expired, or the request was repeated after its reply was lost.
+            Reply::Error(_)
+                if reply.text() == "ERR no such key" && (self.has_expired(expiry_ms) || self.exists(key)?) =>
+            {
+                Ok(())
+            }
+            Reply::Error(_) => Err(Failure::line(format!("the target refuses {name}: {}", reply.text()))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a key with this expiry, or 0 for none, may have expired in the target.
+    fn has_expired(&self, expiry_ms: i64) -> bool {
+        (1..=self.clock.now_ms() + CLOCK_MARGIN_S * 1000).contains(&expiry_ms)
     }
 
     /// Checks that the target has this key with these elements and this expiry.
@@ -102,7 +135,7 @@ impl Loader {
                 self.tally.equal += 1;
                 Ok(())
             }
-            _ if (1..=self.clock.now_ms() + CLOCK_MARGIN_S * 1000).contains(&expiry_ms) => Ok(()),
+            _ if self.has_expired(expiry_ms) => Ok(()),
             _ => Err(Failure::line(format!("the target has lost the key '{}'; repeat the command", printable(key)))),
         }
     }

@@ -264,8 +264,9 @@ impl AppendOnly {
         self.scheduled
     }
 
-    /// Whether a rewrite is to begin now; `is_busy` while other work on files excludes it.
-    pub fn is_rewrite_due(&mut self, config: &Config, now_s: i64, is_busy: bool) -> bool {
+    /// Whether a rewrite is to begin now; `is_busy` while other work on files excludes it. Growth does not count while
+    /// the node `is_importing` slots: their writes cannot wait for a snapshot, and would copy a large value that is half there.
+    pub fn is_rewrite_due(&mut self, config: &Config, now_s: i64, is_busy: bool, is_importing: bool) -> bool {
         if self.begun_s.is_some() || is_busy {
             return false;
         }
@@ -279,6 +280,7 @@ impl AppendOnly {
         let base_bytes: u64 = self.sizes.iter().map(|(_, base)| base).sum::<u64>().max(1);
         let percentage = u64::from(config.auto_aof_rewrite_percentage);
         if percentage == 0
+            || is_importing
             || size_bytes <= config.auto_aof_rewrite_min_size
             || (self.failed_s..self.retry_s).contains(&now_s)
         {

@@ -65,6 +65,8 @@ pub struct Facts {
     pub writers_count: usize,
     /// Data are being loaded.
     pub is_loading: bool,
+    /// Slots are moving to this node.
+    pub is_importing: bool,
     /// A primary's data replace what the files have.
     pub are_files_replaced: bool,
     /// Some core has not begun the cut of the current snapshot.

@@ -57,7 +57,7 @@ impl Files {
     /// Begins a rewrite if one is due, and returns true then.
     pub fn begin_due_rewrite<F>(&mut self, cx: &mut Context<'_, F>) -> bool {
         let is_busy = !self.may_rewrite(cx);
-        let is_due = cx.books.is_rewrite_due(cx.config, cx.facts.now_s, is_busy);
+        let is_due = cx.books.is_rewrite_due(cx.config, cx.facts.now_s, is_busy, cx.facts.is_importing);
         if is_due {
             cx.books.begin_rewrite(cx.facts.now_s);
             self.begin_rewrite(cx);

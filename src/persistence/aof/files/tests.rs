@@ -72,6 +72,17 @@ fn job_of(actions: Vec<Action<()>>) -> Option<FolderJob> {
 }
 
 #[test]
+fn files_that_grow_by_an_import_are_rewritten_after_it() {
+    let mut bench = Bench::after_loading();
+    cores().into_iter().for_each(|core| _ = bench.report(core, FileReport::Opened));
+    bench.books.core_size(CoreId::FIRST, 1 << 30, 1);
+    for is_importing in [true, false] {
+        bench.facts.is_importing = is_importing;
+        bench.step(|files, cx| assert_eq!(files.begin_due_rewrite(cx), !is_importing));
+    }
+}
+
+#[test]
 fn no_rewrite_begins_before_every_core_has_its_file() {
     let mut bench = Bench::after_loading();
     bench.books.schedule();

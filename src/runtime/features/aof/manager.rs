@@ -8,6 +8,7 @@ use super::marker::{Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::cluster::migration::End;
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
 };
@@ -256,6 +257,7 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Files, &mut Contex
     let facts = Facts {
         now_ms: host.now_ms(),
         now_s: core.time.clock.unix().seconds(),
+        is_importing: host.node().migrations.open(End::Import).next().is_some(),
         writers_count: core.view.writers_count(),
         is_loading: core.view.disk.loading,
         are_files_replaced: core.view.disk.replaces_files,

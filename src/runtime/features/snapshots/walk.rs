@@ -78,6 +78,10 @@ impl CoreWalk {
             () if self.unwritten_bytes >= self.window_bytes => None,
             () if core.keyspace.is_snapshot_awaited() => Some(Urgency::Urgent),
             () if self.is_delayed => None,
+            // Writes that cannot wait have made these copies.
+            () if core.keyspace.has_snapshot_copies() && SnapshotRoom::shortage(&core.memory, &core.view).is_some() => {
+                Some(Urgency::Urgent)
+            }
             () => Some(if self.is_hurried { Urgency::Urgent } else { Urgency::High }),
         }
     }

@@ -522,7 +522,7 @@ fn is_input_held(host: &impl Host) -> bool {
 /// Whether a core keeps so much for its append-only file that nothing more must be received.
 #[inline]
 pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
-    host.node().persistence.append_only.has_full_buffer() || snapshots::lacks_room(host)
+    host.node().persistence.append_only.has_full_buffer() || snapshots::lacks_room(host, state(host).dealer.aside_bytes)
 }
 
 /// Receives nothing from the primary for now.

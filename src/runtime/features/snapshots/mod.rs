@@ -292,13 +292,13 @@ fn follow_room(host: &mut impl Host) {
     }
 }
 
-/// Whether the primary's stream must wait, because the snapshot lacks room for what its writes would leave (core 0).
-pub fn lacks_room(host: &impl Host) -> bool {
-    let core = host.core();
-    state(host).target.is_some()
-        && SnapshotRoom::shortage(&core.memory, &core.view).is_some_and(|shortage| {
-            shortage == SnapshotShortage::Buffers || core.memory.reservations()[Consumer::SnapshotCopies] > 0
-        })
+/// Whether the primary's stream must wait, because the snapshot lacks room for what its writes would leave, or for more than the
+/// `waiting_bytes` of it that have been received and not applied (core 0).
+pub fn lacks_room(host: &impl Host, waiting_bytes: usize) -> bool {
+    /// So many steps of the stream may wait in memory.
+    const STEPS_COUNT: u64 = 16;
+    let step_bytes = || SnapshotRoom::stream_bytes_max(&host.core().memory, &host.core().view);
+    state(host).target.is_some() && waiting_bytes as u64 >= step_bytes().saturating_mul(STEPS_COUNT)
 }
 
 fn reserve_buffers(host: &mut impl Host) {

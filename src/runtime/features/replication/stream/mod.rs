@@ -337,7 +337,10 @@ fn deal_or_put_aside(host: &mut impl FirstHost, client: ClientRef, new_bytes: us
     // Receiving goes on, because what has been received is there if the primary fails.
     let aside_bytes = dealer(host).aside_bytes;
     note_offsets(host);
-    if host.core().view.disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+    if host.core().view.disk.loading
+        || primary::following(host).applying.is_full(aside_bytes)
+        || primary::has_full_buffer(host)
+    {
         primary::pause(host);
     }
     true

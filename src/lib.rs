@@ -39,3 +39,7 @@ pub mod runtime;
 pub mod script;
 pub mod search;
 pub mod tls;
+
+// Only benches use it, but they cannot have an optional dependency of their own.
+#[cfg(feature = "criterion")]
+use criterion as _;

@@ -28,7 +28,7 @@ jobs:
             target
           key: test-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - uses: azure/setup-helm@v4
       # For Redis 8.8 and Valkey 9.1. Without them the differential test is skipped.
       - uses: mamba-org/setup-micromamba@v2
@@ -55,7 +55,7 @@ jobs:
       - uses: actions/checkout@v4
       - name: Rust
         run: |
-          rustup toolchain install --profile minimal --target ${{ matrix.target }} 1.95.0 && rustup default 1.95.0
+          rustup toolchain install --profile minimal --target ${{ matrix.target }} 1.100.1 && rustup default 1.100.1
           sudo apt-get update -q && sudo apt-get install -q -y --no-install-recommends musl-tools redis-server
       - name: Unit tests and simulations
         run: cargo test --target ${{ matrix.target }} --lib --test simulator

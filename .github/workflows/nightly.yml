@@ -17,7 +17,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - uses: azure/setup-helm@v4
       - uses: mamba-org/setup-micromamba@v2
       - name: All tests with a random seed
@@ -33,7 +33,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - name: The tests, on the build of tools/cluster
         run: tools/cluster start && tools/cluster clean && tools/test
 
@@ -43,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       # Each failing seed prints the command that replays it at this commit.
       - name: New seeds of data lives
         env:
@@ -65,7 +65,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - name: New seeds of sync lives
         env:
           SLOTCORE_SIM_SEEDS: 10000
@@ -95,7 +95,7 @@ jobs:
           key: fuzz-corpus-${{ github.run_id }}
           restore-keys: fuzz-corpus-
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - name: Five minutes for each target
         run: tools/fuzz all 300
       - name: Inputs that failed
@@ -114,7 +114,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - name: Unit tests under the address sanitizer
         run: tools/sanitize
 
@@ -124,7 +124,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - uses: mamba-org/setup-micromamba@v2
       # This installs cargo-deny in the version that the lints use.
       - name: Linters

@@ -42,7 +42,7 @@ services:
       context: ../..
       dockerfile: tools/docker/Dockerfile
       args:
-        BUILD_IMAGE: ${SLOTCORE_BUILD_IMAGE:-rust:1.95-slim-bookworm}
+        BUILD_IMAGE: ${SLOTCORE_BUILD_IMAGE:-rust:1.100-slim-bookworm}
         BASE_IMAGE: ${SLOTCORE_BASE_IMAGE:-debian:bookworm-slim}
         PREBUILT: ${SLOTCORE_PREBUILT:-}
         GUIDED: ${SLOTCORE_GUIDED:-no}

@@ -355,7 +355,7 @@ mod tests {
         let mut state = state();
         assign(&mut state, 0, 99);
         state.settings.require_full_coverage = false;
-        let [first, second, replica] = [b'a', b'b', b'c'].map(|letter| {
+        let [first, second, replica] = b"abc".map(|letter| {
             let id = HexId::parse(&[letter; 40]).unwrap();
             let index = state.add(ClusterNode::new(id, id, NodeFlags::PRIMARY)).unwrap();
             state.node_mut(index).is_connected = true;

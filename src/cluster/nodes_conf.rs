@@ -681,7 +681,7 @@ mod tests {
         fn what_is_written_is_read_back(bounds in proptest::collection::btree_set(0u16..16384, 2..40), myself in 1u8..4) {
             let bounds: Vec<u16> = bounds.into_iter().collect();
             let mut slots = vec![Vec::new(); 4];
-            for (number, pair) in bounds.chunks_exact(2).enumerate() {
+            for (number, pair) in bounds.as_chunks::<2>().0.iter().enumerate() {
                 slots[number % 4].push((pair[0], pair[1]));
             }
             let lines: String = slots.iter().enumerate().map(|(id, slots)| {

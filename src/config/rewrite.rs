@@ -116,7 +116,7 @@ impl Text {
     /// The text, with each run of empty lines as one.
     fn finish(mut self) -> Vec<u8> {
         self.lines.dedup_by(|line, before| line.is_empty() && before.is_empty());
-        self.lines.iter().flat_map(|line| line.iter().copied().chain([b'\n'])).collect()
+        self.lines.iter().flat_map(|line| line.iter().copied().chain(*b"\n")).collect()
     }
 }
 

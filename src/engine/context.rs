@@ -240,7 +240,7 @@ impl<'a> DataContext<'a> {
 
     /// The keyspace, and what decides whether a command may make a large allocation in it.
     pub fn keyspace_with_room(&mut self) -> (&mut Keyspace, Room<'_>) {
-        let config = Some(self.config).filter(|_| self.has_work_limits());
+        let config = self.has_work_limits().then_some(self.config);
         let room = Room::new(config, self.keyspace, self.memory);
         (self.keyspace, room)
     }

@@ -2,7 +2,6 @@
 //! hold. It knows no routes. The caller's handler gets whole requests and returns whole responses.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -64,10 +63,7 @@ pub fn text(status: StatusCode, line: &str) -> Response {
 ///
 /// # Errors
 /// The system refused an epoll instance or a listener. Errors of single connections only close these.
-pub fn serve(
-    listeners: Vec<TcpListener>,
-    handler: impl AsyncFn(Request) -> Response + 'static,
-) -> io::Result<Infallible> {
+pub fn serve(listeners: Vec<TcpListener>, handler: impl AsyncFn(Request) -> Response + 'static) -> io::Result<!> {
     serve_beside(listeners, BODY_BYTES_MAX, async {}, handler)
 }
 
@@ -80,7 +76,7 @@ pub fn serve_beside(
     body_bytes_max: usize,
     background: impl Future<Output = ()> + 'static,
     handler: impl AsyncFn(Request) -> Response + 'static,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let tasks = LocalSet::new();
     tasks.spawn_local(background);
@@ -92,7 +88,7 @@ pub fn serve_beside(
     tasks.block_on(&runtime, accept_all(listeners, body_bytes_max, handler))
 }
 
-async fn accept_all(listeners: Vec<TcpListener>, body_bytes_max: usize, handler: Handler) -> io::Result<Infallible> {
+async fn accept_all(listeners: Vec<TcpListener>, body_bytes_max: usize, handler: Handler) -> io::Result<!> {
     let register = |listener: TcpListener| {
         listener.set_nonblocking(true)?;
         tokio::net::TcpListener::from_std(listener)
@@ -119,7 +115,7 @@ async fn accept_all(listeners: Vec<TcpListener>, body_bytes_max: usize, handler:
 
 async fn serve_connection(stream: TcpStream, peer: SocketAddr, body_bytes_max: usize, handler: Handler) {
     let service = service_fn(|request| async {
-        Ok::<_, Infallible>(match read_body(request, peer, body_bytes_max).await {
+        Ok::<_, !>(match read_body(request, peer, body_bytes_max).await {
             Ok(request) => handler(request).await,
             Err(status) => text(status, "The body of the request is too long or incomplete."),
         })

@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_writes_behind_a_common_place_count() {
-        let [first, own, other] = [b'1', b'2', b'3'].map(|digit| HexId::parse(&[digit; 40]).unwrap());
+        let [first, own, other] = b"123".map(|digit| HexId::parse(&[digit; 40]).unwrap());
         let writes = OwnWrites { id: own, end: 500, fork: Some(Fork { id: first, offset: 100 }) };
         let missing = |id, offset| writes.bytes_missing_in(Fork::parse(&Fork { id, offset }.to_string()).unwrap());
         assert_eq!([missing(own, 420), missing(own, 500), missing(own, 514)], [80, 0, 0]);

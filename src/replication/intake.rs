@@ -258,9 +258,9 @@ mod tests {
                     1 if model.cut_place.is_none() => {
                         model.cut_place = Some(0);
                         model.intake.begin_cut();
-                        for core in 0..CORES {
-                            let at = random.below(1 + model.orders[core].len() as u64) as usize;
-                            model.orders[core].insert(at, false);
+                        for orders in &mut model.orders {
+                            let at = random.below(1 + orders.len() as u64) as usize;
+                            orders.insert(at, false);
                         }
                     }
                     2..5 => model.obey(core),

@@ -131,7 +131,7 @@ impl Content {
         };
         for (name, load) in &self.fields {
             // Marks would break the JSON text of an array.
-            let path = Some(&*load.path).filter(|_| !load.selects_all);
+            let path = (!load.selects_all).then_some(&*load.path);
             load.read(document, &mut |text, is_number| {
                 put(name, path, text.map(|text| shown(text, is_number)).as_deref())
             });

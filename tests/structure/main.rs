@@ -71,7 +71,6 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/net/connection/mod.rs",
     "runtime/net/connection/receive.rs",
     "runtime/process/forbidden.rs",
-    "runtime/net/listen.rs",
     "runtime/process/log/time.rs",
     "runtime/io/backend.rs",
     "runtime/io/socket.rs",

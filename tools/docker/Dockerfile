@@ -12,7 +12,7 @@
 # Started as 10001:10001 it needs no capability at all. It writes to /data alone, and ends in order on SIGTERM. It is configured with
 # arguments, with SLOTCORE_<DIRECTIVE> variables, or with a file: docker run ... slotcore /etc/slotcore.conf. Where the engine
 # forbids io_uring the node uses epoll. To allow io_uring, which saves CPU time: --security-opt seccomp=conf/seccomp-io_uring.json.
-ARG BUILD_IMAGE=rust:1.95-slim-bookworm
+ARG BUILD_IMAGE=rust:1.100-slim-bookworm
 ARG BASE_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build

@@ -2,7 +2,6 @@
 //!
 //! Names are those of `redis-cli --cluster`; each option may also be given without its `--cluster-`.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -292,7 +291,7 @@ fn id(name: &'static str, help: &'static str) -> Arg {
 }
 
 fn lowercase() -> ValueParser {
-    ValueParser::new(|word: &str| Ok::<String, Infallible>(word.to_ascii_lowercase()))
+    ValueParser::new(|word: &str| Ok::<String, !>(word.to_ascii_lowercase()))
 }
 
 fn search_owners() -> Arg {

@@ -126,7 +126,7 @@ pub fn account_of(address: usize, bytes: usize) -> Account {
 #[inline(never)]
 pub(super) fn add_holders(address: usize, count: i64) {
     let change = |bits| Record(bits).begins_at(address).then(|| Record(bits).with_more_holders(count).0);
-    if let Ok(old) = record_of(address).fetch_update(Relaxed, Relaxed, change).map(Record) {
+    if let Ok(old) = record_of(address).try_update(Relaxed, Relaxed, change).map(Record) {
         count_data(old.with_more_holders(count).data_bytes() - old.data_bytes());
     }
 }

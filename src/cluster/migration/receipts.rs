@@ -163,7 +163,7 @@ mod tests {
         receipts.note_key(id(b'a'), id(b'1'), 0, b"{t}");
         roles.own = slot();
         receipts.review(&roles);
-        assert_eq!([b'a', b'b'].map(|shard| ask(&mut receipts, shard, b'2').0), [true, false]);
+        assert_eq!(b"ab".map(|shard| ask(&mut receipts, shard, b'2').0), [true, false]);
         receipts.review(&SlotRoles::default());
         assert_eq!(ask(&mut receipts, b'a', b'2'), (false, Vec::new()));
     }

@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_a_request_that_still_waits_lets_its_source_in() {
-        let names = [b'a', b'b', b'c', b'd'].map(|digit| HexId::parse(&[digit; 40]).unwrap());
+        let names = b"abcd".map(|digit| HexId::parse(&[digit; 40]).unwrap());
         let [late, cancelled, waiting, unasked] = names;
         let mut jobs = Jobs::default();
         for (name, ms) in [(late, 0), (cancelled, 500), (waiting, 500)] {

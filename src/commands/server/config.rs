@@ -120,7 +120,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     let values: Vec<&[u8]> = args.iter().skip(2).collect();
-    let pairs: Vec<(&[u8], &[u8])> = values.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+    let pairs: Vec<(&[u8], &[u8])> = values.as_chunks().0.iter().map(|&[name, value]| (name, value)).collect();
     let requester = Requester { local: cx.caller.local, loading: cx.core.view.disk.loading };
     let node = cx.core.node_mut();
     let Change { mut config, mut changed } = node.config.set(&pairs, requester).map_err(refusal)?;

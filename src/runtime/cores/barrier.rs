@@ -324,7 +324,7 @@ impl Barrier {
     /// Changes the state atomically. Returns the old state and the new one.
     fn update(&self, change: impl Fn(State) -> State) -> (State, State) {
         let next = |word| Some(change(State::unpack(word)).pack());
-        let (Ok(old) | Err(old)) = self.shared.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
+        let (Ok(old) | Err(old)) = self.shared.state.try_update(Ordering::AcqRel, Ordering::Acquire, next);
         (State::unpack(old), change(State::unpack(old)))
     }
 }

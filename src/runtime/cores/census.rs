@@ -59,7 +59,7 @@ impl Census {
     /// Whether this core may name a guard in the log now. If so, no core may until `next_ms`.
     pub fn may_log_guard(&self, guard: Guard, now_ms: u64, next_ms: u64) -> bool {
         let claim = |due_ms: u64| (due_ms <= now_ms).then_some(next_ms);
-        self.guard_log_ms[guard as usize].fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
+        self.guard_log_ms[guard as usize].try_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
 
     /// When core 0 has had its last tick, in monotonic milliseconds.

@@ -126,7 +126,7 @@ impl Shared {
         let now_ns = monotonic_ns();
         let first = |last: u64| now_ns.max(last + 1);
         let reserve = |last| Some(first(last) + u64::from(count) - 1);
-        let (Ok(last) | Err(last)) = self.counter.0.fetch_update(SeqCst, SeqCst, reserve);
+        let (Ok(last) | Err(last)) = self.counter.0.try_update(SeqCst, SeqCst, reserve);
         first(last)
     }
 }

@@ -1,7 +1,5 @@
 //! Gives the long reads of a core (`engine::long_reads`) a slice of each turn.
 
-use std::convert::Infallible;
-
 use super::{Feature, Host};
 use crate::engine::execute;
 
@@ -9,7 +7,7 @@ use crate::engine::execute;
 pub struct LongReadsDriver;
 
 impl Feature for LongReadsDriver {
-    type Message = Infallible;
+    type Message = !;
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {

@@ -284,11 +284,13 @@ macro_rules! features {
                 &mut features.$name
             }
 
+            #[allow(unreachable_code, reason = "a feature without messages has the never type")]
             fn wrap(message: Self::Message) -> FeatureMessage {
                 FeatureMessage::$name(message)
             }
         })*
 
+        #[allow(unreachable_code, reason = "a feature without messages has the never type")]
         pub fn receive(host: &mut impl Host, from: CoreId, message: FeatureMessage) {
             match message {
                 $(FeatureMessage::$name(message) => <$feature>::receive(host, from, message),)*

@@ -1,7 +1,6 @@
 //! Threads that features start for one piece of work. They report to a core, and retire when their work is done or cancelled.
 //! The tick joins them when they have ended, so no turn waits.
 
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,7 +122,7 @@ pub struct RetiredDriver {
 }
 
 impl Feature for RetiredDriver {
-    type Message = Infallible;
+    type Message = !;
 
     /// Joins the threads that have ended, and adds their memory figures to this core's.
     fn tick(host: &mut impl Host) {

@@ -187,7 +187,7 @@ fn accept_from(
     let mut accepted = Vec::new();
     for listener in listeners {
         for _ in 0..ACCEPTS_MAX {
-            match accept4(listener.descriptor.as_raw_fd(), SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK) {
+            match accept4(&listener.descriptor, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK) {
                 Ok(descriptor) => accepted.extend(Accepted::new(descriptor, &listener, next_id(), keepalive_s)),
                 Err(Errno::EAGAIN) => break,
                 Err(error @ (Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM | Errno::ENOBUFS)) => {

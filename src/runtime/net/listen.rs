@@ -6,7 +6,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener};
-use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
@@ -260,9 +260,7 @@ impl Accepted {
     ///
     /// # Errors
     /// When the peer is gone already.
-    pub fn new(descriptor: RawFd, listener: &Listener, id: u64, keepalive_s: u32) -> io::Result<Accepted> {
-        // SAFETY: the kernel has just handed this descriptor to us; nobody else knows it.
-        let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
+    pub fn new(descriptor: OwnedFd, listener: &Listener, id: u64, keepalive_s: u32) -> io::Result<Accepted> {
         let (peer, local) = match &listener.unix_path {
             Some(path) => (Endpoint::Unix(path.clone()), Endpoint::Unix(path.clone())),
             None => {

@@ -3,7 +3,6 @@
 //! The process keeps its id, its environment and its standard streams. `main` notes what else a start depends on before it
 //! changes any of it.
 
-use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -47,7 +46,7 @@ impl Invocation {
         Err(format!("Can't restart: {error}"))
     }
 
-    fn execute(self) -> io::Result<Infallible> {
+    fn execute(self) -> io::Result<!> {
         let program = CString::new(self.program?.as_os_str().as_bytes())?;
         let words = self.words.into_iter().map(CString::new).collect::<Result<Vec<_>, _>>()?;
         std::env::set_current_dir(self.folder?)?;
@@ -61,7 +60,8 @@ impl Invocation {
             dup2_stdin(&file)?;
         }
         // The signals stay blocked, so a SIGTERM that comes meanwhile ends the new node.
-        Ok(execv(&program, &words)?)
+        let Err(error) = execv(&program, &words);
+        Err(error.into())
     }
 }
 

@@ -129,7 +129,7 @@ fn find_forms(
     let own = dictionary.find(&word.text);
     let stem = has_stems.then(|| if word.stem == word.text { own } else { dictionary.find(&word.stem) }).flatten();
     let forms =
-        || stem.into_iter().flat_map(|stem| dictionary.variants(stem).chain(Some(stem).filter(|_| Some(stem) != own)));
+        || stem.into_iter().flat_map(|stem| dictionary.variants(stem).chain((Some(stem) != own).then_some(stem)));
     let of_stem = (has_stems && definition.language_path.is_some()).then(|| dictionary.find(&stem_term(&word.stem)));
     let of_sound = word.sound.as_ref().filter(|_| has_sounds).and_then(|sound| dictionary.find(sound));
     let synonyms = word.synonyms.iter().filter_map(|synonym| dictionary.find(synonym));

@@ -61,11 +61,11 @@ impl Hash {
             bucket: id % BUCKETS_COUNT,
             revision: random.next_u64(),
             tag: random.below(TAGS_COUNT),
-            number: Some(random.below(NUMBERS_COUNT)).filter(|_| random.below(8) > 0),
+            number: (random.below(8) > 0).then(|| random.below(NUMBERS_COUNT)),
             longitude: random.below(LONGITUDES_COUNT),
             words: (0..random.below(5)).map(|_| WORDS[random.below(WORDS.len() as u64) as usize]).collect(),
-            vector: Some(any_vector(random)).filter(|_| random.below(8) > 0),
-            expiry: Some(UnixMillis(now.get() + random.below(20) as i64)).filter(|_| random.below(8) == 0),
+            vector: (random.below(8) > 0).then(|| any_vector(random)),
+            expiry: (random.below(8) == 0).then(|| UnixMillis(now.get() + random.below(20) as i64)),
         }
     }
 

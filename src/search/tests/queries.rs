@@ -107,7 +107,7 @@ impl Query {
         let first = if is_quiet { random.below(10) as usize } else { 0 };
         Query {
             condition: if is_all { Condition::All } else { Condition::any(random, 2, is_quiet) },
-            radius: Some(random.below(300)).filter(|_| !is_all && random.below(5) == 0),
+            radius: (!is_all && random.below(5) == 0).then(|| random.below(300)),
             vector: any_vector(random),
             shape: match random.below(4) {
                 0 => Shape::All,

@@ -119,7 +119,8 @@ impl Generator {
         loop {
             let mut request = words(self.random.pick(FORMS));
             let mut index = self.rows.iter().position(|row| row.name == request[0]);
-            if let Some(chosen) = Some(self.random.index(self.rows.len())).filter(|_| self.random.chance(75)) {
+            let chosen = self.random.index(self.rows.len());
+            if self.random.chance(75) {
                 let Row { name, arity, .. } = &self.rows[chosen];
                 let count = arity.unsigned_abs() + if *arity < 0 { self.random.below(3) } else { 0 };
                 (index, request) = (Some(chosen), name.split('|').map(str::to_owned).collect());

@@ -92,7 +92,7 @@ fn rebalance_evens_out_by_weight() {
     let entry = nodes[1].address();
     cluster(&["rebalance", &entry]).must(0, &["No rebalancing needed"]);
     let ids: Vec<String> = nodes.iter().map(id_of).collect();
-    let weights = [format!("{}=1", &ids[0]), format!("{}=1.04", &ids[1][..12]), format!("{}=0.98", &ids[2])];
+    let weights = [format!("{}=1", ids[0]), format!("{}=1.04", &ids[1][..12]), format!("{}=0.98", ids[2])];
     let words = ["rebalance", &entry, "--cluster-weight", &weights[0], &weights[1], &weights[2]];
     cluster(&[&words[..], &["--cluster-simulate"]].concat()).must(0, &["Nothing was changed", "From"]);
     assert_eq!(shares(&all), [5461, 5461, 5462]);

@@ -9,7 +9,7 @@ use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server, holds_within};
 
 /// The compiler that the figures belong to.
-const RUSTC: &str = "rustc 1.95.";
+const RUSTC: &str = "rustc 1.100.";
 /// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
     ("GET key:#", 1_960, 1_520),

@@ -90,7 +90,7 @@ struct Pace {
 impl Pace {
     /// Waits for the time of the next write. False at the end of the load.
     fn goes_on(&self) -> bool {
-        if self.burst_count.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_err() {
+        if self.burst_count.try_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_err() {
             thread::park_timeout(std::time::Duration::from_millis(PAUSE_MS));
         }
         !self.is_stopped.load(Relaxed)

@@ -319,8 +319,11 @@ impl FileSystem {
                         Change::Write { offset, bytes }.apply(durable);
                     }
                     // The pages of a mapping reach the disk in any order.
-                    for (stored, page) in
-                        durable.chunks_exact_mut(4096).zip(mapping.take().unwrap_or_default().chunks(4096))
+                    for (stored, page) in durable
+                        .as_chunks_mut::<4096>()
+                        .0
+                        .iter_mut()
+                        .zip(mapping.take().unwrap_or_default().chunks(4096))
                     {
                         if stored != page && random.happens(0.7) {
                             stored.copy_from_slice(page);

@@ -165,7 +165,7 @@ fn is_member(stage: &Stage, node: &Node) -> bool {
 /// Moves one slot, or all of a node, with `CLUSTER MIGRATESLOTS` or `CLUSTER MIGRATION`. Sometimes it cancels that.
 fn migrate(stage: &Stage, random: &mut Random) -> Option<()> {
     let (slot, (source, from), (target, to)) = pick_move(stage, random)?;
-    let ranges = if random.chance(15) { from.slots } else { vec![slot..=slot] };
+    let ranges = if random.chance(15) { from.slots } else { std::iter::once(slot..=slot).collect() };
     let ranges: Vec<String> = ranges.iter().map(|range| format!("{} {}", range.start(), range.end())).collect();
     let (ranges, began) = (ranges.join(" "), linux::now());
     stage.hurry();

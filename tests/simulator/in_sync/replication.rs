@@ -229,7 +229,7 @@ impl Life {
             own.replica.data.write(1);
             Term { first: HistoryPlace { offset: end.offset + 1, ..end }, is_serving: false }
         });
-        let mut offset = Some(own.replica.data.end()).filter(|_| !awaits_reserve)?;
+        let mut offset = (!awaits_reserve).then(|| own.replica.data.end())?;
         for member in own.machine.as_ref()?.in_sync().awaited_members() {
             let (copy, safe) = process.links.values().find(|link| link.node == member.node)?.safe?;
             offset = offset.min((copy == member.copy).then_some(safe)?);

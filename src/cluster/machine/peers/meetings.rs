@@ -218,7 +218,7 @@ fn repeat_meeting(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, meet
         scope.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
         return;
     }
-    let receiver = Some(index).filter(|_| is_up(node)).or_else(|| substitute(scope.state));
+    let receiver = is_up(node).then_some(index).or_else(|| substitute(scope.state));
     let repeats_count = meeting.repeats_count + u8::from(receiver.is_some());
     let meeting = Meeting { since_ms: now.ms, repeats_count, ..meeting };
     scope.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);

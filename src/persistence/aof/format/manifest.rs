@@ -127,8 +127,7 @@ impl Manifest {
         }
         let words = split_words(line).filter(|words| words.len() >= 6 && words.len() % 2 == 0).ok_or(MALFORMED)?;
         let (mut name, mut sequence, mut kind) = (None, None, None);
-        for pair in words.chunks_exact(2) {
-            let [key, value] = pair else { continue };
+        for [key, value] in words.as_chunks().0 {
             match key.as_slice() {
                 b"file" => {
                     if value.iter().any(|byte| matches!(byte, b'/' | b'\\')) {

@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_last_marks_give_the_range() {
-        let [one, other] = [b'0', b'1'].map(|digit| HexId::parse(&[digit; 40]).unwrap());
+        let [one, other] = b"01".map(|digit| HexId::parse(&[digit; 40]).unwrap());
         let mark = |id, offset| OffsetMark { id, offset }.to_string();
         let reach = |id, offset, limit| ReachMark { id, offset, limit }.to_string();
         assert_eq!(mark(one, 4711), format!("#slotcore-offset {one} 4711\r\n"));

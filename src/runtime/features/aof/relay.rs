@@ -4,8 +4,6 @@
 //! A command can change keys of any cores there, so only one file can have all changes in an order that leads to the data.
 //! Replies wait as they do for a core's own file (`engine::write_log`).
 
-use std::convert::Infallible;
-
 use crate::engine::write_log::journal::JournalReader;
 use crate::runtime::features::{Feature, Host};
 
@@ -14,7 +12,7 @@ use crate::runtime::features::{Feature, Host};
 pub struct RelayDriver;
 
 impl Feature for RelayDriver {
-    type Message = Infallible;
+    type Message = !;
 
     #[inline]
     fn begin_turn(host: &mut impl Host) {

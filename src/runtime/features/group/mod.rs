@@ -142,7 +142,7 @@ pub struct GroupDriver {
 }
 
 impl Feature for GroupDriver {
-    type Message = std::convert::Infallible;
+    type Message = !;
 
     fn is_idle(host: &impl Host) -> bool {
         let own = host.state::<Self>();

@@ -103,7 +103,7 @@ impl Ports {
         panic!("the ports of the group cannot be served: {error}");
     }
 
-    fn serve(&mut self) -> io::Result<std::convert::Infallible> {
+    fn serve(&mut self) -> io::Result<!> {
         self.epoll.add(&self.first.shared.wake_fd, EpollEvent::new(EpollFlags::EPOLLIN, WAKE_TOKEN))?;
         let mut events = [EpollEvent::empty(); EVENTS_MAX];
         loop {

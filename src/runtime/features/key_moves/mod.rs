@@ -4,8 +4,6 @@
 
 mod links;
 
-use std::convert::Infallible;
-
 use super::{Feature, Host};
 use crate::engine::attention;
 use crate::engine::core::Core;
@@ -28,7 +26,7 @@ pub struct KeyMovesDriver {
 }
 
 impl Feature for KeyMovesDriver {
-    type Message = Infallible;
+    type Message = !;
 
     /// Closes connections that nobody has used for a while.
     fn tick(host: &mut impl Host) {

@@ -71,7 +71,7 @@ pub struct MetricsDriver {
 }
 
 impl Feature for MetricsDriver {
-    type Message = std::convert::Infallible;
+    type Message = !;
 
     fn set_ticking(host: &mut impl Host, is_ticking: bool) {
         let core = host.core();

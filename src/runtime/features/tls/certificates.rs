@@ -27,7 +27,7 @@ struct Reading {
 }
 
 impl Feature for CertificatesDriver {
-    type Message = std::convert::Infallible;
+    type Message = !;
 
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first() else { return };

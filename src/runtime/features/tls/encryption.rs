@@ -40,7 +40,7 @@ pub struct EncryptionDriver {
 }
 
 impl Feature for EncryptionDriver {
-    type Message = std::convert::Infallible;
+    type Message = !;
 
     fn is_idle(host: &impl Host) -> bool {
         let own = host.state::<Self>();

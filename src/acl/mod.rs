@@ -17,6 +17,8 @@ pub use user::{User, is_valid_name};
 
 /// The user of clients that have not named one. It always exists.
 pub const DEFAULT_USER: &[u8] = b"default";
+/// The name under which a member of a group logs in with a ticket.
+pub const MEMBER_USER: &[u8] = b"(member)";
 
 /// Users by name.
 pub type Users = BTreeMap<Vec<u8>, User>;

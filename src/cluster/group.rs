@@ -8,7 +8,6 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::announced::ClientKind;
-use super::group_users::UsersSummary;
 use super::node::{Epoch, NodeAddress};
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
@@ -87,13 +86,14 @@ pub struct GroupContact {
     pub is_announced: bool,
     /// It is the primary, and is about to close its clients for a planned handover.
     pub is_handing_over: bool,
-    pub users: UsersSummary,
+    /// Equal on members that know the same about users. A release before 0.15 sends none.
+    pub users_digest: Option<u64>,
 }
 
 impl GroupContact {
     /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
     pub fn parse(text: &str) -> Option<GroupContact> {
-        let words: Vec<&str> = text.split(' ').take(15).collect();
+        let words: Vec<&str> = text.split(' ').take(16).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         let number = |place: usize| words.get(place)?.parse::<u64>().ok();
         Some(GroupContact {
@@ -106,7 +106,7 @@ impl GroupContact {
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
             is_announced: number(8)? != 0,
             is_handing_over: number(10)? == 1,
-            users: UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, started_ms: number(14)? },
+            users_digest: number(15),
         })
     }
 }
@@ -120,9 +120,9 @@ impl fmt::Display for GroupContact {
             Some((id, epoch)) => write!(out, "{id} {epoch}")?,
             None => write!(out, "- 0")?,
         }
-        // The words are read by their positions, of which two are unused.
-        write!(out, " {} 0 {} 0", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
-        write!(out, " {} {} {}", self.users.changes_digest, self.users.files_digest, self.users.started_ms)
+        // The words are read by their positions, of which five are unused.
+        write!(out, " {} 0 {} 0 0 0 0", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
+        self.users_digest.map_or(Ok(()), |digest| write!(out, " {digest}"))
     }
 }
 
@@ -315,7 +315,7 @@ mod tests {
                     primary,
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
-                    users: UsersSummary { changes_digest: 6, files_digest: 7, started_ms: 8 },
+                    users_digest: Some(6),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }

@@ -29,6 +29,7 @@ use super::settings::ClusterSettings;
 use super::state::{ClusterState, Health, Outage};
 use super::store::{Save, SaveTask, Store};
 use super::view::{ClusterView, GroupRole};
+use crate::acl::PasswordDigest;
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::base::random::{self, Random};
@@ -66,6 +67,8 @@ fn boot_id() -> Option<u128> {
 pub struct Membership {
     machine: Machine,
     auth: Authenticator,
+    /// As [`ClusterView::replica_tickets`], from the last tick.
+    replica_tickets: Vec<PasswordDigest>,
     /// Where the bus has listened since the start.
     bus_port: u16,
     store: Store,
@@ -163,6 +166,7 @@ impl Membership {
         let mut membership = Membership {
             machine,
             auth: Authenticator::new(&seed),
+            replica_tickets: Vec::new(),
             bus_port: ClusterSettings::bus_port(config),
             store: Store::new(file),
             pace: Pace::default(),
@@ -214,6 +218,7 @@ impl Membership {
         self.generation += 1;
         self.machine.take_unpublished();
         let mut view = self.state().view();
+        view.replica_tickets.clone_from(&self.replica_tickets);
         if self.is_closed() {
             view.close();
         }
@@ -294,6 +299,11 @@ impl Membership {
     /// As [`Authenticator::set_credentials`].
     pub fn set_credentials(&mut self, credentials: BusCredentials) {
         self.auth.set_credentials(&self.machine, credentials);
+    }
+
+    /// As [`Authenticator::own_ticket`].
+    pub fn own_ticket(&self) -> Option<Vec<u8>> {
+        self.auth.own_ticket(self.state())
     }
 
     /// `None` if this node asks for no proof on the bus, and has been refused by no other.
@@ -392,7 +402,11 @@ impl Membership {
             self.auth.tick(machine, now);
             machine.handle(now, Event::Tick);
         });
-        self.save_and_end_step(ready)
+        let tickets = self.auth.accepted_tickets(self.state());
+        let is_unpublished = std::mem::replace(&mut self.replica_tickets, tickets) != self.replica_tickets;
+        let mut step = self.save_and_end_step(ready);
+        step.view = step.view.or_else(|| is_unpublished.then(|| self.publish()));
+        step
     }
 
     /// Waits for the save under way. The caller must write the present state.

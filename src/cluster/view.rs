@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::announced::ClientKind;
+use crate::acl::PasswordDigest;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -229,6 +230,8 @@ pub struct ClusterView {
     pub is_cut_off: bool,
     pub sync: SyncRole,
     pub group: GroupRole,
+    /// The digests of the tickets with which members of this node's group may log in as replicas.
+    pub replica_tickets: Vec<PasswordDigest>,
     /// The open slots are those of this node's primary.
     pub(super) is_replica: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain. Clones
@@ -261,6 +264,7 @@ impl ClusterView {
             is_cut_off: false,
             sync: SyncRole::Off,
             group: GroupRole::Outside,
+            replica_tickets: Vec::new(),
             is_replica: false,
             nodes: Immutable::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),

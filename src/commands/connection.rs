@@ -3,11 +3,12 @@
 //! They run on the connection's core and touch nothing but the client, save RESET of a monitor, which every core must
 //! learn of. CLIENT stands in `clients`.
 
-use crate::acl::DEFAULT_USER;
+use crate::acl::{DEFAULT_USER, MEMBER_USER, PasswordDigest};
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::commands::data::fields::{bulk_field, integer_field};
 use crate::engine::access;
+use crate::engine::accounts::UserId;
 use crate::engine::accounts::log::{Reason, RefusalContext};
 use crate::engine::arguments::int;
 use crate::engine::client::{CloseReason, check_name};
@@ -161,7 +162,10 @@ fn auth(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Logs the client in. If that fails, it stays the user that it was. `command` is the name for ACL LOG.
 fn authenticate(cx: &mut Context<'_>, command: &[u8], name: &[u8], password: &[u8]) -> CommandResult {
-    let Some(user) = cx.core.view.accounts.authenticate(name, password, &cx.core.view.config) else {
+    let view = &cx.core.view;
+    let has_ticket = name == MEMBER_USER && view.cluster.replica_tickets.contains(&PasswordDigest::of(password));
+    let by_password = || view.accounts.authenticate(name, password, &view.config);
+    let Some(user) = has_ticket.then_some(UserId::MEMBER).or_else(by_password) else {
         let place = if cx.caller.must_not_wait { RefusalContext::Transaction } else { RefusalContext::Alone };
         access::report_login(cx.core, cx.caller.client, Reason::Password, name, command, place);
         return Err(CommandError::WrongPass);

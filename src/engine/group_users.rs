@@ -2,6 +2,8 @@
 //!
 //! Commands and files report to `cluster::group_users`, which decides what counts, and [`apply`] follows it.
 
+use std::collections::BTreeSet;
+
 use super::access;
 use super::call::{Caller, ClientPort};
 use super::core::FirstCore;
@@ -10,8 +12,10 @@ use super::settings;
 use crate::acl::{self, DEFAULT_USER, Notation, User, Users};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
-use crate::cluster::group_users::{Change, GroupUsers, NamedLines, UserEvent, UserLines};
+use crate::base::hex::HexId;
+use crate::cluster::group_users::{GroupUsers, Line, UserEvent, UserLines, parse_line};
 use crate::cluster::membership::Membership;
+use crate::cluster::state::ClusterState;
 use crate::config::{Config, DefaultLine};
 
 /// A name and its user, or `None` if that is deleted.
@@ -21,8 +25,18 @@ type NamedUser = (Vec<u8>, Option<User>);
 ///
 /// # Errors
 /// Those of [`super::change`], or the caller has come through `group-port` during a handover. Nothing is changed.
-pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Caller) -> Result<(), CommandError> {
-    change_and_report(core, users, caller, UserEvent::Changed)
+pub fn change_for(core: &mut FirstCore<'_>, mut users: Vec<NamedUser>, caller: &Caller) -> Result<(), CommandError> {
+    if caller.port == ClientPort::Group && !core.node().may_write_stream() {
+        return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
+    }
+    check_member(core)?;
+    // A user that stays as it is here is reported too: another member may have it otherwise.
+    let reported = users.iter().filter(|(name, _)| core.view.config.is_in_group() && acl::is_valid_name(name));
+    let lines = reported.map(|user| (user.0.clone(), line_of_named(user))).collect();
+    users.retain(|user| differs(core, user));
+    access::change(core, users, caller.client)?;
+    report(core, UserEvent::Changed(lines));
+    Ok(())
 }
 
 /// # Errors
@@ -39,17 +53,17 @@ pub fn check_member(core: &FirstCore<'_>) -> Result<(), CommandError> {
 /// # Errors
 /// The change could remove a password of the group that this member does not know yet.
 pub fn check_change(core: &FirstCore<'_>, name: &[u8], user: &User) -> Result<(), CommandError> {
-    let is_unknown =
-        core.view.config.is_in_group() && stored(core).is_some_and(|group| group.latest_of(name).is_none());
-    if name == DEFAULT_USER && user.is_open() && is_unknown {
+    let lacks_users = |state: &ClusterState| {
+        let is_known = |voter: &HexId| *voter != state.myself().id && state.group_users.has_data(voter) == Some(true);
+        state.myself().slots_count() == 0 && !state.map().group.iter().any(is_known)
+    };
+    if name == DEFAULT_USER && user.is_open() && group_state(core).is_some_and(lacks_users) {
         return Err(CommandError::text_static("TRYAGAIN This member does not have the users of its group yet"));
     }
     Ok(())
 }
 
-/// ACL LOAD: makes `loaded` the only users. In a group, the default user stays if the file lacks it: this
-/// member's `requirepass` may be older than the group's password. And a file counts only as far as it is not out of date
-/// ([`keep_news`]).
+/// ACL LOAD: makes `loaded` the only users. In a group, that is a command, but only as far as the file is not out of date.
 ///
 /// # Errors
 /// As [`change_for`].
@@ -59,52 +73,42 @@ pub fn load(
     default: DefaultLine,
     caller: &Caller,
 ) -> Result<(), CommandError> {
-    let mut gone: Vec<Vec<u8>> = core.view.accounts.all().map(|account| account.name.clone()).collect();
-    // Also those that a command has deleted before: the group must know that they have left the file.
-    if let Some(group) = stored(core) {
-        gone.extend(
-            group.names_in_files().into_iter().filter(|name| core.view.accounts.find(name).is_none()).map(Vec::from),
-        );
+    let mut names: BTreeSet<&Vec<u8>> = core.view.accounts.all().map(|account| &account.name).collect();
+    names.extend(loaded.keys().chain(stored(core).into_iter().flat_map(GroupUsers::names)));
+    let mut users: Vec<NamedUser> = names.into_iter().map(|name| (name.clone(), loaded.get(name).cloned())).collect();
+    let mut lines = lines_of(&loaded);
+    if let Some(state) = group_state(core) {
+        let (group, requirepass) = (&state.group_users, &core.view.config.requirepass);
+        // The default user may only have this member's `requirepass`, which can be older than the group's password.
+        let before = group.configured().get(DEFAULT_USER);
+        let unedited = before.and_then(|line| parse_line(line)).map(|(_, user)| user.with_requirepass(requirepass));
+        let has_requirepass = default == DefaultLine::WithoutPassword && !requirepass.is_empty();
+        if default == DefaultLine::Absent || has_requirepass && loaded.get(DEFAULT_USER) == unedited.as_ref() {
+            users.retain(|(name, _)| name != DEFAULT_USER);
+            lines.extend(before.map(|line| (DEFAULT_USER.to_vec(), line.clone())));
+        }
+        drop_outdated(state, &lines, &mut users);
     }
-    gone.retain(|name| !loaded.contains_key(name));
-    let mut users: Vec<NamedUser> = gone.into_iter().map(|name| (name, None)).collect();
-    users.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    users.retain(|(name, _)| name != DEFAULT_USER || default != DefaultLine::Absent || !core.view.config.is_in_group());
-    let outdated = keep_news(core, &mut users, default);
-    change_and_report(core, users, caller, UserEvent::Loaded)?;
-    report(core, UserEvent::Ignored(outdated));
+    change_for(core, users, caller)?;
+    report(core, UserEvent::Read(lines));
     Ok(())
 }
 
-/// Removes the users that another member has saved since, or loaded, and returns their lines. This member's file lacks these
-/// changes only because files are not copied. A replica's or a witness's file that nobody has edited changes no user at all.
-fn keep_news(core: &FirstCore<'_>, users: &mut Vec<NamedUser>, default: DefaultLine) -> NamedLines {
-    let state = core.node().cluster.as_deref().map(Membership::state);
-    let Some(state) = state.filter(|state| state.map().is_group()) else { return Vec::new() };
-    let (group, is_primary) = (&state.group_users, state.myself().slots_count() > 0);
-    if default == DefaultLine::WithoutPassword && !core.view.config.requirepass.is_empty() {
-        // Such a line has the password of CONFIG SET requirepass, which is no edit of the file.
-        let before = group.configured_line(DEFAULT_USER).and_then(|line| parse_line(line));
-        let unedited = before.map(|(_, user)| user.with_requirepass(&core.view.config.requirepass));
-        users.retain(|(name, user)| name != DEFAULT_USER || *user != unedited);
-    }
-    let line = |(name, user): &NamedUser| user.as_ref().map(|user| line_of(name, user));
-    if !is_primary && users.iter().all(|user| group.configured_line(&user.0) == line(user).as_ref()) {
+/// Removes the users that another member has saved or loaded since. This member's file, which has `lines`, lacks these changes
+/// only because files are not copied. A replica's or a witness's file that nobody has edited changes no user at all.
+fn drop_outdated(state: &ClusterState, lines: &UserLines, users: &mut Vec<NamedUser>) {
+    let (group, is_primary) = (&state.group_users, state.myself().slots_count() > 0 || !state.map().is_group());
+    if !is_primary && lines == group.configured() {
         tracing::info!("ACL LOAD changes no user: this member is not the primary, and its file has not been edited.");
         users.clear();
     }
-    // An edit that was taken back looks like none to a member that has never read it. So the primary's file wins against edits.
-    let is_outdated = |user: &mut NamedUser| {
-        group.is_outdated(&user.0, line(user).as_ref()) && (!is_primary || group.is_saved(&user.0))
-    };
-    let outdated: NamedLines = users.extract_if(.., is_outdated).map(|user| (user.0.clone(), line(&user))).collect();
-    for (name, _) in &outdated {
+    for (name, _) in users.extract_if(.., |user| group.is_outdated(&user.0, line_of_named(user).as_deref(), is_primary))
+    {
         tracing::info!("ACL LOAD leaves the user {} alone: another member's file is newer.", name.escape_ascii());
     }
-    outdated
 }
 
-/// ACL SAVE has written these users. The next start must not take them for an edit.
+/// ACL SAVE has written these users.
 pub fn note_save(core: &mut FirstCore<'_>, users: &Users) {
     report(core, UserEvent::Saved(lines_of(users)));
 }
@@ -114,24 +118,25 @@ pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
     if core.view.config.aclfile.is_empty() {
         return note_save(core, users);
     }
-    let mut lines = stored(core).map(GroupUsers::configured).unwrap_or_default();
+    let mut lines = stored(core).map(GroupUsers::configured).cloned().unwrap_or_default();
     let Some((name, before)) = lines.get(DEFAULT_USER).and_then(|line| parse_line(line)) else { return };
     let line = line_of(&name, &User { passwords: users[DEFAULT_USER].passwords.clone(), ..before });
     lines.insert(name, line);
     report(core, UserEvent::Saved(lines));
 }
 
-/// Reports the configured `users` of a member that starts, and replaces them by those of its group.
+/// Reports the configured `users` of a member that starts, and applies the commands of its group to them.
 pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &mut Config) {
-    // A witness needs no users, so its files often lack them or are out of date.
-    let event = match config.group_witness {
-        true => UserEvent::StartedAsWitness(lines_of(users)),
-        false => start_event(&group.state().group_users, users),
-    };
-    group.note_users(clock, event);
-    for (name, user) in group.state().group_users.latest().filter_map(|(name, change)| user_after(name, change)) {
-        if users.get(&name).is_some_and(|configured| Some(configured) != user.as_ref()) {
-            tracing::info!("The user {} is not as configured: the group has a later change.", name.escape_ascii());
+    group.note_users(clock, UserEvent::Started { lines: lines_of(users), is_witness: config.group_witness });
+    let group = &group.state().group_users;
+    for (name, user) in group.names().into_iter().filter_map(|name| user_of(name, group.line(name))) {
+        match users.get(&name).filter(|configured| Some(*configured) != user.as_ref()) {
+            Some(configured) if name == DEFAULT_USER && configured.is_open() => tracing::warn!(
+                "This member's default user has no password, but it takes that user from its group. To open the group, use \
+                 ACL SETUSER default on nopass."
+            ),
+            Some(_) => tracing::info!("The user {} is not as configured: the group overrides it.", name.escape_ascii()),
+            None => {}
         }
         match user {
             Some(user) => users.insert(name, user),
@@ -145,7 +150,7 @@ pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &
 
 /// Sets the users with these names as the group has them.
 pub fn apply(core: &mut FirstCore<'_>, names: &[Vec<u8>]) {
-    let of_group = |name: &Vec<u8>| user_after(name, stored(core)?.latest_of(name)?);
+    let of_group = |name: &Vec<u8>| user_of(name, stored(core)?.line(name));
     let users: Vec<NamedUser> = names.iter().filter_map(of_group).filter(|user| differs(core, user)).collect();
     if users.is_empty() {
         return;
@@ -168,37 +173,6 @@ pub fn end_needless_requirepass(core: &mut FirstCore<'_>) {
     }
 }
 
-fn start_event(group: &GroupUsers, configured: &Users) -> UserEvent {
-    let of_group = group.latest_of(DEFAULT_USER).and_then(|change| parse_line(change.line.as_deref()?));
-    if !configured[DEFAULT_USER].is_open() || of_group.is_none_or(|(_, user)| user.is_open()) {
-        return UserEvent::Started(lines_of(configured));
-    }
-    tracing::warn!(
-        "This member's configuration has no password, but its group asks for one. To open the group, use ACL SETUSER \
-         default on nopass."
-    );
-    UserEvent::StartedOpen(lines_of(configured))
-}
-
-fn change_and_report(
-    core: &mut FirstCore<'_>,
-    mut users: Vec<NamedUser>,
-    caller: &Caller,
-    event: fn(NamedLines) -> UserEvent,
-) -> Result<(), CommandError> {
-    if caller.port == ClientPort::Group && !core.node().may_write_stream() {
-        return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
-    }
-    check_member(core)?;
-    // A user that stays as it is here is reported too: a member out of reach may have changed it before.
-    let reported = users.iter().filter(|(name, _)| core.view.config.is_in_group() && acl::is_valid_name(name));
-    let lines = reported.map(|(name, user)| (name.clone(), user.as_ref().map(|user| line_of(name, user)))).collect();
-    users.retain(|user| differs(core, user));
-    access::change(core, users, caller.client)?;
-    report(core, event(lines));
-    Ok(())
-}
-
 /// The other members are told at the end of this turn. Does nothing outside of a group.
 fn report(core: &mut FirstCore<'_>, event: UserEvent) {
     let clock = core.time.clock;
@@ -207,17 +181,22 @@ fn report(core: &mut FirstCore<'_>, event: UserEvent) {
     }
 }
 
+/// `None` outside of a group.
+fn group_state<'a>(core: &'a FirstCore<'_>) -> Option<&'a ClusterState> {
+    core.node().cluster.as_deref().map(Membership::state).filter(|state| state.is_in_group())
+}
+
 fn stored<'a>(core: &'a FirstCore<'_>) -> Option<&'a GroupUsers> {
-    core.node().cluster.as_deref().map(|group| &group.state().group_users)
+    group_state(core).map(|state| &state.group_users)
 }
 
 fn differs(core: &FirstCore<'_>, (name, user): &NamedUser) -> bool {
     core.view.accounts.find(name).map(|id| &core.view.accounts.get(id).user) != user.as_ref()
 }
 
-/// `None` if the change cannot be made.
-fn user_after(name: &[u8], change: &Change) -> Option<NamedUser> {
-    let Some(line) = &change.line else { return (name != DEFAULT_USER).then(|| (name.to_vec(), None)) };
+/// `None` if the user cannot be set like that.
+fn user_of(name: &[u8], line: Line<'_>) -> Option<NamedUser> {
+    let Some(line) = line else { return (name != DEFAULT_USER).then(|| (name.to_vec(), None)) };
     let parsed = parse_line(line).filter(|(in_line, _)| in_line == name);
     if parsed.is_none() {
         tracing::warn!("The group has a user that this release cannot read. The user is left unchanged.");
@@ -225,8 +204,8 @@ fn user_after(name: &[u8], change: &Change) -> Option<NamedUser> {
     parsed.map(|(name, user)| (name, Some(user)))
 }
 
-fn parse_line(line: &[u8]) -> Option<(Vec<u8>, User)> {
-    acl::user_in(&acl::read_line(line, Notation::Configuration)).map(|(name, user)| (name.to_vec(), user))
+fn line_of_named((name, user): &NamedUser) -> Option<Vec<u8>> {
+    user.as_ref().map(|user| line_of(name, user))
 }
 
 fn line_of(name: &[u8], user: &User) -> Vec<u8> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! PING                                        +PONG (or that AUTH is needed)
-//! AUTH [user] password                        +OK, when there is a password
+//! AUTH [user] password                        +OK, when there is a password. In a group, a ticket replaces a refused one
 //! REPLCONF listening-port <port>              +OK
 //! REPLCONF ip-address <address>               +OK, when one is announced
 //! REPLCONF capa eof capa psync2 capa slot-states capa field-expiry capa <module type> ...   +OK
@@ -24,6 +24,7 @@
 use std::collections::VecDeque;
 
 use super::second_channel::SecondChannel;
+use crate::acl::MEMBER_USER;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::user_data;
@@ -47,6 +48,8 @@ pub struct Introduction {
     /// `masteruser` and `masterauth`; no password, no AUTH.
     pub user: Vec<u8>,
     pub password: Vec<u8>,
+    /// In a group: the password of [`MEMBER_USER`], for a primary that refuses `password`.
+    pub ticket: Option<Vec<u8>>,
     /// The primary may need no password. In a group, one command removes it on all members.
     pub accepts_open_primary: bool,
     /// `replica-announce-port`, or the port that clients find.
@@ -101,6 +104,8 @@ pub enum Next {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asked {
     Ping,
+    /// AUTH alone: without a login, a primary would close the link at the long requests behind it.
+    Trial,
     Auth,
     Port,
     Address,
@@ -150,6 +155,12 @@ impl Handshake {
         self.asked.pop_front();
         match asked {
             Asked::Ping => return self.pinged(line),
+            Asked::Trial => {
+                if line.first() == Some(&b'-') && !line.starts_with(NO_PASSWORD_SET) {
+                    self.use_ticket();
+                }
+                return Next::Send(self.introduce());
+            }
             Asked::Auth if self.introduction.accepts_open_primary && line.starts_with(NO_PASSWORD_SET) => {}
             Asked::Auth if line.first() == Some(&b'-') => {
                 return Next::Failed(format!("Unable to AUTH to MASTER: {}", shown(line)));
@@ -186,7 +197,19 @@ impl Handshake {
             return Next::Failed(format!("Error reply to PING from master: '{}'", shown(line)));
         }
         tracing::info!("Master replied to PING, replication can continue...");
+        let own = self.introduction.clone();
+        match own.login() {
+            Some(login) if own.ticket.is_some() => return Next::Send(self.ask(&[(Asked::Trial, &login)])),
+            None if line.starts_with(b"-NOAUTH") => self.use_ticket(),
+            _ => {}
+        }
         Next::Send(self.introduce())
+    }
+
+    fn use_ticket(&mut self) {
+        let Some(ticket) = self.introduction.ticket.take() else { return };
+        tracing::warn!("The master refuses this member's masterauth. Logging in by the key of the group.");
+        (self.introduction.user, self.introduction.password) = (MEMBER_USER.to_vec(), ticket);
     }
 
     fn introduce(&mut self) -> Vec<u8> {

@@ -503,3 +503,19 @@ fn the_files_of_format_20_open_whole_and_stay_their_nodes() {
     drop(server);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
+
+/// Format 21 has a group's commands with the lines that they override, the files of its members, and its trusted members.
+#[test]
+fn the_files_of_format_21_open_whole() {
+    for (password, is_overridden) in [("first", true), ("edited", false)] {
+        let dir = dir_with("format-21");
+        fs::rename(dir.join("appendonlydir/nodes.conf"), dir.join("nodes.conf")).expect("the fixture has it");
+        let options = format!("--group-name jobs --group-members dns:127.0.0.1 --user old on >{password} --dir");
+        let server = Server::slotcore(&options.split(' ').chain(dir.to_str()).collect::<Vec<_>>());
+        wait_until_loaded(&server);
+        assert_eq!(server.connect().line(&format!("AUTH old {password}")).is_error(), is_overridden);
+        check(&mut server.connect(), &[("ACL GETUSER tried", "nil"), ("AUTH added second", "+OK")]);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}

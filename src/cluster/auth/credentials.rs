@@ -38,8 +38,9 @@ pub struct BusCredentials {
 pub(super) struct Evidence {
     /// The value of `cluster-secret` that both ends have.
     pub secret: Option<Vec<u8>>,
-    /// It has the group's key, or the password or the certificate of a user that may replicate.
-    pub is_entitled: bool,
+    pub has_key: bool,
+    /// It has the password or the certificate of a user that may replicate.
+    pub has_login: bool,
     /// It knows the digest of one of this node's passwords.
     pub knows_digest: bool,
     /// It has a certificate of this node's CA, whoever that names.
@@ -177,7 +178,8 @@ impl BusCredentials {
                 .iter()
                 .find(|secret| incoming.is_among(Subject::Secret(secret), &proof.secrets))
                 .cloned(),
-            is_entitled: has_key || has_password || has_certificate,
+            has_key,
+            has_login: has_password || has_certificate,
             knows_digest: self.logins().any(knows_digest),
             is_certified: names.is_some(),
             open_user: self.open_user(proof.passwords.iter().map(|(user, _)| &user[..])),

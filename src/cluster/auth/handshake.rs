@@ -138,7 +138,9 @@ impl Authenticator {
             false => self.unproven.remove(&node),
         };
         let (key, session) = (key_of(&exchange.peer), Some(exchange.session));
-        let admission = Admission { node, bus_port: remote.bus_port, basis, secret: evidence.secret, session, key };
+        let has_login = evidence.has_login || evidence.open_user.is_some();
+        let admission =
+            Admission { node, bus_port: remote.bus_port, basis, secret: evidence.secret, session, key, has_login };
         self.admit(remote, admission, waiting);
     }
 
@@ -255,9 +257,10 @@ impl Authenticator {
     fn send_proof(&mut self, state: &ClusterState, remote: &Remote, exchange: &mut Exchange) {
         let Exchange { peer, session, .. } = exchange;
         let mut proof = self.credentials.prove(&session.outgoing, state.group_key.as_ref(), peer.group.as_ref());
-        // A node of a cluster admits whom it dials, so only a dialler shows its passwords.
-        if peer.wants_password && remote.is_dialled {
-            proof = self.credentials.with_logins(proof, &session.outgoing, peer.wants_certificate);
+        // A node of a cluster admits whom it dials, so only a dialler shows its passwords. Beside the key, they earn a ticket.
+        if remote.is_dialled && (peer.wants_password || proof.key.is_some()) {
+            let wants_certificate = peer.group.as_ref().map_or(peer.wants_certificate, |group| group.wants_certificate);
+            proof = self.credentials.with_logins(proof, &session.outgoing, wants_certificate);
         }
         self.send(remote.link, &AuthMessage::Proof(proof));
         exchange.has_sent_proof = true;
@@ -301,7 +304,15 @@ impl Authenticator {
 
 impl Admission {
     fn without_handshake(header: &Header, basis: Basis) -> Admission {
-        Admission { node: header.sender, bus_port: header.bus_port, basis, secret: None, session: None, key: None }
+        Admission {
+            node: header.sender,
+            bus_port: header.bus_port,
+            basis,
+            secret: None,
+            session: None,
+            key: None,
+            has_login: false,
+        }
     }
 }
 

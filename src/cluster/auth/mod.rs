@@ -23,6 +23,7 @@
 //! | `rules` | Who is admitted |
 //! | `handshake` | The steps on one link |
 //! | `key_exchange` | How the members of a group get its key |
+//! | `tickets` | How a member replicates by that key |
 //! | `refusals` | Causes, the log, and INFO |
 
 mod credentials;
@@ -34,6 +35,7 @@ mod rules;
 mod session;
 #[cfg(test)]
 mod tests;
+mod tickets;
 
 pub use credentials::{BusCredentials, ReplicaUsers};
 pub use refusals::{Cause, Refusal};
@@ -106,6 +108,8 @@ struct Admission {
     session: Option<Session>,
     /// The group's key that the peer has, or was sent.
     key: Option<KeyId>,
+    /// The peer could have logged in as a replica when the link began.
+    has_login: bool,
 }
 
 /// The machine's packets for a link whose other end is not admitted yet.
@@ -267,6 +271,7 @@ impl Authenticator {
             |id: &HexId| self.links.values().any(|stage| matches!(stage, Stage::Admitted(one) if one.node == *id));
         self.unproven.retain(|id| is_member(machine.state(), id) || is_linked(id));
         self.share_key(machine);
+        self.note_trusted(machine, now);
     }
 
     pub fn status(&self, state: &ClusterState) -> AuthStatus {

@@ -75,7 +75,8 @@ pub(super) fn judge(own: Own, peer: Peer, evidence: &Evidence, would_follow: boo
     }
     let is_trusted_by_new_node = !own.has_joined && (own.is_witness || peer.has_joined && would_follow);
     let is_known = peer.is_member || peer.is_invited || peer.is_witness && peer.is_listed || is_trusted_by_new_node;
-    if !(own.is_in_group || own.wants_password) || evidence.is_entitled || peer.is_at_address && is_known {
+    let is_entitled = evidence.has_key || evidence.has_login;
+    if !(own.is_in_group || own.wants_password) || is_entitled || peer.is_at_address && is_known {
         return Ok(Basis::Lasting);
     }
     let cause = match () {

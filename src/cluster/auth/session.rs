@@ -64,6 +64,7 @@ pub struct Session {
 pub enum Subject<'a> {
     Process,
     Key(&'a GroupKey),
+    Ticket(&'a GroupKey),
     Secret(&'a [u8]),
     Digest(&'a PasswordDigest),
 }
@@ -76,6 +77,7 @@ impl Direction {
         match subject {
             Subject::Process => tag_of(&self.0, &[b"process"]),
             Subject::Key(key) => tag_of(&self.0, &[b"key", &key.0]),
+            Subject::Ticket(key) => tag_of(&self.0, &[b"ticket", &key.0]),
             Subject::Secret(secret) => tag_of(&self.0, &[b"secret", secret]),
             Subject::Digest(digest) => tag_of(&self.0, &[b"digest", &digest.text()]),
         }

@@ -43,7 +43,7 @@ fn a_password_counts_only_on_its_own_link_and_in_its_own_direction() {
     for password in ["p", &"long".repeat(500)] {
         let node = credentials(password, password);
         let proof = node.prove(&dialler.outgoing, None, Some(&new_member()));
-        assert!(node.examine(&acceptor.incoming, None, &proof).unwrap().is_entitled);
+        assert!(node.examine(&acceptor.incoming, None, &proof).unwrap().has_login);
         assert_eq!(node.examine(&dialler.incoming, None, &proof), None, "reflected");
         assert_eq!(node.examine(&sessions(2).1.incoming, None, &proof), None, "replayed");
         assert_eq!(credentials("other", "other").examine(&acceptor.incoming, None, &proof), Some(Evidence::default()));

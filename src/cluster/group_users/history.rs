@@ -1,121 +1,127 @@
-//! The recent changes of one user, and which of them counts.
+//! Reads the users in a nodes.conf of format 20 or lower, and in the packets of a member that still runs such a release.
+//!
+//! There the last change of a user counted on all members, whether a command or a file had made it. Here it becomes a
+//! command that overrides all earlier lines, so each member keeps its users.
+//!
+//! ```text
+//! changes   change,change...
+//! change    [source/]version:name[:line]     name and line are hexadecimal; a deletion has no line
+//! source    `load`, `save`, or the version after which a start has found the file edited. A command has none
+//! ```
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-/// So many versions from files are kept, to recognise them when another member reads them.
-const FILE_VERSIONS_MAX: usize = 8;
+use super::UserLines;
+use super::command::{Command, digest_of};
+use super::shared::{MemberFiles, SharedUsers, hex_text, parse_version};
+use crate::acl::DEFAULT_USER;
+use crate::base::hex::{self, HexId};
 
-/// How a member has come to a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
-    /// It has written the user to its files. That changes no user, and neither does a copy of that file.
+/// The variables of nodes.conf: the commands, the other changes, `start/read/changes` with what this member's files had,
+/// and the digests of the lines that commands have set since.
+pub(super) const VARIABLES: [&str; 4] = ["group-users", "group-user-edits", "configured-users", "commanded-users"];
+
+/// The values of [`VARIABLES`]. They stay as they are until the member has read its files.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StoredHistory(pub [String; 4]);
+
+impl StoredHistory {
+    /// The commands that give a member with `in_files` the users that it had. `None` if a value is damaged.
+    pub fn migrate(&self, in_files: &UserLines, is_witness: bool) -> Option<SharedUsers> {
+        let [commands, edits, configured, commanded] = &self.0;
+        let mut shared = SharedUsers::from_history(&format!("{commands},{edits}"), None)?;
+        let before = parse_histories(configured.splitn(3, '/').nth(2).unwrap_or_default())?;
+        let commanded = commanded.split_terminator(',').map(|digest| u64::from_str_radix(digest, 16).ok());
+        let commanded: Vec<u64> = commanded.collect::<Option<_>>()?;
+        for (name, command) in &mut shared.commands {
+            let line = in_files.get(name).map(Vec::as_slice);
+            let line_before = before.get(name).and_then(|changes| changes.first()?.line.0.as_deref());
+            let is_no_edit = is_witness || configured.is_empty() || commanded.contains(&digest_of(line));
+            let lines = [line_before].into_iter().chain(is_no_edit.then_some(line));
+            command.overridden.extend(lines.map(|line| (digest_of(line), command.version)));
+        }
+        Some(shared)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
     Save,
-    /// It has started with files that were edited after this version.
-    Start {
-        edited_after_ms: u64,
-    },
-    /// It has taken the user from its files, edited or not.
+    Start { edited_after: u64 },
     Load,
     Command,
 }
 
-/// One change of a user.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The member's Unix time in milliseconds, or one more than the highest version that it knew. 0 for a user that was always there.
-    pub version: u64,
-    pub source: Source,
-    /// The user as a line of a configuration file. `None` for a deletion.
-    pub line: Option<Vec<u8>>,
+/// The order of the fields is that of the changes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Change {
+    /// 0 for the line with which the group has first seen a user in a file.
+    version: u64,
+    source: Source,
+    line: Reverse<Option<Vec<u8>>>,
 }
 
-impl Change {
-    /// A total order, so that all members break a tie alike. A deletion wins it.
-    fn rank(&self) -> (u64, Source, Reverse<&Option<Vec<u8>>>) {
-        (self.version, self.source, Reverse(&self.line))
-    }
-
-    /// Whether a member has only found an edit that another one has read or saved before. It must not undo later commands.
-    fn repeats(&self, earlier: &[&Change]) -> bool {
-        let Source::Start { edited_after_ms } = self.source else { return false };
-        let recent = earlier.iter().filter(|change| change.version > edited_after_ms);
-        recent.chain(earlier.last()).any(|change| change.line == self.line)
-    }
-}
-
-/// The same changes give the same history in any order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct History {
-    last_command: Option<Change>,
-    /// All other changes, the oldest first.
-    in_files: Vec<Change>,
-}
-
-impl History {
-    /// Returns false if the change is known, or too old to be kept.
-    pub fn add(&mut self, change: &Change) -> bool {
-        if change.source == Source::Command {
-            let is_later = self.last_command.as_ref().is_none_or(|known| known.rank() < change.rank());
-            if is_later {
-                self.last_command = Some(change.clone());
+impl SharedUsers {
+    /// Turns changes into commands. `None` if the text is damaged.
+    ///
+    /// Their `sender` does not tell its files. Its default user stands in for them, with the version 0.
+    pub fn from_history(text: &str, sender: Option<HexId>) -> Option<SharedUsers> {
+        let mut shared = SharedUsers::default();
+        for (name, changes) in parse_histories(text)? {
+            let Some(last) = last_in_force(&changes) else { continue };
+            let was_missing = changes.iter().all(|change| change.version > 0);
+            let lines = changes.iter().map(|change| change.line.0.as_deref()).chain(was_missing.then_some(None));
+            if let Some((sender, line)) = sender.zip(last.line.0.as_ref()).filter(|_| name == DEFAULT_USER) {
+                shared.files.insert(sender, MemberFiles { version: 0, lines: [(name.clone(), line.clone())].into() });
             }
-            return is_later;
+            shared.commands.insert(name, Command::new(last.version.max(1), last.line.0.as_deref(), lines));
         }
-        let Err(place) = self.in_files.binary_search_by(|known| known.rank().cmp(&change.rank())) else { return false };
-        self.in_files.insert(place, change.clone());
-        let excess = self.in_files.len().saturating_sub(FILE_VERSIONS_MAX);
-        self.in_files.drain(..excess);
-        place >= excess
+        Some(shared)
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Change> {
-        self.in_files.iter().chain(&self.last_command)
+    /// The commands as such changes, for a rolling upgrade and its rollback.
+    pub fn history_text(&self) -> String {
+        let commands = self.commands.iter().filter(|(_, command)| !command.is_forgotten());
+        let changes = commands.map(|(name, Command { version, line, .. })| match line {
+            Some(line) => format!("{version}:{}:{}", hex_text(name), hex_text(line)),
+            None => format!("{version}:{}", hex_text(name)),
+        });
+        changes.collect::<Vec<_>>().join(",")
     }
+}
 
-    /// The change that counts.
-    pub fn latest(&self) -> Option<&Change> {
-        self.last_edit().into_iter().chain(&self.last_command).max_by_key(|change| change.rank())
-    }
-
-    /// The change that would count without commands.
-    pub fn last_edit(&self) -> Option<&Change> {
-        self.file_versions().into_iter().rfind(|change| change.source != Source::Save)
-    }
-
-    /// What files have had, without repetitions, the oldest first.
-    pub fn file_versions(&self) -> Vec<&Change> {
-        let mut versions = Vec::new();
-        for change in &self.in_files {
-            if !change.repeats(&versions) {
-                versions.push(change);
-            }
+/// The change that counts. A save changes no user, and neither does a start with a line that another member has reported.
+fn last_in_force(changes: &[Change]) -> Option<&Change> {
+    let mut in_files: Vec<&Change> = Vec::new();
+    for change in changes.iter().filter(|change| change.source != Source::Command) {
+        let repeats = |after: u64| {
+            in_files.iter().filter(|one| one.version > after).chain(in_files.last()).any(|one| one.line == change.line)
+        };
+        if !matches!(change.source, Source::Start { edited_after } if repeats(edited_after)) {
+            in_files.push(change);
         }
-        versions
     }
+    let commands = changes.iter().filter(|change| change.source == Source::Command);
+    in_files.into_iter().filter(|change| change.source != Source::Save).chain(commands).max()
+}
 
-    pub fn is_repeated_by(&self, change: &Change) -> bool {
-        change.repeats(&self.file_versions())
-    }
-
-    /// Whether `edit`, which a member has found at its start, loses against a change that is dated after `now_ms` and was
-    /// made without knowledge of it.
-    pub fn is_outranked_from_future(&self, edit: &Change, now_ms: u64) -> bool {
-        let Source::Start { edited_after_ms } = edit.source else { return false };
-        let Some(latest) = self.latest().filter(|latest| latest.version > now_ms && latest.line != edit.line) else {
-            return false;
+/// The changes of each name, the oldest first.
+fn parse_histories(text: &str) -> Option<BTreeMap<Vec<u8>, Vec<Change>>> {
+    let mut histories = BTreeMap::<_, Vec<Change>>::new();
+    for change in text.split(',').filter(|change| !change.is_empty()) {
+        let (source, entry) = match change.split_once('/') {
+            None => (Source::Command, change),
+            Some(("load", entry)) => (Source::Load, entry),
+            Some(("save", entry)) => (Source::Save, entry),
+            Some((version, entry)) => (Source::Start { edited_after: version.parse().ok()? }, entry),
         };
-        // Members that have started later with the same edit had missed that change too, unless theirs is in the future.
-        let was_known = |other: &Change| {
-            let is_earlier = other.version < edit.version || other.version > now_ms;
-            other != edit
-                && other.line == edit.line
-                && is_earlier
-                && (edited_after_ms.saturating_add(1)..latest.version).contains(&other.version)
-        };
-        !self.in_files.iter().any(was_known)
+        let mut fields = entry.split(':');
+        let version = parse_version(fields.next()?)?;
+        let name = hex::decode(fields.next()?.as_bytes())?;
+        let line = fields.next().map_or(Some(None), |line| hex::decode(line.as_bytes()).map(Some))?;
+        histories.entry(name).or_default().push(Change { version, source, line: Reverse(line) });
     }
-
-    pub fn was_in_files(&self) -> bool {
-        !self.in_files.is_empty()
-    }
+    histories.values_mut().for_each(|changes| changes.sort());
+    Some(histories)
 }

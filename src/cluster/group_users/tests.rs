@@ -1,119 +1,209 @@
+use proptest::prelude::*;
+
+use super::shared::{TOMBSTONES_MAX, hex_text};
 use super::*;
 
-fn file(line: &str) -> UserLines {
-    UserLines::from([(b"a".to_vec(), line.into())])
+const OPEN: &str = "user default on nopass";
+const CLOSED: &str = "user default on >word";
+
+fn id(member: u8) -> HexId {
+    HexId::parse(&[b'1' + member; 40]).unwrap()
 }
 
-fn user(line: &str) -> NamedLines {
-    vec![(b"a".to_vec(), Some(line.into()))]
+/// A file with this default user, and with the line of the user `a` unless that is empty.
+fn file(default: &str, line: &str) -> UserLines {
+    let lines = [(DEFAULT_USER, default), (b"a", line)].into_iter().filter(|(_, line)| !line.is_empty());
+    lines.map(|(name, line)| (name.to_vec(), line.into())).collect()
 }
 
-fn member() -> GroupUsers {
+fn command(line: &str) -> UserEvent {
+    UserEvent::Changed(vec![(b"a".to_vec(), (!line.is_empty()).then(|| line.into()))])
+}
+
+fn start(default: &str, line: &str) -> UserEvent {
+    UserEvent::Started { lines: file(default, line), is_witness: false }
+}
+
+/// Members that tell each other everything after each event.
+struct Group([GroupUsers; 3]);
+
+impl Group {
+    fn new(default: &str, line: &str) -> Group {
+        let mut group = Group(Default::default());
+        (0..3).for_each(|member| group.note(member, start(default, line)));
+        group
+    }
+
+    fn note(&mut self, member: u8, event: UserEvent) {
+        let news = self.0[usize::from(member)].record(event, id(member), 0);
+        self.0[usize::from(member)].merge(news);
+        let told = self.0.each_ref().map(|users| SharedUsers::parse(&users.shared.text()).unwrap());
+        for (member, users) in (0..).zip(&mut self.0) {
+            told.iter().for_each(|shared| _ = users.merge(shared.clone()));
+            if users.shared.files.len() == 3 {
+                users.merge(users.needless_commands());
+            }
+            users.follow_voters(id(member), &[0, 1, 2].map(id));
+        }
+        assert!(self.0.iter().all(|users| users.digest() == self.0[0].digest()));
+    }
+
+    fn lines(&self, name: &[u8]) -> [&str; 3] {
+        self.0.each_ref().map(|users| str::from_utf8(users.line(name).unwrap_or_default()).unwrap())
+    }
+}
+
+#[test]
+fn a_file_counts_for_its_member_and_a_command_for_all() {
+    let mut group = Group::new(OPEN, "first");
+    group.note(0, start(OPEN, "edited"));
+    assert_eq!(group.lines(b"a"), ["edited", "first", "first"]);
+    assert_eq!(group.0.each_ref().map(GroupUsers::differing_count), [1, 0, 0]);
+    group.note(2, command("ordered"));
+    assert_eq!(group.lines(b"a"), ["ordered"; 3]);
+    group.note(1, start(OPEN, "edited"));
+    group.note(2, start(OPEN, "later"));
+    assert_eq!(group.lines(b"a"), ["ordered", "ordered", "later"]);
+}
+
+#[test]
+fn a_command_is_forgotten_once_all_files_have_it() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, command("ordered"));
+    (0..3).for_each(|member| group.note(member, start(OPEN, "ordered")));
+    group.note(1, start(OPEN, ""));
+    assert_eq!(group.lines(b"a"), ["ordered", "", "ordered"]);
+}
+
+#[test]
+fn a_user_that_was_tried_and_deleted_comes_from_the_files() {
+    let mut group = Group::new(OPEN, "");
+    ["tried", ""].into_iter().for_each(|line| group.note(0, command(line)));
+    group.note(1, start(OPEN, "tried"));
+    assert_eq!(group.lines(b"a"), ["", "tried", ""]);
+}
+
+#[test]
+fn a_saved_command_holds_until_a_saved_file_is_edited() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, command("ordered"));
+    (0..3).for_each(|member| group.note(member, UserEvent::Saved(file(OPEN, "ordered"))));
+    let mut newcomer = GroupUsers { own: file(OPEN, ""), ..GroupUsers::default() };
+    newcomer.merge(group.0[0].shared.clone());
+    assert_eq!(newcomer.line(b"a"), Some(&b"ordered"[..]));
+    group.note(1, start(OPEN, ""));
+    assert_eq!(group.lines(b"a"), ["ordered", "", "ordered"]);
+}
+
+#[test]
+fn a_saved_deletion_holds_against_a_file_that_nobody_had_read() {
+    let mut group = Group::new(OPEN, "");
+    for line in ["temporary", ""] {
+        group.note(0, command(line));
+        group.note(0, UserEvent::Saved(file(OPEN, line)));
+    }
+    group.note(1, start(OPEN, "temporary"));
+    assert_eq!(group.lines(b"a"), [""; 3]);
+}
+
+#[test]
+fn a_command_is_forgotten_once_its_saved_file_is_copied_to_all() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, command("ordered"));
+    group.note(0, UserEvent::Saved(file(OPEN, "ordered")));
+    (1..3).for_each(|member| group.note(member, start(OPEN, "ordered")));
+    group.note(1, start(OPEN, ""));
+    assert_eq!(group.lines(b"a"), ["ordered", "", "ordered"]);
+}
+
+#[test]
+fn a_first_password_counts_for_its_member_and_the_last_one_for_all() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, start(CLOSED, ""));
+    assert_eq!(group.lines(DEFAULT_USER), [CLOSED, OPEN, OPEN]);
+    (1..3).for_each(|member| group.note(member, start(CLOSED, "")));
+    (0..2).for_each(|member| group.note(member, start(OPEN, "")));
+    assert_eq!(group.lines(DEFAULT_USER), [CLOSED; 3]);
+    group.note(2, start(OPEN, ""));
+    assert_eq!(group.lines(DEFAULT_USER), [OPEN; 3]);
+}
+
+#[test]
+fn a_witness_takes_the_files_that_have_stayed_the_same_for_longest() {
+    let mut group = Group::new(CLOSED, "first");
+    group.note(2, UserEvent::Started { lines: file(OPEN, "own"), is_witness: true });
+    group.note(0, start(CLOSED, "edited"));
+    assert_eq!(group.lines(b"a"), ["edited", "first", "first"]);
+    assert_eq!(group.lines(DEFAULT_USER), [CLOSED; 3]);
+}
+
+fn read(variables: &str) -> Option<GroupUsers> {
     let mut users = GroupUsers::default();
-    users.record(UserEvent::Started(file("first")), 10);
-    users.merge(users.first_versions());
-    users
-}
-
-/// Lets two members exchange their changes, and returns the line on which they agree.
-fn exchange(one: &mut GroupUsers, other: &mut GroupUsers) -> Vec<u8> {
-    one.merge(parse_changes(&format_changes(other.all())).unwrap());
-    other.merge(parse_changes(&format_changes(one.all())).unwrap());
-    assert_eq!((&one.histories, one.changes_digest), (&other.histories, other.changes_digest));
-    one.latest_of(b"a").unwrap().line.clone().unwrap()
-}
-
-#[test]
-fn an_edit_counts_once_however_many_members_read_it() {
-    let [mut one, mut other] = [member(), member()];
-    one.record(UserEvent::Loaded(user("edited")), 20);
-    one.record(UserEvent::Changed(user("ordered")), 30);
-    one.record(UserEvent::Saved(file("ordered")), 40);
-    other.record(UserEvent::Started(file("edited")), 50);
-    assert_eq!(exchange(&mut one, &mut other), b"ordered");
-    one.record(UserEvent::Started(file("edited")), 60);
-    assert_eq!(exchange(&mut one, &mut other), b"edited");
-}
-
-#[test]
-fn a_member_whose_clock_is_behind_still_changes_a_user() {
-    let [mut one, mut other] = [member(), member()];
-    other.merge(one.record(UserEvent::Changed(user("earlier")), 5000));
-    other.record(UserEvent::Changed(user("later")), 20);
-    assert_eq!(exchange(&mut one, &mut other), b"later");
+    for [name, value] in variables.split_whitespace().collect::<Vec<_>>().as_chunks().0 {
+        users.read_variable(name.as_bytes(), value.as_bytes())?;
+    }
+    Some(users)
 }
 
 #[test]
 fn the_variables_are_read_as_they_were_written() {
-    let mut users = member();
-    users.read_variable(b"group-users", b"2:61,2:622c3a,3:61:6e6577").unwrap();
-    assert!(users.deletions().eq([(&b"b,:"[..], 2)]));
-    users.record(UserEvent::Saved(file("new")), 20);
-    users.record(UserEvent::Started(file("edited")), 30);
-    let mut read = GroupUsers::default();
-    for pair in users.variables().split_whitespace().collect::<Vec<_>>().chunks(2) {
-        read.read_variable(pair[0].as_bytes(), pair[1].as_bytes()).unwrap();
-    }
-    assert_eq!(read, users);
+    let mut group = Group::new(OPEN, "first");
+    group.note(0, command("ordered, with: / and +"));
+    group.note(0, UserEvent::Saved(file(OPEN, "ordered, with: / and +")));
+    group.note(0, UserEvent::Trusted([id(0), id(2)].into()));
+    let (users, variables) = (&group.0[0], group.0[0].variables());
+    assert_eq!(read(&variables).map(|read| (read.shared, read.was_open)), Some((users.shared.clone(), true)));
     for damaged in ["1", "-1:61", "1:6", "1:aé0", "x/1:61", "18446744073709551615:61"] {
-        assert_eq!(parse_changes(damaged), None);
+        assert!(read(&format!("group-users {damaged}")).is_none());
+    }
+    for damaged in ["x", "c/61/1/-/0/", "c/61/1/6/0//", "c/61/1/-/0/1/", "f/1/1/", "t/-1/"] {
+        assert!(read(&format!("group-user-state {damaged}")).is_none());
+    }
+}
+
+#[test]
+fn a_stored_history_gives_the_user_that_it_gave_before() {
+    let [first, edited, ordered, later] = ["first", "edited", "ordered", "later"].map(|line| hex_text(line.as_bytes()));
+    let (own, copied) = (format!("configured-users 5/5/0:61:{first}"), command::digest_of(Some(b"ordered")));
+    for (variables, in_file, wanted) in [
+        (format!("group-user-edits load/0:61:{first},5/10:61:{edited} {own}"), "first", "edited"),
+        (format!("group-user-edits load/0:61:{edited} {own}"), "first", "edited"),
+        (format!("group-users 10:61 group-user-edits load/0:61:{first} {own}"), "first", ""),
+        (format!("group-users 10:61 group-user-edits load/0:61:{first} {own}"), "new", "new"),
+        (
+            format!("group-users 20:61:{later} group-user-edits load/10:61:{edited},5/30:61:{edited} {own}"),
+            "first",
+            "later",
+        ),
+        (format!("group-users 20:61:{later} group-user-edits save/30:61:{ordered} {own}"), "first", "later"),
+        (format!("group-users 20:61:{later} {own} commanded-users {copied:x}"), "ordered", "later"),
+        (format!("group-users 20:61:{later}"), "any", "later"),
+    ] {
+        // A start that fails before it has read the users writes nodes.conf too.
+        let mut users = read(&read(&variables).unwrap().variables()).unwrap();
+        users.record(start(OPEN, in_file), id(0), 100);
+        assert_eq!(str::from_utf8(users.line(b"a").unwrap_or_default()), Ok(wanted), "{variables}");
     }
 }
 
 #[test]
 fn only_the_latest_deletions_and_those_of_configured_users_are_kept() {
-    let mut users = member();
-    users.record(UserEvent::Changed(vec![(b"a".to_vec(), None)]), 0);
-    let deletion = |version: u64| (version.to_string().into(), Change { version, source: Source::Command, line: None });
-    users.merge((2..DELETIONS_MAX as u64 + 2).map(deletion).collect());
-    assert_eq!([b"a", b"2", b"3"].map(|name| users.latest_of(name).is_some()), [true, false, true]);
+    let mut group = Group::new(OPEN, "first");
+    group.note(0, command(""));
+    let deletion = |at: u64| (at.to_string().into(), Command::new(at, None, []));
+    let (users, commands) = (&mut group.0[0], (100..TOMBSTONES_MAX as u64 + 100).map(deletion).collect());
+    users.merge(SharedUsers { commands, ..SharedUsers::default() });
+    assert_eq!([&b"a"[..], b"100", b"101"].map(|name| users.shared.commands.contains_key(name)), [true, false, true]);
 }
 
-#[test]
-fn the_edit_of_a_lost_member_ends_when_all_have_started_without_it() {
-    let [mut one, mut lost] = [member(), member()];
-    lost.record(UserEvent::Started(file("wrong")), 20);
-    assert_eq!(exchange(&mut one, &mut lost), b"wrong");
-    assert!(one.edits_in_all_files(one.summary().started_ms).is_empty());
-    one.record(UserEvent::Started(file("first")), 30);
-    one.merge(one.edits_in_all_files(one.summary().started_ms));
-    assert_eq!(exchange(&mut one, &mut member()), b"first");
-}
-
-#[test]
-fn a_saved_file_on_all_members_undoes_no_later_command() {
-    let mut users = member();
-    users.record(UserEvent::Changed(user("saved")), 20);
-    users.record(UserEvent::Saved(file("saved")), 30);
-    users.record(UserEvent::Changed(user("later")), 40);
-    users.record(UserEvent::Started(file("saved")), 50);
-    assert!(users.edits_in_all_files(50).is_empty());
-}
-
-/// An hour ahead of the clock of these tests.
-const FUTURE_MS: u64 = 3_600_000;
-
-#[test]
-fn an_edit_wins_against_an_earlier_command_of_a_clock_that_was_ahead() {
-    let [mut one, mut away] = [member(), member()];
-    let command = one.record(UserEvent::Changed(user("ordered")), FUTURE_MS);
-    let edits = away.record(UserEvent::Started(file("edited")), 20);
-    let missed = away.merge(command);
-    assert_eq!(away.redate_start(&edits, &missed, 30).len(), 1);
-    assert_eq!(exchange(&mut one, &mut away), b"edited");
-    one.record(UserEvent::Started(file("again")), 40);
-    assert_eq!(exchange(&mut one, &mut away), b"again");
-}
-
-#[test]
-fn an_edit_that_the_group_had_before_such_a_command_does_not_undo_it() {
-    for loaded_ms in [15, FUTURE_MS] {
-        let [mut one, mut away] = [member(), member()];
-        let mut changes = one.record(UserEvent::Loaded(user("edited")), loaded_ms);
-        changes.extend(one.record(UserEvent::Changed(user("ordered")), FUTURE_MS));
-        let edits = away.record(UserEvent::Started(file("edited")), 20);
-        let missed = away.merge(changes);
-        assert!(away.redate_start(&edits, &missed, 30).is_empty());
-        assert_eq!(exchange(&mut one, &mut away), b"ordered");
+proptest! {
+    #[test]
+    fn commands_merge_to_the_same_in_any_order(drawn in prop::collection::vec((1..6_u64, 0..3_u8, 0..3_u8, any::<bool>()), 1..6)) {
+        let commands = || drawn.iter().map(|&(version, line, overridden, is_forgotten)| {
+            let command = Command::new(version, (line > 0).then_some(&[line]), [Some(&[overridden][..])]);
+            if is_forgotten { command.tombstone() } else { command }
+        });
+        let merge = |mut all: Command, one| { all.merge(one); all };
+        prop_assert_eq!(commands().fold(Command::default(), merge), commands().rev().fold(Command::default(), merge));
     }
 }

@@ -9,6 +9,7 @@ use super::peers::{Peers, PingKind};
 use super::storing::Intention;
 use super::{Action, LinkId, Machine, Now, consensus, failover, group, in_sync, maps, ownership, peers};
 use crate::base::member::Member;
+use crate::cluster::group_users::SharedUsers;
 use crate::cluster::message::{Body, Gossip, Header, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::Standing;
@@ -208,7 +209,13 @@ pub(super) fn handle_sync_message(
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
         SyncMessage::TakeOver => machine.apply(|scope| failover::handle_takeover_order(scope, now, sender)),
-        SyncMessage::Users(text) => machine.apply(|scope| group::merge_users(scope, now, header.sender, &text)),
+        SyncMessage::Users(text) => {
+            machine.apply(|scope| group::merge_users(scope, header.sender, SharedUsers::parse(&text)))
+        }
+        SyncMessage::UserHistory(text) => {
+            let news = SharedUsers::from_history(&text, Some(header.sender));
+            machine.apply(|scope| group::merge_users(scope, header.sender, news));
+        }
         SyncMessage::Map(_) | SyncMessage::Version => {}
         // `peers` has taken these before.
         SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}

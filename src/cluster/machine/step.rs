@@ -119,7 +119,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     if machine.state.is_in_group() {
         let listed = machine.group.due_addresses(&machine.state, now);
         machine.apply(|scope| peers::tick_group_meetings(scope, now, listed));
-        machine.apply(group::tick_users);
+        machine.apply(|scope| group::tick_users(scope, now));
     }
     machine.apply(|scope| ownership::find_partners(scope, now));
     machine.apply(|scope| ownership::reapply_map(scope, now));

@@ -60,8 +60,10 @@ pub enum SyncMessage {
     Confirmation(u64),
     /// In a failover group, in both modes: an operator has ordered a failover, and the receiver is to take over.
     TakeOver,
-    /// In a failover group: changes of `cluster::group_users`, as its text.
+    /// In a failover group: the text of `SharedUsers`.
     Users(String),
+    /// The same to and from a member whose pings have no digest of users: see `SharedUsers::from_history`.
+    UserHistory(String),
     /// In all modes: a node has heard two processes with one id, and asks whether the first still runs.
     AskUptime {
         probe: u64,
@@ -97,7 +99,8 @@ impl SyncMessage {
         Some(match words[..] {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
             ["take-over"] => SyncMessage::TakeOver,
-            ["users", text] => SyncMessage::Users(text.to_owned()),
+            ["user-state", text] => SyncMessage::Users(text.to_owned()),
+            ["users", text] => SyncMessage::UserHistory(text.to_owned()),
             ["ask-uptime", probe] => SyncMessage::AskUptime { probe: number(probe)? },
             ["uptime", probe, uptime_ms] => {
                 SyncMessage::Uptime { probe: number(probe)?, uptime_ms: number(uptime_ms)? }
@@ -149,7 +152,8 @@ impl fmt::Display for SyncMessage {
         match self {
             SyncMessage::Map(map) => write!(out, "map {map}"),
             SyncMessage::TakeOver => write!(out, "take-over"),
-            SyncMessage::Users(text) => write!(out, "users {text}"),
+            SyncMessage::Users(text) => write!(out, "user-state {text}"),
+            SyncMessage::UserHistory(text) => write!(out, "users {text}"),
             SyncMessage::AskUptime { probe } => write!(out, "ask-uptime {probe}"),
             SyncMessage::Uptime { probe, uptime_ms } => write!(out, "uptime {probe} {uptime_ms}"),
             SyncMessage::Duplicate { uptime_ms, address } => write!(out, "duplicate {uptime_ms} {address}"),

@@ -14,11 +14,13 @@ use std::rc::Rc;
 pub use commands::check_rule;
 
 use super::error::CommandError;
-use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
+use crate::acl::{DEFAULT_USER, Dialect, MEMBER_USER, PasswordDigest, User, Users};
 use crate::base::hash::HashMap;
 use crate::base::immutable::Immutable;
 use crate::config::Config;
 use rights::Rights;
+
+const MEMBER_RULES: &[&[u8]] = &[b"on", b"+ping", b"+replconf", b"+psync", b"+cluster|myid"];
 
 /// Names a user on all cores. A user that is deleted and created again gets another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +30,8 @@ impl UserId {
     /// The node itself, and its primary. They may do everything.
     pub const NODE: UserId = UserId(0);
     pub const DEFAULT: UserId = UserId(1);
+    /// A member of this node's group that has logged in with a ticket. It may only replicate.
+    pub const MEMBER: UserId = UserId(u32::MAX);
 }
 
 impl Default for UserId {
@@ -84,10 +88,14 @@ impl Account {
 impl Accounts {
     /// All cores give the same ids to the same `users`, which must include the default user.
     pub fn new(users: &Users) -> Accounts {
+        let member = User::new(Dialect::TRUSTING).with_rules(MEMBER_RULES, Dialect::TRUSTING);
         let mut accounts = Accounts {
             trusted: UserId::NODE,
             is_open: false,
-            by_id: HashMap::from_iter([(UserId::NODE, Account::new(b"(superuser)", User::unrestricted(b"")))]),
+            by_id: HashMap::from_iter([
+                (UserId::NODE, Account::new(b"(superuser)", User::unrestricted(b""))),
+                (UserId::MEMBER, Account::new(MEMBER_USER, member.expect("the rules are valid"))),
+            ]),
             ids: BTreeMap::from([(DEFAULT_USER.to_vec(), UserId::DEFAULT)]),
             last_id: UserId::DEFAULT.0,
             changes_count: 0,
@@ -151,7 +159,7 @@ impl Accounts {
     pub fn adopt(&mut self, copy: &AccountsCopy) {
         if std::mem::replace(&mut self.changes_count, copy.changes_count) != copy.changes_count {
             self.last_id = copy.last_id;
-            self.by_id.retain(|id, _| *id == UserId::NODE);
+            self.by_id.retain(|id, _| [UserId::NODE, UserId::MEMBER].contains(id));
             self.ids = copy.users.iter().map(|(id, account)| (account.name.clone(), *id)).collect();
             copy.users.iter().for_each(|(id, account)| self.insert(*id, Rc::new(account.clone())));
         }
@@ -191,7 +199,7 @@ impl Accounts {
 
     /// Makes the next change of users (core 0). It fails if there are no ids left for the new users.
     pub(super) fn prepare(&self, users: Vec<(Vec<u8>, Option<User>)>) -> Result<UserChanges, CommandError> {
-        let left = u32::MAX - self.last_id;
+        let left = UserId::MEMBER.0 - 1 - self.last_id;
         if users.iter().filter(|(name, _)| self.find(name).is_none()).count() > left as usize {
             return Err(CommandError::text_static("ERR Too many users were created since the start of the node"));
         }

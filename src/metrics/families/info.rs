@@ -337,6 +337,7 @@ pub(super) const FAMILIES: &[Family] = &[
     gauge("group_waiting_clients", field("group_waiting_clients"), "Clients of group-port that go nowhere yet."),
     gauge("group_sentinel_clients", field("group_sentinel_clients"), "Clients of group-sentinel-port."),
     gauge("group_unproven_members", field("group_unproven_members"), "Members that are admitted without a proof."),
+    gauge("group_differing_users", field("group_differing_users"), "Users that this member has unlike most members."),
     gauge(
         "group_refused_nodes",
         field("group_refused_nodes"),

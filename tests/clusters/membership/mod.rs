@@ -4,6 +4,7 @@ mod lives;
 mod newcomers;
 mod ordinary;
 mod strangers;
+mod tickets;
 
 use crate::cluster::script::{Volume, with_durability};
 use crate::cluster::{Cluster, Node, wait_until};

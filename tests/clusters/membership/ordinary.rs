@@ -59,10 +59,8 @@ fn members_without_volumes_join_by_the_password_that_is_valid_now() {
     simulate(2, |seed| {
         let group = start_group(seed, [&with_password("old"); 3].map(String::as_str));
         group.wait_for_group().must("ACL SETUSER copy >new");
-        // Its own files have no user that a member could log in as.
-        let new = "user default on nopass ~* &* +@all -psync\nmasteruser copy\nmasterauth new\n";
         for member in group.nodes() {
-            start_without_volume(&member, &if member.index == 0 { new.to_owned() } else { with_password("new") });
+            start_without_volume(&member, &with_password("new"));
             group.wait_for_group();
         }
         assert_no_refusal();

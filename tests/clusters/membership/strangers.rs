@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use slotcore::base::hex::HexId;
 use slotcore::cluster::auth::message::AuthMessage;
-use slotcore::cluster::group_users::{Change, Source, format_changes};
+use slotcore::cluster::group_users::{GroupUsers, UserEvent};
 use slotcore::cluster::message::{Body, Header, Message, decode, packet_len};
 use slotcore::cluster::standing::{Kin, REVISION};
 use slotcore::cluster::sync::message::SyncMessage;
@@ -103,8 +103,8 @@ fn relay(dialler: &mut TcpStream, acceptor: &mut TcpStream) -> Recording {
 
 /// Sends a new user in the name of a member of a release without the handshake. Nothing that comes back may have the group's users.
 fn intrude(link: &mut TcpStream, sender: HexId) {
-    let change = Change { version: 1, source: Source::Command, line: Some(b"user intruder on nopass".to_vec()) };
-    let body = Body::Sync(Box::new(SyncMessage::Users(format_changes([(&b"intruder"[..], &change)]))));
+    let change = UserEvent::Changed(vec![(b"intruder".to_vec(), Some(b"user intruder on nopass".to_vec()))]);
+    let body = Body::Sync(Box::new(SyncMessage::Users(GroupUsers::default().record(change, sender, 1).text())));
     let kin = Some(Kin { revision: REVISION - 1, ..Kin::default() });
     send(link, &[Message { header: Header { sender, kin, ..Header::anonymous() }, body }]);
     assert!(!receive(link).iter().any(|packet| matches!(packet.body, Body::Sync(_))), "a stranger is told secrets");

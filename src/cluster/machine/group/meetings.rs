@@ -121,6 +121,6 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         primary: primary.map(|primary| (primary.id, primary.config_epoch())),
         is_announced: settings.is_announced,
         is_handing_over: state.outlook.is_handing_over,
-        users: state.group_users.summary(),
+        users_digest: Some(state.group_users.digest()),
     })
 }

@@ -15,10 +15,7 @@ pub(super) use voters::{
     follow_primary_of_group, note_new_voters, note_starting_role, plan_takeover, takes_replicaof, wanted_voters,
 };
 
-use std::collections::BTreeSet;
-
 use crate::base::hex::HexId;
-use crate::cluster::group_users::Changes;
 use crate::cluster::node::NodeAddress;
 
 /// What a member knows of its group beside nodes.conf.
@@ -31,10 +28,8 @@ pub(super) struct GroupState {
     has_data: bool,
     /// This node was sent REPLICAOF NO ONE before its group had formed.
     is_promoted: bool,
-    /// The edits of users that this node has found in its files at its start.
-    start_edits: Changes,
-    /// The members from which it has got, since then, the changes of users that it had missed.
-    caught_up_with: BTreeSet<HexId>,
+    /// The digest of the users among which this primary has last looked for needless commands.
+    reviewed_users: u64,
 }
 
 /// One address of `group-members`.

@@ -1,12 +1,12 @@
-//! How the members of a failover group come to the same users (`cluster::group_users`).
+//! How the members of a failover group tell each other their users (`cluster::group_users`).
 //!
-//! A member sends its own changes to all others at once, and all that it knows to a member whose ping has another digest.
+//! A member sends its own news to all others at once, and all that it knows to a member whose ping has another digest.
 //! That needs no primary and no replication link, which a changed password may have broken.
 
 use super::{GroupState, voters};
+use crate::acl::DEFAULT_USER;
 use crate::base::hex::HexId;
-use crate::cluster::group::StartingRole;
-use crate::cluster::group_users::{Changes, DEFAULT_USER, UserEvent, UsersSummary, format_changes, parse_changes};
+use crate::cluster::group_users::{ChangedNames, SharedUsers, UserEvent};
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, Now};
 use crate::cluster::message::Body;
@@ -17,104 +17,74 @@ use crate::cluster::sync::message::SyncMessage;
 
 /// Takes note of what has happened to this member's users at this Unix time.
 pub fn record_users(scope: &mut Scope<'_, GroupState>, event: UserEvent, now_ms: u64) {
-    let is_start = matches!(event, UserEvent::Started(_) | UserEvent::StartedOpen(_));
-    let changes = scope.state.group_users.record(event, now_ms);
-    if is_start {
-        scope.own.start_edits.clone_from(&changes);
-    }
+    let me = scope.state.myself().id;
+    let news = scope.state.group_users.record(event, me, now_ms);
     scope.outbox.is_unsaved = true;
-    // A node that still loads has no links, and has made its own changes already.
-    if scope.others.data.files().is_some() {
-        announce(scope, changes);
-    }
+    announce(scope, news);
 }
 
-/// Takes over the changes that another member has sent. The first ones from each member are those that this one has missed.
-pub fn merge_users(scope: &mut Scope<'_, GroupState>, now: Now, sender: HexId, text: &str) {
-    let Some(changes) = parse_changes(text).filter(|_| takes_users_from(scope.state, sender)) else { return };
-    let changes = scope.state.group_users.merge(changes);
-    if scope.own.caught_up_with.insert(sender) {
-        let now_ms = u64::try_from(now.unix.get()).unwrap_or(0);
-        let edits = scope.state.group_users.redate_start(&scope.own.start_edits, &changes, now_ms);
-        announce(scope, edits);
-    }
-    apply(scope, changes);
+/// Takes over what another member has sent. Only voters count: a member with stale users may have admitted any other node.
+/// A newcomer sends its news again later.
+pub fn merge_users(scope: &mut Scope<'_, GroupState>, sender: HexId, news: Option<SharedUsers>) {
+    let voters = &scope.state.map().group;
+    let Some(news) = news.filter(|_| voters.contains(&sender)).map(|news| news.with_files_of(voters)) else { return };
+    let names = scope.state.group_users.merge(news);
+    apply(scope, names);
 }
 
-/// The message for a member whose ping or pong has shown that it knows other changes than this node.
+/// The message for a member whose ping or pong has shown that it knows other things than this node.
 pub fn users_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
-    let own = &state.group_users;
-    let differs = summary_of(state.node(member))?.changes_digest != own.summary().changes_digest;
-    differs.then(|| Body::Sync(Box::new(SyncMessage::Users(format_changes(own.all())))))
+    let told = state.node(member).contact.group.as_ref()?.users_digest;
+    (told != Some(state.group_users.digest())).then(|| body_of(state.group_users.shared(), told.is_some()))
 }
 
-/// Only voters count: a member with stale users may have admitted any other node. A newcomer sends its changes again later.
-fn takes_users_from(state: &ClusterState, sender: HexId) -> bool {
-    state.map().group.contains(&sender)
+/// Periodic work: follows the voters, and lets the primary forget the commands that no member needs.
+pub fn tick_users(scope: &mut Scope<'_, GroupState>, now: Now) {
+    let (me, voters) = (scope.state.myself().id, scope.state.map().group.clone());
+    let names = scope.state.group_users.follow_voters(me, &voters);
+    apply(scope, names);
+    // After a start from an old copy of nodes.conf, the others know later files of this member.
+    announce(scope, scope.state.group_users.own_files(me, u64::try_from(now.unix.get()).unwrap_or(0)));
+    let (state, digest) = (&*scope.state, scope.state.group_users.digest());
+    let knows_same = |node: &ClusterNode| is_up(node) && digest_of(node) == Some(digest);
+    let is_known = |voter: &HexId| match state.group_users.has_data(voter) {
+        Some(true) => *voter == me || state.find(voter).is_some_and(|index| knows_same(state.node(index))),
+        has_data => has_data.is_some(),
+    };
+    let is_primary = voters::serving_member(state) == Some(NodeIndex::MYSELF);
+    if is_primary && scope.own.reviewed_users != digest && voters.iter().all(is_known) {
+        scope.own.reviewed_users = digest;
+        announce(scope, scope.state.group_users.needless_commands());
+    }
 }
 
-/// Periodic work: brings in what this member's files have although no edit was noticed. The first primary goes first,
-/// so its users win where the files of a new group differ.
-pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
-    let last_start = other_members(scope.state).filter_map(summary_of).map(|told| told.started_ms).max();
-    scope.state.group_users.note_version(last_start.unwrap_or(0));
-    let users = &scope.state.group_users;
-    let own = users.summary();
-    let has_same_changes =
-        |node: &&ClusterNode| summary_of(node).is_some_and(|told| told.changes_digest == own.changes_digest);
-    scope.own.caught_up_with.retain(|id| scope.state.find(id).is_some());
-    scope.own.caught_up_with.extend(other_members(scope.state).filter(has_same_changes).map(|node| node.id));
-    let primary = voters::serving_member(scope.state);
-    let differs = |told: UsersSummary| told.changes_digest != own.changes_digest;
-    let may_lack_changes = other_members(scope.state).filter(|node| is_up(node)).filter_map(summary_of).any(differs);
-    let is_primary = primary == Some(NodeIndex::MYSELF);
-    let is_witness = scope.state.outlook.starting_role == StartingRole::Witness;
-    if is_witness || may_lack_changes || !is_primary && !users.was_in_files(DEFAULT_USER) {
+fn digest_of(node: &ClusterNode) -> Option<u64> {
+    node.contact.group.as_ref()?.users_digest
+}
+
+fn body_of(users: &SharedUsers, has_digest: bool) -> Body {
+    let message =
+        if has_digest { SyncMessage::Users(users.text()) } else { SyncMessage::UserHistory(users.history_text()) };
+    Body::Sync(Box::new(message))
+}
+
+fn announce(scope: &mut Scope<'_, GroupState>, news: SharedUsers) {
+    if news == SharedUsers::default() {
         return;
     }
-    let mut changes = if primary.is_some() { users.first_versions() } else { Vec::new() };
-    // Without the edit of a password, replicas may be unable to follow, and then no member may serve.
-    let may_decide = is_primary || primary.is_none() && scope.state.myself().slots_count() > 0;
-    if let Some(started_ms) = first_start_with_same_files(scope.state).filter(|_| may_decide) {
-        changes.extend(users.edits_in_all_files(started_ms));
+    // A node that still loads has no links.
+    if scope.others.data.files().is_some() {
+        scope.broadcast(body_of(&news, true), &|node| digest_of(node).is_some());
+        scope.broadcast(body_of(&news, false), &|node| node.contact.group.is_some() && digest_of(node).is_none());
     }
-    let changes = scope.state.group_users.merge(changes);
-    announce(scope, changes);
+    let names = scope.state.group_users.merge(news);
+    apply(scope, names);
 }
 
-/// The version at which the longest-running member with data has started, if all of them answer and have the same users in their files.
-fn first_start_with_same_files(state: &ClusterState) -> Option<u64> {
-    let own = state.group_users.summary();
-    let has_data = |node: &&ClusterNode| {
-        node.contact.group.as_ref().is_none_or(|told| told.starting_role != StartingRole::Witness)
-    };
-    other_members(state).filter(has_data).try_fold(own.started_ms, |first_ms, node| {
-        let told = summary_of(node).filter(|told| is_up(node) && told.files_digest == own.files_digest)?;
-        Some(first_ms.min(told.started_ms))
-    })
-}
-
-fn other_members(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
-    state.nodes().iter().skip(1).filter(|node| !node.is_in_handshake())
-}
-
-fn summary_of(node: &ClusterNode) -> Option<UsersSummary> {
-    node.contact.group.as_ref().map(|told| told.users)
-}
-
-fn announce(scope: &mut Scope<'_, GroupState>, changes: Changes) {
-    if !changes.is_empty() {
-        let text = format_changes(changes.iter().map(|(name, change)| (&name[..], change)));
-        scope.broadcast(Body::Sync(Box::new(SyncMessage::Users(text))), &|node| summary_of(node).is_some());
-    }
-    apply(scope, changes);
-}
-
-fn apply(scope: &mut Scope<'_, GroupState>, changes: Changes) {
-    if !changes.is_empty() {
-        let mut names: Vec<Vec<u8>> = changes.into_iter().map(|(name, _)| name).collect();
-        names.dedup();
-        scope.outbox.is_unsaved = true;
-        scope.outbox.actions.push(Action::ApplyUsers(names));
-    }
+fn apply(scope: &mut Scope<'_, GroupState>, names: ChangedNames) {
+    let Some(mut names) = names else { return };
+    // The default user may be that of another member.
+    names.insert(DEFAULT_USER.to_vec());
+    scope.outbox.is_unsaved = true;
+    scope.outbox.actions.push(Action::ApplyUsers(names.into_iter().collect()));
 }

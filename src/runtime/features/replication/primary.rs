@@ -242,6 +242,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
         introduction: Introduction {
             user: config.masteruser.clone(),
             password: config.masterauth.clone(),
+            ticket: node.cluster.as_deref().and_then(|cluster| cluster.own_ticket()),
             accepts_open_primary: config.is_in_group(),
             port: if config.replica_announce_port == 0 { own_port } else { config.replica_announce_port },
             address: config.replica_announce_ip.clone(),

@@ -1,238 +1,54 @@
 //! The users of a failover group: an operator changes them by commands and in files, while members fail and are replaced.
 
-use std::collections::BTreeMap;
+mod lives;
+mod oracle;
+
 use std::time::Duration;
 
-use slotcore::acl::PasswordDigest;
-
 use crate::cluster::group::GROUP_PORT;
-use crate::cluster::script::{sleep_ms, with_durability};
-use crate::cluster::{Cluster, Node, PORT, eventually, wait_until};
-use crate::linux;
-use crate::random::Random;
+use crate::cluster::script::{Volume, sleep_ms, with_durability};
+use crate::cluster::{Cluster, Node, PORT, wait_until};
 use crate::run::simulate;
 
-const NAMES: &[&str] = &["ann", "bob", "eve"];
-const STEPS_COUNT: usize = 12;
-/// Two node timeouts.
-const AGREEMENT_LIMIT: Duration = Duration::from_secs(2);
+const ANN_AND_BOB: &str = "user ann on >1\nuser bob on >2\n";
 
-/// The password of each user but the default one.
-type Passwords = BTreeMap<&'static str, u64>;
-
-struct Operator {
-    group: Cluster,
-    random: Random,
-    /// What the `aclfile` of all members has.
-    in_files: Passwords,
-    /// What all members must have.
-    wanted: Passwords,
-    has_future_changes: bool,
-}
-
-type Step = fn(&mut Operator, &Node);
-
-const STEPS: &[(&str, Step)] = &[
-    ("a command", Operator::command),
-    ("a command on a member that is cut off", |operator, member| {
-        operator.group.isolate(member, true);
-        operator.command(member);
-        sleep_ms(100 + operator.random.below(2500));
-        // The wall clock orders the changes of the two sides, unless it is behind the versions.
-        if !operator.has_future_changes {
-            operator.command(&operator.other_than(member));
-        }
-        operator.group.isolate(member, false);
-    }),
-    ("an edit and ACL LOAD", |operator, member| {
-        operator.load_everywhere();
-        operator.command(member);
-        operator.check();
-        operator.edit();
-        operator.load(member);
-    }),
-    ("ACL LOAD of an unchanged file", |operator, member| {
-        operator.load_everywhere();
-        operator.command(member);
-        operator.check();
-        member.must("ACL LOAD");
-        if member.info("role") == "master" {
-            operator.wanted = operator.in_files.clone();
-        }
-    }),
-    ("a clock that is ahead for a moment", |operator, member| {
-        member.host.shift_clock(3_600_000);
-        operator.command(member);
-        member.host.shift_clock(-3_600_000);
-        operator.has_future_changes = true;
-    }),
-    ("an edit and a restart", |operator, member| {
-        // Otherwise the member may never see the version that the edit undoes.
-        operator.load_everywhere();
-        member.shut_down();
-        operator.edit();
-        member.restart();
-    }),
-    ("an edit and a command that a member misses", |operator, member| {
-        operator.load_everywhere();
-        member.kill();
-        let other = operator.other_than(member);
-        operator.edit();
-        operator.load(&other);
-        operator.command(&other);
-        sleep_ms(10);
-        member.restart();
-    }),
-    ("commands that a member misses, and an edit that it starts with", |operator, member| {
-        operator.load_everywhere();
-        member.shut_down();
-        let other = operator.other_than(member);
-        (0..3).for_each(|_| operator.command(&other));
-        sleep_ms(10);
-        operator.edit();
-        member.restart();
-    }),
-    ("ACL SAVE, whose file is copied to all", |operator, member| {
-        member.must("ACL SAVE");
-        operator.in_files = operator.wanted.clone();
-        operator.write_files();
-    }),
-    ("a failover", |_, member| {
-        member.ask("FAILOVER");
-        sleep_ms(300);
-    }),
-    ("a loss of power", |operator, member| {
-        member.lose_power();
-        sleep_ms(operator.random.below(2500));
-        member.restart();
-    }),
-    ("a restart of all", |operator, _| {
-        operator.group.nodes().iter().for_each(Node::kill);
-        operator.group.nodes().iter().for_each(Node::restart);
-    }),
-    ("a new member", Operator::replace),
-];
-
-impl Operator {
-    fn new(seed: u64) -> Operator {
-        let group = Cluster::empty_group(3, &with_durability(seed, "--aclfile /data/users.acl"));
-        let members = [(); 3].map(|()| group.add_host());
-        let in_files = Passwords::from([("ann", 1), ("bob", 2)]);
-        let operator = Operator {
-            group,
-            random: Random::new(seed),
-            wanted: in_files.clone(),
-            in_files,
-            has_future_changes: false,
-        };
-        operator.write_files();
-        members.iter().for_each(Node::restart);
-        operator.check();
-        operator
-    }
-
-    fn other_than(&self, member: &Node) -> Node {
-        self.group.node((member.index + 1) % 3)
-    }
-
-    fn command(&mut self, member: &Node) {
-        let name = self.random.pick(NAMES);
-        if self.random.chance(65) {
-            self.wanted.insert(name, self.random.next());
-            member.must(&format!("ACL SETUSER {name} on resetpass >{}", self.wanted[name]));
-        } else {
-            self.wanted.remove(name);
-            member.must(&format!("ACL DELUSER {name}"));
-        }
-    }
-
-    /// Changes one user in all files.
-    fn edit(&mut self) {
-        let name = self.random.pick(NAMES);
-        if self.random.chance(40) && self.in_files.remove(name).is_some() {
-            self.wanted.remove(name);
-        } else {
-            self.in_files.insert(name, self.random.next());
-            self.wanted.insert(name, self.in_files[name]);
-        }
-        self.write_files();
-    }
-
-    /// Lets every member read its file, the primary last.
-    fn load_everywhere(&mut self) {
-        let primary = self.group.wait_for_group();
-        for member in self.group.nodes().iter().filter(|member| **member != primary).chain([&primary]) {
-            self.load(member);
-            sleep_ms(50);
-        }
-    }
-
-    /// ACL LOAD on the primary, or of a file that has been edited.
-    fn load(&mut self, member: &Node) {
-        member.must("ACL LOAD");
-        self.wanted = self.in_files.clone();
-    }
-
-    fn replace(&mut self, member: &Node) {
-        member.shut_down();
-        member.host.run(|| std::fs::remove_file("/data/nodes.conf").unwrap());
-        member.restart();
-    }
-
-    fn write_files(&self) {
-        let lines: Vec<String> = self.in_files.iter().map(|(name, word)| format!("user {name} on >{word}\n")).collect();
-        self.group.nodes().iter().for_each(|member| member.write_file("/data/users.acl", lines.concat()));
-    }
-
-    /// The group serves, and all members have the wanted users.
-    fn check(&self) {
-        self.group.wait_for_group();
-        let has_wanted = |member: &Node| {
-            let list = member.ask("ACL LIST");
-            let is_listed = |(name, password): (&&str, &u64)| {
-                let digest = String::from_utf8(PasswordDigest::of(password.to_string().as_bytes()).text()).unwrap();
-                list.to_string().contains(&format!("user {name} on sanitize-payload #{digest} reset"))
-            };
-            let is_right = list.items().len() == self.wanted.len() + 1 && self.wanted.iter().all(is_listed);
-            is_right.then_some(()).ok_or_else(|| format!("{member} has other users than {:?}: {list}", self.wanted))
-        };
-        eventually(AGREEMENT_LIMIT, || self.group.nodes().iter().try_for_each(has_wanted));
-        // They stay, and reach the disks.
-        sleep_ms(1200);
-        self.group.nodes().iter().try_for_each(has_wanted).unwrap();
-    }
+/// Starts a new node with this ACL file in place of a member.
+fn replace(member: &Node, lines: &str) {
+    member.shut_down();
+    member.restore_volume(Volume::new());
+    member.write_file("/data/users.acl", lines.to_owned());
+    member.restart();
 }
 
 #[test]
-fn random_changes_reach_all_members_and_the_last_one_wins() {
-    simulate(12, |seed| {
-        let mut operator = Operator::new(seed);
-        for _ in 0..STEPS_COUNT {
-            let (name, step) = STEPS[operator.random.index(STEPS.len())];
-            let member = operator.group.node(operator.random.index(3));
-            linux::note(format_args!("{name}, on {member}"));
-            step(&mut operator, &member);
-            operator.check();
+fn commands_hold_on_new_members_until_their_files_have_other_lines() {
+    simulate(2, |_| {
+        let (group, members) = group_with_file(ANN_AND_BOB, "");
+        members[0].client().check(&[("ACL SETUSER eve on >3", "+OK"), ("ACL DELUSER bob", ":1")]);
+        for (lines, names) in
+            [(ANN_AND_BOB, "['ann', 'default', 'eve']"), ("user bob on >4\n", "['bob', 'default', 'eve']")]
+        {
+            for member in &members {
+                replace(member, lines);
+                group.wait_for_group();
+            }
+            assert_users(&members, names);
         }
     });
 }
 
 #[test]
-fn the_files_of_new_members_count_when_all_members_are_replaced() {
+fn a_new_member_without_a_password_asks_for_that_of_its_group() {
     simulate(2, |seed| {
-        let mut operator = Operator::new(seed);
-        operator.group.node(0).must("ACL SETUSER eve on >3");
-        operator.wanted.insert("eve", 3);
-        // The edit is later than this command.
-        operator.group.node(0).must("ACL SETUSER bob +get");
-        operator.in_files = Passwords::from([("ann", 4)]);
-        operator.write_files();
-        for member in operator.group.nodes() {
-            operator.check();
-            operator.replace(&member);
-        }
-        operator.wanted = Passwords::from([("ann", 4), ("eve", 3)]);
-        operator.check();
+        let group = Cluster::empty_group(3, &with_durability(seed, "--masterauth word"));
+        let members = ["--requirepass word", "", "--group-witness yes"].map(|options| {
+            let member = group.add_host();
+            member.add_options(options);
+            member.start();
+            member
+        });
+        let wants_password = |node: &Node| node.try_ask("PING").is_ok_and(|reply| reply.to_string().contains("NOAUTH"));
+        wait_until("all want the password", || members.iter().all(wants_password));
     });
 }
 
@@ -263,8 +79,8 @@ fn a_new_password_in_the_files_replaces_a_default_user_that_a_command_has_change
 
 #[test]
 fn a_member_without_requirepass_keeps_the_password_of_its_group() {
-    simulate(1, |seed| {
-        let [one, other] = Operator::new(seed).group.first();
+    simulate(1, |_| {
+        let [one, other] = group_with_file(ANN_AND_BOB, "").0.first();
         one.must("CONFIG SET requirepass word");
         wait_until("the other wants the password", || other.refuses("PING", "NOAUTH"));
         let mut client = other.client();
@@ -327,46 +143,40 @@ fn a_member_that_has_not_joined_makes_no_open_default_user() {
 
 #[test]
 fn the_file_of_a_replica_deletes_no_user_that_the_primary_has_saved() {
-    simulate(2, |seed| {
-        let mut operator = Operator::new(seed);
-        let primary = operator.group.wait_for_group();
-        let replica = operator.other_than(&primary);
-        primary.client().check(&[("ACL SETUSER eve on >3", "+OK"), ("ACL SAVE", "+OK")]);
-        operator.wanted.insert("eve", 3);
-        operator.check();
-        replica.must("ACL LOAD");
-        operator.check();
-        replica.write_file("/data/users.acl", "user ann on >4\n".to_owned());
-        replica.must("ACL LOAD");
-        operator.wanted = Passwords::from([("ann", 4), ("eve", 3)]);
-        operator.check();
+    simulate(2, |_| {
+        let (_group, members) = group_with_file(ANN_AND_BOB, "");
+        members[0].client().check(&[("ACL SETUSER eve on >3", "+OK"), ("ACL SAVE", "+OK")]);
+        sleep_ms(100);
+        members[1].must("ACL LOAD");
+        assert_users(&members, "['ann', 'bob', 'default', 'eve']");
+        members[1].write_file("/data/users.acl", "user ann on >4\n".to_owned());
+        members[1].must("ACL LOAD");
+        assert_users(&members, "['ann', 'default', 'eve']");
+        members.iter().for_each(|member| _ = member.must("AUTH ann 4"));
     });
 }
 
 #[test]
 fn a_user_that_has_left_all_files_goes_whatever_a_clock_once_said() {
-    simulate(8, |seed| {
-        let mut operator = Operator::new(seed);
-        let [first, second, third] = operator.group.first();
+    simulate(4, |seed| {
+        let (group, members) = group_with_file(ANN_AND_BOB, "");
         let (is_missed, has_volumes) = (seed % 2 == 0, seed % 4 < 2);
         if is_missed {
-            first.shut_down();
+            members[0].shut_down();
         }
-        second.host.shift_clock(3_600_000);
-        second.client().check(&[("ACL SETUSER bob +get", "+OK"), ("ACL SETUSER eve on >3", "+OK")]);
-        second.host.shift_clock(-3_600_000);
+        members[1].host.shift_clock(3_600_000);
+        members[1].client().check(&[("ACL SETUSER bob +get", "+OK"), ("ACL SETUSER eve on >3", "+OK")]);
+        members[1].host.shift_clock(-3_600_000);
         sleep_ms(100);
-        operator.in_files.remove("bob");
-        operator.write_files();
-        for member in [first, second, third] {
+        write_to_all(&members, "user ann on >1\n");
+        for member in &members {
             match has_volumes || !member.is_running() {
                 true => member.restart(),
-                false => operator.replace(&member),
+                false => replace(member, "user ann on >1\n"),
             }
-            operator.group.wait_for_group();
+            group.wait_for_group();
         }
-        operator.wanted = Passwords::from([("ann", 1), ("eve", 3)]);
-        operator.check();
+        assert_users(&members, "['ann', 'default', 'eve']");
     });
 }
 

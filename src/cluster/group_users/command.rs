@@ -1,0 +1,73 @@
+//! The last command for one user, and the lines of files that it overrides.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::hex::HexId;
+
+/// A command overrides at most so many lines. Those of the oldest commands go first.
+const OVERRIDDEN_MAX: usize = 256;
+
+/// A user as a line of a configuration file. `None` stands for no such user.
+pub type Line<'a> = Option<&'a [u8]>;
+
+/// Merging the same commands in any order gives the same result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Command {
+    pub version: u64,
+    /// `None` for a deletion.
+    pub line: Option<Vec<u8>>,
+    /// The digests of lines, each with the version of the last command that has overridden or set it.
+    pub overridden: BTreeMap<u64, u64>,
+    /// The commands up to this version no longer count. It keeps a member that was away from bringing them back.
+    pub forgotten: u64,
+    /// The members that have written `line` to their files since.
+    pub saved_by: BTreeSet<HexId>,
+}
+
+impl Command {
+    pub fn new<'a>(version: u64, line: Line<'a>, overridden: impl IntoIterator<Item = Line<'a>>) -> Command {
+        let overridden = overridden.into_iter().chain([line]).map(|line| (digest_of(line), version)).collect();
+        Command { version, line: line.map(Vec::from), overridden, ..Command::default() }
+    }
+
+    /// What makes all members forget this command.
+    pub fn tombstone(&self) -> Command {
+        Command { version: self.version, forgotten: self.version, ..Command::default() }
+    }
+
+    pub fn is_forgotten(&self) -> bool {
+        self.version <= self.forgotten
+    }
+
+    /// The user on a member whose files have `in_files`.
+    pub fn applied_to<'a>(&'a self, in_files: Line<'a>) -> Line<'a> {
+        if self.overridden.contains_key(&digest_of(in_files)) { self.line.as_deref() } else { in_files }
+    }
+
+    /// Keeps the later command, which also overrides the line of the earlier one. A deletion wins a tie.
+    pub fn merge(&mut self, other: Command) {
+        match (other.version, Reverse(&other.line)).cmp(&(self.version, Reverse(&self.line))) {
+            Ordering::Greater => (self.version, self.line, self.saved_by) = (other.version, other.line, other.saved_by),
+            Ordering::Equal => self.saved_by.extend(other.saved_by),
+            Ordering::Less => {}
+        }
+        for (digest, version) in other.overridden {
+            self.overridden.entry(digest).and_modify(|known| *known = version.max(*known)).or_insert(version);
+        }
+        self.forgotten = self.forgotten.max(other.forgotten);
+        self.overridden.retain(|_, version| *version > self.forgotten);
+        if self.is_forgotten() {
+            *self = self.tombstone();
+        } else if self.overridden.len() > OVERRIDDEN_MAX {
+            let mut by_age: Vec<(u64, u64)> = std::mem::take(&mut self.overridden).into_iter().collect();
+            by_age.sort_unstable_by_key(|&(digest, version)| Reverse((version, digest)));
+            self.overridden.extend(by_age.into_iter().take(OVERRIDDEN_MAX));
+        }
+    }
+}
+
+/// nodes.conf stores these digests. So a release that writes a user's line differently needs a migration.
+pub(super) fn digest_of(line: Line<'_>) -> u64 {
+    line.into_iter().flatten().fold(0, |digest, byte| (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}

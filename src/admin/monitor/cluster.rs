@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::model::{Move, Node, Shard, Snapshot, Status};
 use super::moves::{self, ranges_of};
+use super::poller::Report;
 use super::text::is_host;
 use super::watched::{Addresses, Watched};
 use crate::admin::client::HostPort;
@@ -36,7 +37,11 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
     let members = members(entry, addresses);
     let answering = || members.values().filter_map(|member| member.watched?.current());
     let mut opinions: BTreeMap<HexId, Status> = BTreeMap::new();
-    for line in answering().filter_map(|report| report.view.as_ref()).flat_map(View::settled) {
+    for line in answering()
+        .filter(|report| !is_shut_out(report))
+        .filter_map(|report| report.view.as_ref())
+        .flat_map(View::settled)
+    {
         if line.has_failed {
             opinions.insert(line.id, Status::Failed);
         } else if line.may_have_failed {
@@ -74,6 +79,13 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
         ..Snapshot::default()
     };
     (snapshot, members.values().flat_map(|member| member.address.iter().chain(&member.tried)).cloned().collect())
+}
+
+/// Whether a node suspects most others while its authentication on the bus fails. Its opinion of them then says nothing.
+fn is_shut_out(report: &Report) -> bool {
+    let lines = || report.view.iter().flat_map(View::settled);
+    let suspected_count = lines().filter(|line| line.has_failed || line.may_have_failed).count();
+    report.stats.bus.refused_count > 0 && 2 * suspected_count > lines().count()
 }
 
 fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Member<'a>> {

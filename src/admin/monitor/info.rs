@@ -247,7 +247,10 @@ impl Info {
         BusAuthentication {
             refused_count: either("group_refused_nodes", "cluster_refused_nodes"),
             unproven_count: either("group_unproven_members", "cluster_unproven_nodes"),
-            first_unproven: self.text("cluster_unproven_node").to_owned(),
+            first_unproven: printable(
+                [self.text("group_unproven_member"), self.text("cluster_unproven_node")].concat().as_bytes(),
+            ),
+            differing_users_count: self.number("group_differing_users").unwrap_or(0),
         }
     }
 

@@ -160,6 +160,8 @@ pub struct Node {
     pub ip: String,
     pub port: u16,
     pub is_replica: bool,
+    /// It answers, follows no primary, and has not joined its group. So it is no primary either.
+    pub is_joining: bool,
     pub status: Status,
     /// Why there are no `stats`, as a sentence.
     pub problem: Option<String>,
@@ -316,6 +318,8 @@ pub struct BusAuthentication {
     pub unproven_count: u64,
     /// The address of one of them. Empty if the node names none.
     pub first_unproven: String,
+    /// Users that this member has unlike most members of its group.
+    pub differing_users_count: u64,
 }
 
 /// The memory of a node's process.

@@ -392,6 +392,44 @@ fn in_a_group_a_refused_node_and_an_unproven_member_are_warnings() {
 }
 
 #[test]
+fn a_node_with_a_wrong_secret_is_the_only_one_that_the_findings_name() {
+    let mut tracker = six_nodes();
+    let of_others = SIX.map(|line| line.replace("6 slave", "6 slave,fail"));
+    let of_odd = SIX.map(|line| if line.starts_with('6') { line.to_owned() } else { line.replace("er ", "er,fail? ") });
+    let of_odd = of_odd.map(|line| if line.starts_with('6') { line } else { line.replace("ve ", "ve,fail? ") });
+    for node in 1..=5 {
+        tell(&mut tracker, node, 1, "cluster_refused_nodes:1", &of_others.each_ref().map(String::as_str));
+    }
+    let fields = "cluster_refused_nodes:5 refused0:ip=10.0.0.1,bus_port=16379,refused_by=peer,cause=other-secret";
+    tell(&mut tracker, 6, 1, fields, &of_odd.each_ref().map(String::as_str));
+    let snapshot = tracker.snapshot();
+    let down = snapshot.nodes().filter(|node| node.status != Status::Up);
+    assert_eq!(down.map(|node| node.host.as_str()).collect::<Vec<_>>(), ["10.0.0.6"]);
+    assert_eq!(snapshot.findings[0].title, "10.0.0.6:6379 has failed");
+    assert!(snapshot.findings[0].advice.ends_with("the same cluster-secret."), "{:?}", snapshot.findings);
+}
+
+#[test]
+fn the_findings_of_a_group_name_the_member_that_lacks_the_secret_or_has_other_users() {
+    let mut tracker = Tracker::new(address(1), String::new());
+    let fields = "role:master group_name:jobs group_state:ok group_unproven_members:1 group_differing_users:2 \
+                  group_unproven_member:10.0.0.3:6379 member0:ip=10.0.0.1,port=6379,role=primary,health=up";
+    tell(&mut tracker, 1, 0, fields, &[]);
+    let expected = [
+        "10.0.0.1:6379 has 2 users unlike the other members",
+        "10.0.0.3:6379 lacks the password or the cluster-secret of the others",
+    ];
+    assert_eq!(titles(&tracker)[..2], expected);
+}
+
+#[test]
+fn a_member_that_its_group_refuses_is_no_primary() {
+    let mut tracker = Tracker::new(address(1), String::new());
+    tell(&mut tracker, 1, 0, "role:master group_name:jobs group_state:forming group_refused_nodes:2", &[]);
+    assert!(tracker.snapshot().nodes().map(|node| node.is_joining).eq([true]));
+}
+
+#[test]
 fn a_guard_is_one_finding_while_it_acts_and_a_warning_if_no_load_calls_for_it() {
     let mut tracker = six_nodes();
     let fields = |active: u8| {

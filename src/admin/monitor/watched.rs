@@ -73,6 +73,8 @@ impl Watched {
             ip: String::new(),
             port: address.port,
             is_replica: self.last.as_ref().is_some_and(|report| report.info.is_replica()),
+            is_joining: current
+                .is_some_and(|report| report.info.text("group_state") == "forming" && !report.info.is_replica()),
             status,
             problem: self.problem.as_ref().map(|problem| problem.text.clone()),
             verdict,

@@ -193,7 +193,11 @@ impl NodeList {
 }
 
 pub fn role_name(node: &Node) -> &'static str {
-    if node.is_replica { "replica" } else { "primary" }
+    match (node.is_replica, node.is_joining) {
+        (true, _) => "replica",
+        (false, true) => "joining",
+        (false, false) => "primary",
+    }
 }
 
 pub fn status_name(status: Status) -> &'static str {

@@ -124,4 +124,7 @@ export function ranges(slots) {
 }
 
 /** @param {Server} node */
+export const roleOf = (node) => (node.is_replica ? "replica" : node.is_joining ? "joining" : "primary");
+
+/** @param {Server} node */
 export const address = (node) => (node.host ? `${node.host}:${node.port}` : node.id.slice(0, 8));

@@ -4,7 +4,7 @@ import { Query } from "./api.js";
 import { confirmRemoval } from "./changes.js";
 import { charts } from "./charts.js";
 import { h } from "./dom.js";
-import { address, amount, bytes, count, duration, exact, localTime, microseconds, percent, ranges } from "./format.js";
+import { address, amount, bytes, count, duration, exact, localTime, microseconds, percent, ranges, roleOf } from "./format.js";
 import { heatMap } from "./heat.js";
 import {
   bar,
@@ -67,7 +67,7 @@ export class NodePage {
     const node = shard && nodesOf(shard).find((node) => node.id === this.id);
     if (!shard || !node) return [back, h("div.title", {}, h("h1", {}, "This node is not known"))];
     const { stats } = node;
-    const role = hint(node.is_replica ? "replica" : "primary");
+    const role = hint(roleOf(node));
     const canRemove = allows_changes && snapshot.is_cluster && (node.is_replica || shard.slots.length === 0);
     const removal = canRemove && button("Remove…", () => confirmRemoval(node), { id: "remove-node" });
     return [

@@ -3,7 +3,7 @@
 import { confirmAddition, confirmFailover, confirmRebalance, confirmSlots } from "./changes.js";
 import { charts } from "./charts.js";
 import { h, redraw } from "./dom.js";
-import { address, amount, bytes, count, exact, microseconds, ranges, rate, SLOTS_COUNT, slotsCount } from "./format.js";
+import { address, amount, bytes, count, exact, microseconds, ranges, rate, roleOf, SLOTS_COUNT, slotsCount } from "./format.js";
 import { bar, button, hint, lag, nodeLink, nodesOf, panel, statusBadge } from "./parts.js";
 
 const FINDINGS_AT_FIRST = 3;
@@ -187,9 +187,9 @@ function shardCard(shard, number, snapshot, canFailOver) {
       : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;
     return h(
       "li.node",
-      { key: node.id, "data-role": node.is_replica ? "replica" : "primary", "data-status": node.status },
+      { key: node.id, "data-role": roleOf(node), "data-status": node.status },
       nodeLink(node),
-      h("span.role", {}, node.is_replica ? "replica" : "primary"),
+      h("span.role", {}, roleOf(node)),
       statusBadge(node) || h("span.figures", {}, figures),
       canPromote &&
         button("Promote…", () => confirmFailover(node, primary), { "aria-label": `Promote ${address(node)}` }),

@@ -50,6 +50,7 @@ interface Server {
   host: string;
   port: number;
   is_replica: boolean;
+  is_joining: boolean;
   status: "up" | "loading" | "busy" | "connecting" | "unreachable" | "suspected" | "failed";
   problem: string | null;
   verdict: Verdict | null;

@@ -15,12 +15,16 @@ impl<'a> Findings<'a> {
         }
         if let Some((node, unproven)) = self.node_with_most(|bus| bus.unproven_count) {
             let first = node.stats.as_ref().map_or("", |stats| &stats.bus.first_unproven);
-            let advice = format!(
-                "Anybody can join through {}. Give it the password and any cluster-secret, or replace it with this release.",
-                if first.is_empty() { "such a node" } else { first }
-            );
-            let title = format!("{} admits {} to the bus without a proof", node.address(), count(unproven, "node"));
-            self.add(Severity::Warning, title, &advice, self.cli(node, words));
+            let title = match (first, unproven) {
+                ("", _) => format!("{} admits {} to the bus without a proof", node.address(), count(unproven, "node")),
+                (_, 1) => format!("{first} lacks the password or the cluster-secret of the others"),
+                _ => {
+                    format!("{first} and {} lack the password or the cluster-secret", count(unproven - 1, "other node"))
+                }
+            };
+            let advice = "Anybody can join through such a node. Give it the password and any cluster-secret, or replace it \
+                          with this release.";
+            self.add(Severity::Warning, title, advice, self.cli(node, words));
         }
     }
 
@@ -52,6 +56,13 @@ fn describe_refusals(node: &Node, refused_count: usize) -> (String, String) {
 fn describe(BusRefusal { ip, bus_port, is_by_peer, cause }: &BusRefusal) -> String {
     let verb = if *is_by_peer { "is refused by" } else { "refuses" };
     format!("{verb} {ip}, bus port {bus_port}: {cause}")
+}
+
+/// Returns why a node that answers the monitor does not reach the other nodes, if authentication is the cause.
+pub(super) fn refusal_of(node: &Node) -> Option<String> {
+    let stats = node.stats.as_ref().filter(|stats| stats.bus.refused_count > 0)?;
+    let cause = stats.failures.bus_refusals.first().map_or("", |refusal| &refusal.cause);
+    Some(format!("It answers here, but its authentication on the bus fails. {}", remedy(cause)))
 }
 
 fn remedy(cause: &str) -> &'static str {

@@ -1,7 +1,8 @@
-//! The findings about a failover group as a whole, and about its witnesses.
+//! The findings about a failover group as a whole, its users and its witnesses.
 
 use super::Findings;
 use crate::admin::monitor::model::{Severity, Status};
+use crate::admin::output::count;
 
 impl Findings<'_> {
     pub(super) fn check_group(&mut self) {
@@ -21,6 +22,15 @@ impl Findings<'_> {
                 false => "No majority of its members answers. Start them again, or check the network between them.",
             };
             self.add(Severity::Critical, format!("The group {} takes no writes", group.name), advice, command);
+        }
+        for node in self.snapshot.nodes() {
+            let differing = node.stats.as_ref().map_or(0, |stats| stats.bus.differing_users_count as usize);
+            if differing > 0 {
+                let title = format!("{} has {} unlike the other members", node.address(), count(differing, "user"));
+                let advice = "A file counts only for its own member, so a failover would change who may log in. Give all \
+                              members the same files, and restart those that have read others.";
+                self.add(Severity::Warning, title, advice, self.cli(node, "acl list"));
+            }
         }
         for witness in group.members.iter().filter(|member| member.is_witness && !member.is_up) {
             let (address, advice) = (witness.address(), "Start it again. A failover needs a majority of the members.");

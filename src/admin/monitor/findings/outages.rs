@@ -56,7 +56,8 @@ impl<'a> Findings<'a> {
         let name = name_of(node);
         let cause = match &node.problem {
             Some(problem) => problem.replacen(&format!("{name} "), "It ", 1),
-            None => "It answers here, but not to all other nodes. Check its bus port.".to_owned(),
+            None => super::bus::refusal_of(node)
+                .unwrap_or_else(|| "It answers here, but not to all other nodes. Check its bus port.".to_owned()),
         };
         // Without a majority, a node stays suspected and is never declared failed.
         let is_down = !self.snapshot.is_cluster || node.status == Status::Failed || is_lost(node) && !has_majority;

@@ -27,6 +27,7 @@ use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Awaited, Verdict};
 use crate::engine::keys;
+use crate::engine::memory::SnapshotRoom;
 use crate::engine::memory_limit;
 use crate::engine::migration::bundle;
 use crate::engine::origin::{Check, Origin};
@@ -518,8 +519,12 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
-    if core.stalls.has(Guard::Compression) && core.stalls.lacks_room() {
+    if core.stalls.lacks_room() && (core.stalls.has(Guard::Compression) || core.stalls.has(Guard::FullContainer)) {
         return Verdict::Wait(Awaited::RoomForWrites);
+    }
+    // The core that runs such a write must not hold it, so it waits here.
+    if SnapshotRoom::has_copies(&core.memory) && SnapshotRoom::shortage(&core.memory, &core.view).is_some() {
+        return Verdict::Wait(Awaited::RoomInSnapshot);
     }
     run(RunsOn::Core(core.view.owners.owner(slot)), Some(slot))
 }

@@ -66,6 +66,8 @@ pub enum Awaited {
     Barrier,
     /// The disk or compression, which is behind.
     RoomForWrites,
+    /// A snapshot, which must first save some of the old values that it keeps.
+    RoomInSnapshot,
     /// The end of the client's earlier requests, whose buffers count as used memory.
     EarlierRequests,
 }

@@ -60,10 +60,15 @@ impl SnapshotRoom {
         match SnapshotRoom::shortage(memory, view) {
             Some(SnapshotShortage::Buffers) => 0,
             // Without copies it is the data that have grown, and no wait would change that.
-            Some(SnapshotShortage::Copies) if memory.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0 => 0,
+            Some(SnapshotShortage::Copies) if SnapshotRoom::has_copies(memory) => 0,
             _ if !memory.work.is_on() => u64::MAX,
             _ => (memory.room_bytes(view) / STREAM_EXPANSION).max(STREAM_BYTES_MIN) as u64,
         }
+    }
+
+    /// Whether any core keeps old values for a snapshot.
+    pub fn has_copies(memory: &CoreMemory) -> bool {
+        memory.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0
     }
 
     /// `None` if writes need not wait. Only valid during a snapshot.

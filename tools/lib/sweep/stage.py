@@ -91,7 +91,9 @@ class Stage:
 
 
 def settings(draw: Draw, is_peer: bool, is_cluster: bool) -> list[str]:
-    words = ["--save", "", "--repl-diskless-sync-delay", "0", "--appendonly", "yes" if draw.is_append_only else "no"]
+    # Default save points can begin a snapshot at any moment of a slot move.
+    save = "1 1" if is_cluster else ""
+    words = ["--save", save, "--repl-diskless-sync-delay", "0", "--appendonly", "yes" if draw.is_append_only else "no"]
     if draw.has_maxmemory:
         words += ["--maxmemory", str(draw.container_bytes * MAXMEMORY_PERCENT // 100)]
         words += ["--maxmemory-policy", "allkeys-lru"]

@@ -191,6 +191,62 @@ fn a_replica_with_spread_slots_holds_the_stream_while_any_core_has_copies_withou
 }
 
 #[test]
+fn a_replica_whose_snapshot_holds_the_stream_still_receives_what_a_promotion_needs() {
+    let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
+    let mut writer = primary.connect();
+    writer.must(&format!("SADD a {}", (0..50_000).map(|number| format!("m{number} ")).collect::<String>()));
+    let replica = Server::slotcore(&["--enable-debug-command", "yes", "--cores", "2", "--active-cores", "all"]);
+    let mut client = replica.connect();
+    client.must(&format!("REPLICAOF {}", primary.address().replace(':', " ")));
+    assert!(holds_within(LIMIT, || client.must("INFO replication").text().contains("master_link_status:up")));
+    assert!(holds_within(LIMIT, || client.info_number("slot_cores") == 2));
+    client.must("CONFIG SET rdb-key-save-delay 1000000000");
+    client.must("BGSAVE");
+    writer.must("SADD a first");
+    assert!(holds_within(LIMIT, || client.info_number("mem_work_snapshot_copies") > 0));
+    client.must("DEBUG SET-SNAPSHOT-ROOM 0");
+    for number in 0..5 {
+        writer.must(&format!("SET late:{number} v"));
+        let sent = writer.info_number("master_repl_offset");
+        assert!(holds_within(LIMIT, || client.info_number("slave_read_repl_offset") >= sent));
+    }
+    drop(primary);
+    client.must("REPLICAOF NO ONE");
+    assert!(holds_within(LIMIT, || client.must("DBSIZE").integer() == 6));
+}
+
+#[test]
+fn a_promotion_applies_the_buffered_stream_although_a_snapshot_lacks_room() {
+    const BATCHES_COUNT: i64 = 48;
+    let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"]);
+    let mut writer = primary.connect();
+    (0..100).for_each(|number| _ = writer.must(&format!("SET filler:{number} {}", "f".repeat(2000))));
+    let options = "--enable-debug-command yes --cores 2 --active-cores all --key-load-delay 1000000 \
+        --loading-process-events-interval-bytes 1024";
+    let replica = Server::slotcore(&options.split(' ').collect::<Vec<_>>());
+    let mut client = replica.connect();
+    client.must(&format!("REPLICAOF {}", primary.address().replace(':', " ")));
+    assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
+    for _ in 0..BATCHES_COUNT {
+        writer.must(&format!("SET large {}", "v".repeat(1 << 20)));
+        writer.must("INCR batches");
+    }
+    assert!(holds_within(LIMIT, || client.info_number("replica_full_sync_buffer_size") >= BATCHES_COUNT << 20));
+    writer.must("SET large v");
+    client.must("CLIENT PAUSE 600000 WRITE");
+    client.must("CONFIG SET key-load-delay 0 rdb-key-save-delay 1000000000");
+    assert!(holds_within(LIMIT, || client.must("INFO replication").text().contains("master_link_status:up")));
+    ["BGSAVE", "DEBUG SET-SNAPSHOT-ROOM 0", "CLIENT UNPAUSE"].into_iter().for_each(|line| _ = client.must(line));
+    drop(primary);
+    client.must("REPLICAOF NO ONE");
+    assert!(
+        holds_within(LIMIT, || client.must("INCRBY batches 0").integer() >= BATCHES_COUNT - 1),
+        "{}",
+        replica.log()
+    );
+}
+
+#[test]
 fn reads_of_large_values_and_writes_to_small_ones_do_not_wait() {
     let (_server, mut client) = filled(true);
     client.must(&format!("SADD {{b}}small {}", (0..200).map(|number| format!("m{number} ")).collect::<String>()));

@@ -520,10 +520,10 @@ fn is_input_held(host: &impl Host) -> bool {
     following(host).applying.is_paused() || state(host).dealer.buffered.holds_input
 }
 
-/// Whether a core keeps so much for its append-only file that nothing more must be received.
+/// Whether nothing more must be received, because a core keeps so much for its append-only file or for a snapshot.
 #[inline]
 pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
-    host.node().persistence.append_only.has_full_buffer() || snapshots::lacks_room(host, state(host).dealer.aside_bytes)
+    host.node().persistence.append_only.has_full_buffer() || stream::is_full_for_snapshot(host)
 }
 
 /// Receives nothing from the primary for now.

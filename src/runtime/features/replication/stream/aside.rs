@@ -7,7 +7,7 @@ use super::dealing::deal;
 use super::{buffered, dealer, is_dealing};
 use crate::engine::memory::SnapshotRoom;
 use crate::runtime::features::replication::{apply, primary, state, step};
-use crate::runtime::features::{FirstHost, Host};
+use crate::runtime::features::{FirstHost, Host, snapshots};
 
 /// Applies what was put aside, if it need not wait any more. Returns true then. This must precede the requests of
 /// clients, so that a promotion keeps all that has been received.
@@ -130,6 +130,15 @@ pub(super) fn snapshot_window_bytes(host: &impl Host) -> u64 {
     }
     let unapplied_bytes = primary::following(host).applying.unapplied_bytes();
     SnapshotRoom::stream_bytes_max(&core.memory, &core.view).saturating_sub(unapplied_bytes)
+}
+
+/// Whether a snapshot lacks room for more of the stream. Where the stream is put aside anyway, some is still received, because
+/// it is then there if the primary fails.
+#[inline]
+pub fn is_full_for_snapshot(host: &impl Host) -> bool {
+    const ASIDE_BYTES_MIN: usize = 1 << 20;
+    let aside_bytes = state(host).dealer.aside_bytes;
+    snapshots::lacks_room(host, aside_bytes) && !is_wanted(host) && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
 }
 
 /// Whether a promotion waits for the bytes, which a pause or a snapshot must not hold then.

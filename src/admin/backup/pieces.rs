@@ -97,7 +97,7 @@ impl Partial {
     /// Those of [`Pipeline::query`], or the target refuses the last piece of a list.
     pub fn finish(&mut self, pipeline: &mut Pipeline) -> Result<bool, Failure> {
         let mut has_right_length = true;
-        if self.plain_type == PlainType::List && self.renewed.is_some() {
+        if self.plain_type == PlainType::List {
             // A piece whose reply was lost has been repeated. The reply to the last one tells whether that did harm.
             pipeline.drain()?;
             let length = (self.sent_count + self.piece.ends.len()) as i64;
@@ -107,6 +107,7 @@ impl Partial {
                 }
                 reply => reply == Reply::Integer(length),
             };
+            self.renew(pipeline)?;
         } else {
             self.flush(pipeline)?;
             pipeline.drain()?;
@@ -160,6 +161,11 @@ impl Partial {
         self.sent_bytes += self.piece.bytes.len();
         self.sent_count += self.piece.ends.len();
         self.piece.clear();
+        self.renew(pipeline)
+    }
+
+    /// Gives the temporary key its expiry, or puts that off if it is due.
+    fn renew(&mut self, pipeline: &mut Pipeline) -> Result<(), Failure> {
         if self.renewed.is_some_and(|renewed| renewed.elapsed() < RENEWAL_INTERVAL) {
             return Ok(());
         }

@@ -1,8 +1,12 @@
 //! What the loader meets in a target: existing keys, limits, databases, slots that move, nodes that go away.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::slice::from_ref;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use nix::sys::signal::Signal;
 
@@ -101,6 +105,48 @@ fn a_user_with_a_key_pattern_imports_a_large_value() {
     target.connect().must("ACL SETUSER app on >word ~app:* +@all");
     import(&target, &source, &["--user", "app", "-a", "word"]).must(0, &["has 1 key"]);
     assert_equal(from_ref(&source), from_ref(&target));
+}
+
+/// Passes bytes between two sockets, until one ends or `cuts` is true of them.
+fn relay(mut from: &TcpStream, mut to: &TcpStream, cuts: impl Fn(&[u8]) -> bool) {
+    let mut buffer = vec![0; 1 << 16];
+    while let Ok(count @ 1..) = from.read(&mut buffer)
+        && !cuts(&buffer[..count])
+        && to.write_all(&buffer[..count]).is_ok()
+    {}
+    [from, to].into_iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+}
+
+#[test]
+fn a_list_of_one_piece_whose_reply_is_lost_is_never_stored_twice() {
+    static HAS_CUT: AtomicBool = AtomicBool::new(false);
+    static HAS_PUSHED: AtomicBool = AtomicBool::new(false);
+    let (source, target) = (standalone(Kind::Redis, &["--rdbcompression", "no"]), standalone(Kind::Slotcore, &[]));
+    source.connect().must(&format!("RPUSH list {}", "x".repeat(9 << 20)));
+    let (listener, address) = (TcpListener::bind("127.0.0.1:0").expect("a port"), target.address());
+    let entry = listener.local_addr().expect("its address").to_string();
+    std::thread::spawn(move || {
+        for tool in listener.incoming().flatten().take(100) {
+            let node = TcpStream::connect(&address).expect("the target");
+            let notes_push = |bytes: &[u8]| {
+                HAS_PUSHED.fetch_or(bytes.windows(5).any(|word| word == b"RPUSH"), Relaxed);
+                false
+            };
+            let loses_reply =
+                |bytes: &[u8]| HAS_PUSHED.load(Relaxed) && bytes == b":1\r\n" && !HAS_CUT.swap(true, Relaxed);
+            std::thread::spawn(move || {
+                std::thread::scope(|scope| {
+                    scope.spawn(|| relay(&tool, &node, notes_push));
+                    relay(&node, &tool, loses_reply);
+                })
+            });
+        }
+    });
+    cluster(&["import", &entry, "--cluster-from", &source.address()]).must(1, &["repeat the command"]);
+    assert!(HAS_CUT.load(Relaxed));
+    check(&mut target.connect(), &[("DBSIZE", ":0")]);
+    import(&target, &source, &[]).must(0, &["has 1 key"]);
+    check(&mut target.connect(), &[("LLEN list", ":1"), ("TTL list", ":-1")]);
 }
 
 #[test]

@@ -63,8 +63,9 @@ pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
     };
     // Lines that a shell has appended in UTF-8 would decode as other characters, and be lost in a comment or a value. In
     // UTF-16, a line end has a NUL byte.
-    let tail = bytes.rsplit(|byte| !byte.is_ascii_graphic() && !byte.is_ascii_whitespace()).next().unwrap_or(bytes);
-    if tail.len() > 1 && memchr::memchr2(b'\n', b'\r', tail).is_some() {
+    let last = bytes.rsplit(|byte| *byte == 0).next().and_then(|rest| rest.utf8_chunks().last());
+    let tail = last.filter(|chunk| chunk.invalid().is_empty()).map_or("", |chunk| chunk.valid());
+    if tail == "\r\n" || tail.len() > 3 && tail.contains(['\n', '\r']) {
         return Err(DAMAGED_UTF16);
     }
     let (pairs, rest) = bytes.as_chunks::<2>();
@@ -168,7 +169,7 @@ pub(crate) mod tests {
 
     #[test]
     fn every_saved_form_has_the_same_lines() {
-        for text in ["a\n", "# für 上海\n\nrequirepass x\n", "пароль"] {
+        for text in ["a\n", "# für 上海\n\nrequirepass x\n", "пароль", "# 以上"] {
             for form in saved_forms(text) {
                 let decoded = decode(&form).unwrap();
                 assert!(lines(&decoded).map(trim).eq(text.split('\n').map(str::as_bytes)), "{}", form.escape_ascii());
@@ -178,8 +179,9 @@ pub(crate) mod tests {
 
     #[test]
     fn text_that_cannot_be_decoded_is_refused_with_its_encoding() {
-        let table: [(&[u8], &str); 9] = [
+        let table: [(&[u8], &str); 10] = [
             (b"\xff\xfe#\0\nrequirepass secret\n", DAMAGED_UTF16),
+            (b"\xff\xfe#\0\nrequirepass caff\xc3\xa8\n", DAMAGED_UTF16),
             (b"\xff\xfep\0w\0\r\n", DAMAGED_UTF16),
             (b"\xff\xfea\0b", DAMAGED_UTF16),
             (b"\xff\xfe\x00\xd8a\0", DAMAGED_UTF16),

@@ -71,3 +71,30 @@ fn an_outdated_replica_at_its_primarys_address_waits_for_the_primary() {
         assert_eq!(primary.ask("GET n"), "'2'");
     });
 }
+
+#[test]
+fn a_node_is_replaced_by_one_that_has_only_the_new_password() {
+    simulate(2, |seed| {
+        let hosts: Vec<String> = (1..=6).map(|number| format!("10.0.1.{number}:{PORT}")).collect();
+        let options = format!("--requirepass old --masterauth old --cluster-discovery hosts:{}", hosts.join(","));
+        let cluster = Cluster::unjoined(0, &options);
+        let nodes = [(); 6].map(|()| cluster.start_node());
+        let is_linked = |node: &&Node, login: &str| {
+            let replies = node.try_ask_all(&[login, "INFO replication"]);
+            replies.is_ok_and(|replies| replies[1].to_string().contains("master_link_status:up"))
+        };
+        wait_until("three follow", || nodes.iter().filter(|node| is_linked(node, "AUTH old")).count() == 3);
+        for node in &nodes {
+            node.client().check(&[("AUTH old", "+OK"), ("ACL SETUSER default >new", "+OK")]);
+        }
+        nodes.iter().for_each(|node| node.client().check(&[("AUTH old", "+OK"), ("CONFIG SET masterauth new", "+OK")]));
+        let replaced = nodes.iter().filter(|node| is_linked(node, "AUTH old")).nth(seed as usize % 3).unwrap();
+        replaced.kill();
+        replaced.restore_volume(Vec::new());
+        replaced.add_options("--requirepass new --masterauth new");
+        replaced.start();
+        eventually(Duration::from_secs(60), || {
+            is_linked(&replaced, "AUTH new").then_some(()).ok_or("no link".to_owned())
+        });
+    });
+}

@@ -43,10 +43,10 @@ pub use survey::{Access, LEAVING_DIRECTIVE, Peers, Profile};
 use super::Failure;
 use super::client::{Credentials, HostPort, Trouble};
 use super::members::{Meeting, Member};
-use super::reply::Reply;
 use super::topology::View;
 use super::turns;
 use super::{access, own_node};
+use crate::acl::DEFAULT_USER;
 use crate::admin::trees::CollectTree;
 use crate::base::hex::HexId;
 use crate::base::user_data;
@@ -222,19 +222,25 @@ impl Discoverer {
         }
     }
 
-    /// CONFIG SET may have changed the password since the last look. Where CONFIG has another name, that of the start counts.
+    /// CONFIG SET may have changed the passwords since the last look. Where CONFIG has another name, those of the start count.
     fn learn_password(&mut self, member: &mut Member) -> Result<(), Trouble> {
-        match member.client.ask(&["CONFIG", "GET", "requirepass"]) {
-            Ok(Reply::Array(pair)) => {
-                // It is empty, too, where a line of a user has the digest.
-                if let Some(password) = pair.get(1).map(Reply::bytes).filter(|password| !password.is_empty()) {
-                    self.logins.others.password = Some(password.to_vec());
-                }
-                Ok(())
-            }
-            Err(trouble) if !trouble.is_unknown_command() => Err(trouble),
-            _ => Ok(()),
+        let mut password_in = |directive: &str| match member.client.ask(&["CONFIG", "GET", directive]) {
+            Ok(reply) => Ok(reply.items().get(1).map(|value| value.bytes().to_vec()).filter(|value| !value.is_empty())),
+            Err(trouble) if trouble.is_unknown_command() => Ok(None),
+            Err(trouble) => Err(trouble),
+        };
+        // `requirepass` is empty, too, where a line of a user has the digest.
+        let (requirepass, masterauth) = (password_in("requirepass")?, password_in("masterauth")?);
+        let others = &mut self.logins.others;
+        others.password = requirepass.or(others.password.take());
+        // During a change of the password, a new node takes only the new one, which `masterauth` has first.
+        if let Some(password) =
+            masterauth.filter(|new| others.spare.is_some() || others.password.as_ref().is_some_and(|old| old != new))
+        {
+            others.spare =
+                Some((others.spare.take().map_or_else(|| DEFAULT_USER.to_vec(), |(user, _)| user), password));
         }
+        Ok(())
     }
 
     /// Asks every node that this one does not know, or does not reach; all of them while it is alone. Those that do not answer are

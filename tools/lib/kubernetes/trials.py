@@ -237,14 +237,48 @@ def start_dashboard_first(release: Release) -> None:
     expect(list(dashboard_restarts(release).values()) == [0], "the dashboard has waited for the nodes")
 
 
+def add_password(release: Release, password: str) -> None:
+    """Lets all nodes accept a second password."""
+    accept = ["acl", "setuser", "default", f">{password}"]
+    if release.mode == "group":
+        expect(release.call(f"{NAME}-0", *accept) == "OK", "the group takes the new password")
+        return
+    for words in (accept, ["config", "set", "masterauth", password]):
+        release.kubectl("exec", f"{NAME}-0", "--", "slotcore", "cluster", "call", "127.0.0.1:6379", *words)
+
+
+def roll_out_password(release: Release, password: str) -> None:
+    release.upgrade(auth={"password": password})
+    release.ask_client(f"password {password}")
+    restart(release)
+
+
+def change_secret(release: Release) -> None:
+    roll_out_password(release, secrets.token_hex(8))
+
+
+def change_secret_after_command(release: Release) -> None:
+    password = secrets.token_hex(8)
+    add_password(release, password)
+    roll_out_password(release, password)
+
+
+def change_secret_before_command(release: Release) -> None:
+    """Without volumes, the first new member of a group is refused, and the rollout waits for the command."""
+    password, last = secrets.token_hex(8), max(release.pods())
+    roll_out_password(release, password)
+    wait_until("the new pod is refused", lambda: "cause=no-password" in release.call(last, "info", "group"))
+    expect(not release.is_rolled_out(), "the rollout waits")
+    add_password(release, password)
+
+
 def change_password(release: Release) -> None:
     """Follows docs/guides/kubernetes.md. The dashboard takes the new password for logins and nodes, without restart."""
     release.upgrade(dashboard={"enabled": True})
     release.settle()
     wait_for_nodes_in_dashboard(release)
     before, password = dashboard_restarts(release), secrets.token_hex(8)
-    for words in (["acl", "setuser", "default", f">{password}"], ["config", "set", "masterauth", password]):
-        release.kubectl("exec", f"{NAME}-0", "--", "slotcore", "cluster", "call", "127.0.0.1:6379", *words)
+    add_password(release, password)
     release.upgrade(auth={"password": password})
     # A change of the pod makes the kubelet update the Secret's file now, and not within the next minute.
     release.kubectl("annotate", "pods", *before, "slotcore-test/password=changed")
@@ -307,6 +341,23 @@ SUITES = {
             ALL_STOPPED,
             Trial("scale from 3 to 5", resize(replicasPerShard=4), is_seamless=True),
             Trial("scale from 5 to 3", resize(replicasPerShard=2)),
+            Trial("a new Secret", change_secret, has_writers=False),
+        ],
+    ),
+    "cluster-without-volumes": Suite(
+        "cluster",
+        has_tls=False,
+        values={"persistence": {"enabled": False}},
+        trials=[Trial("rolling restart", restart), Trial("a new Secret after a command", change_secret_after_command)],
+    ),
+    "group-without-volumes": Suite(
+        "group",
+        has_tls=False,
+        values={"persistence": {"enabled": False}},
+        trials=[
+            Trial("rolling restart", restart),
+            Trial("a new Secret after a command", change_secret_after_command),
+            Trial("a new Secret before a command", change_secret_before_command, has_writers=False),
         ],
     ),
     "group-tls": Suite(

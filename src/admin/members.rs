@@ -404,7 +404,8 @@ fn connect_to(node: &KnownNode, is_outside: &mut bool, credentials: &Credentials
     };
     if node.has_failed {
         return Err(format!(
-            "{first} is left out: the cluster holds it for failed; start it again, or remove it with del-node"
+            "{first} is left out: the cluster holds it for failed; start it again, or remove it with del-node. \
+             If it runs, see the refusals in its INFO cluster"
         ));
     }
     let connect = |address: &HostPort| match Member::connect(address, credentials) {

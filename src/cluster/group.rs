@@ -222,6 +222,8 @@ pub struct MemberStatus {
     pub is_electable: bool,
     /// As a replica, it may be offered to clients.
     pub is_announced: bool,
+    /// The users that it has unlike most members.
+    pub differing_users_count: usize,
 }
 
 impl MemberStatus {
@@ -238,7 +240,8 @@ impl fmt::Display for MemberStatus {
         let (port, tls_port) = (address.port_with(false), address.port_with(true));
         write!(out, "id={id},ip={},port={port},tls_port={tls_port},role={}", address.ip, self.role.name())?;
         let (voter, candidate) = (u8::from(self.is_voter), u8::from(self.is_electable));
-        write!(out, ",health={},voter={voter},candidate={candidate},offset={offset}", self.health.name())
+        write!(out, ",health={},voter={voter},candidate={candidate},offset={offset}", self.health.name())?;
+        write!(out, ",differing_users={}", self.differing_users_count)
     }
 }
 

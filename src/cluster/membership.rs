@@ -402,7 +402,7 @@ impl Membership {
             self.auth.tick(machine, now);
             machine.handle(now, Event::Tick);
         });
-        let tickets = self.auth.accepted_tickets(self.state());
+        let tickets = self.auth.accepted_tickets(&self.machine);
         let is_unpublished = std::mem::replace(&mut self.replica_tickets, tickets) != self.replica_tickets;
         let mut step = self.save_and_end_step(ready);
         step.view = step.view.or_else(|| is_unpublished.then(|| self.publish()));

@@ -13,7 +13,7 @@ use crate::acl::{self, DEFAULT_USER, Notation, User, Users};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
-use crate::cluster::group_users::{GroupUsers, Line, UserEvent, UserLines, parse_line};
+use crate::cluster::group_users::{GroupUsers, Line, NamedLines, UserEvent, UserLines, parse_line};
 use crate::cluster::membership::Membership;
 use crate::cluster::state::ClusterState;
 use crate::config::{Config, DefaultLine};
@@ -25,7 +25,16 @@ type NamedUser = (Vec<u8>, Option<User>);
 ///
 /// # Errors
 /// Those of [`super::change`], or the caller has come through `group-port` during a handover. Nothing is changed.
-pub fn change_for(core: &mut FirstCore<'_>, mut users: Vec<NamedUser>, caller: &Caller) -> Result<(), CommandError> {
+pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Caller) -> Result<(), CommandError> {
+    change_here(core, users, caller).map(|lines| report(core, UserEvent::Changed(lines)))
+}
+
+/// Changes users on this node, and returns their lines for the group.
+fn change_here(
+    core: &mut FirstCore<'_>,
+    mut users: Vec<NamedUser>,
+    caller: &Caller,
+) -> Result<NamedLines, CommandError> {
     if caller.port == ClientPort::Group && !core.node().may_write_stream() {
         return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
     }
@@ -35,8 +44,7 @@ pub fn change_for(core: &mut FirstCore<'_>, mut users: Vec<NamedUser>, caller: &
     let lines = reported.map(|user| (user.0.clone(), line_of_named(user))).collect();
     users.retain(|user| differs(core, user));
     access::change(core, users, caller.client)?;
-    report(core, UserEvent::Changed(lines));
-    Ok(())
+    Ok(lines)
 }
 
 /// # Errors
@@ -89,9 +97,7 @@ pub fn load(
         }
         drop_outdated(state, &lines, &mut users);
     }
-    change_for(core, users, caller)?;
-    report(core, UserEvent::Read(lines));
-    Ok(())
+    change_here(core, users, caller).map(|changed| report(core, UserEvent::Loaded(changed, lines)))
 }
 
 /// Removes the users that another member has saved or loaded since. This member's file, which has `lines`, lacks these changes
@@ -102,8 +108,9 @@ fn drop_outdated(state: &ClusterState, lines: &UserLines, users: &mut Vec<NamedU
         tracing::info!("ACL LOAD changes no user: this member is not the primary, and its file has not been edited.");
         users.clear();
     }
-    for (name, _) in users.extract_if(.., |user| group.is_outdated(&user.0, line_of_named(user).as_deref(), is_primary))
-    {
+    for (name, _) in users.extract_if(.., |user| {
+        group.is_outdated(&state.myself().id, &user.0, line_of_named(user).as_deref(), is_primary)
+    }) {
         tracing::info!("ACL LOAD leaves the user {} alone: another member's file is newer.", name.escape_ascii());
     }
 }

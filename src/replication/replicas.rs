@@ -27,6 +27,8 @@ pub struct PeerFacts {
     pub is_server: bool,
     /// It has logged in as `masteruser`, so it knows a password of that user.
     pub is_master_user: bool,
+    /// It has logged in with a ticket, as a member of this node's group.
+    pub has_ticket: bool,
     /// Where it can be reached, if not where it comes from.
     pub address: Vec<u8>,
     /// It finds the end of a snapshot by a mark.

@@ -58,6 +58,33 @@ fn a_stranger_with_another_password_with_its_digest_or_with_none_changes_nothing
 }
 
 #[test]
+fn a_cluster_stays_closed_without_a_user_that_may_replicate_and_beside_a_dead_open_member() {
+    simulate(2, |seed| {
+        let cluster = protected_cluster();
+        let member = cluster.node(0);
+        if seed % 2 == 0 {
+            let open = cluster.start_node();
+            open.wait_until_up();
+            meet(&member, &open);
+            wait_until("it has joined", || field(&member, "cluster_unproven_nodes") == "1");
+            open.kill();
+            sleep_ms(5000);
+        }
+        let mut client = member.client();
+        if seed % 2 == 1 {
+            client.check(&[("ACL SETUSER copy -psync", "+OK"), ("ACL SETUSER default >other", "+OK")]);
+        }
+        let stranger = cluster.start_node();
+        stranger.wait_until_up();
+        stranger.client().check(&[("CLUSTER SET-CONFIG-EPOCH 99", "+OK"), ("CLUSTER ADDSLOTSRANGE 0 16383", "+OK")]);
+        meet(&stranger, &member);
+        sleep_ms(3000);
+        assert_eq!(field(&stranger, "cluster_known_nodes"), "1");
+        assert!(client.ask("INFO replication").text().contains("role:master"));
+    });
+}
+
+#[test]
 fn a_node_joins_with_the_password_or_by_an_invitation() {
     simulate(6, |seed| {
         let cluster = protected_cluster();

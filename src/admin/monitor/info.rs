@@ -250,7 +250,6 @@ impl Info {
             first_unproven: printable(
                 [self.text("group_unproven_member"), self.text("cluster_unproven_node")].concat().as_bytes(),
             ),
-            differing_users_count: self.number("group_differing_users").unwrap_or(0),
         }
     }
 
@@ -292,7 +291,15 @@ impl Info {
             let HostPort { host, port } =
                 address(item(line, "ip"), item(line, if uses_tls { "tls_port" } else { "port" }))?;
             let (role, is_up) = (item(line, "role"), item(line, "health") == "up");
-            Some(GroupMember { host, port, is_primary: role == "primary", is_witness: role == "witness", is_up })
+            let (is_primary, is_witness) = (role == "primary", role == "witness");
+            Some(GroupMember {
+                host,
+                port,
+                is_primary,
+                is_witness,
+                is_up,
+                differing_users_count: count(line, "differing_users"),
+            })
         };
         Some(Group {
             name: printable(self.fields.get("group_name")?.as_bytes()),

@@ -76,6 +76,8 @@ pub struct GroupMember {
     pub is_witness: bool,
     /// It answers on the cluster bus.
     pub is_up: bool,
+    /// The users that it has unlike most members.
+    pub differing_users_count: u64,
 }
 
 impl GroupMember {
@@ -318,8 +320,6 @@ pub struct BusAuthentication {
     pub unproven_count: u64,
     /// The address of one of them. Empty if the node names none.
     pub first_unproven: String,
-    /// Users that this member has unlike most members of its group.
-    pub differing_users_count: u64,
 }
 
 /// The memory of a node's process.

@@ -412,11 +412,12 @@ fn a_node_with_a_wrong_secret_is_the_only_one_that_the_findings_name() {
 #[test]
 fn the_findings_of_a_group_name_the_member_that_lacks_the_secret_or_has_other_users() {
     let mut tracker = Tracker::new(address(1), String::new());
-    let fields = "role:master group_name:jobs group_state:ok group_unproven_members:1 group_differing_users:2 \
-                  group_unproven_member:10.0.0.3:6379 member0:ip=10.0.0.1,port=6379,role=primary,health=up";
+    let fields = "role:master group_name:jobs group_state:ok group_unproven_members:1 \
+                  group_unproven_member:10.0.0.3:6379 member0:ip=10.0.0.1,port=6379,role=primary,health=up \
+                  member1:ip=10.0.0.2,port=6379,role=replica,health=up,differing_users=2";
     tell(&mut tracker, 1, 0, fields, &[]);
     let expected = [
-        "10.0.0.1:6379 has 2 users unlike the other members",
+        "10.0.0.2:6379 has 2 users unlike the other members",
         "10.0.0.3:6379 lacks the password or the cluster-secret of the others",
     ];
     assert_eq!(titles(&tracker)[..2], expected);

@@ -138,7 +138,7 @@ impl Authenticator {
             false => self.unproven.remove(&node),
         };
         let (key, session) = (key_of(&exchange.peer), Some(exchange.session));
-        let has_login = evidence.has_login || evidence.open_user.is_some();
+        let has_login = evidence.has_login || evidence.open_user.is_some() && !peer.is_witness;
         let admission =
             Admission { node, bus_port: remote.bus_port, basis, secret: evidence.secret, session, key, has_login };
         self.admit(remote, admission, waiting);
@@ -258,7 +258,8 @@ impl Authenticator {
         let Exchange { peer, session, .. } = exchange;
         let mut proof = self.credentials.prove(&session.outgoing, state.group_key.as_ref(), peer.group.as_ref());
         // A node of a cluster admits whom it dials, so only a dialler shows its passwords. Beside the key, they earn a ticket.
-        if remote.is_dialled && (peer.wants_password || proof.key.is_some()) {
+        let gives_tickets = proof.key.is_some() && peer.group.as_ref().is_some_and(|group| !group.is_witness);
+        if remote.is_dialled && (peer.wants_password || gives_tickets) {
             let wants_certificate = peer.group.as_ref().map_or(peer.wants_certificate, |group| group.wants_certificate);
             proof = self.credentials.with_logins(proof, &session.outgoing, wants_certificate);
         }

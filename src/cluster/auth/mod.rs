@@ -289,9 +289,13 @@ impl Authenticator {
         state.is_in_group() || !self.credentials.secrets.is_empty() || self.credentials.wants_password()
     }
 
-    /// Whether a password would keep nobody out, because a member asks for none. Or this node is new, and has nothing to lose.
+    /// Whether a password would keep nobody out, because a member that answers asks for none. Or this node is new, and has nothing to lose.
     fn is_open_to_strangers(&self, state: &ClusterState) -> bool {
-        self.unproven.iter().any(|id| is_member(state, id))
+        let is_linked = |node: &ClusterNode| {
+            matches!(node.contact.link.and_then(|link| self.links.get(&link)), Some(Stage::Admitted(_)))
+        };
+        let answers = |node: &ClusterNode| !node.is_in_handshake() && (!node.is_unreachable() || is_linked(node));
+        self.unproven.iter().filter_map(|id| state.find(id)).any(|index| answers(state.node(index)))
             || state.myself().slots_count() == 0 && state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
     }
 

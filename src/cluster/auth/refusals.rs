@@ -49,7 +49,8 @@ const CAUSES: [(Cause, &str, &str); 8] = [
     (
         Cause::NotInvited,
         "not-invited",
-        "a new node needs the cluster's password as masterauth or requirepass, or an invitation: send a member CLUSTER MEET with its address",
+        "a new node, or a member at a new address, needs the cluster's password as masterauth or requirepass. Or, only if it \
+         belongs to this cluster, send a member CLUSTER MEET with its address",
     ),
 ];
 

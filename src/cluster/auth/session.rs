@@ -49,12 +49,14 @@ impl ProcessKey {
             let key = tag_of(&shared, &[&[u8::from(is_from_dialler)], hellos[0], hellos[1]]);
             Direction(hmac::Key::new(hmac::HMAC_SHA256, &key))
         };
-        Some(Session { outgoing: direction(is_dialler), incoming: direction(!is_dialler) })
+        Some(Session { peer: *peer, outgoing: direction(is_dialler), incoming: direction(!is_dialler) })
     }
 }
 
 /// The keys of one link.
 pub struct Session {
+    /// The process at the other end.
+    pub peer: PublicKey,
     pub outgoing: Direction,
     pub incoming: Direction,
 }

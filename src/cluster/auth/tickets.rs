@@ -2,12 +2,13 @@
 //!
 //! It logs in with a ticket, which both ends derive from the group's key and from the link that the primary has dialled. So only
 //! the process at the member's address has the ticket, and only while that link lasts. The key alone is not enough: the member
-//! must be a voter with data, and must have shown a password or a certificate since it became one.
+//! must be a voter with data, and must have shown a password or a certificate since it became one. And its address must be in
+//! `group-members`, because a copy of its volume takes its place while it is down.
 
 use std::collections::BTreeSet;
 
 use super::session::{Direction, Session, Subject};
-use super::{Authenticator, Stage};
+use super::{Authenticator, Reached, Stage};
 use crate::acl::PasswordDigest;
 use crate::base::hex::{self, HexId};
 use crate::cluster::group_users::UserEvent;
@@ -36,13 +37,15 @@ impl Authenticator {
     }
 
     /// The digests of the tickets with which members may replicate from this node now.
-    pub fn accepted_tickets(&self, state: &ClusterState) -> Vec<PasswordDigest> {
-        let users = &state.group_users;
+    pub fn accepted_tickets(&self, machine: &Machine) -> Vec<PasswordDigest> {
+        let (state, users) = (machine.state(), &machine.state().group_users);
         let may_replicate =
             |member: &&HexId| state.map().group.contains(member) && users.has_data(member) == Some(true);
         let ticket = |member: &HexId| {
             let dialled = state.node(state.find(member)?).contact.link?;
-            ticket_of(state, &self.session_with(*member, dialled)?.outgoing)
+            let session = self.session_with(*member, dialled)?;
+            let is_listed = |at: &Reached| at.process == session.peer && machine.group().lists(&at.ip, at.bus_port);
+            ticket_of(state, &session.outgoing).filter(|_| self.reached.iter().any(is_listed))
         };
         users.trusted().iter().filter(may_replicate).filter_map(ticket).map(|text| PasswordDigest::of(&text)).collect()
     }

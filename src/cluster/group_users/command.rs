@@ -1,7 +1,7 @@
 //! The last command for one user, and the lines of files that it overrides.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use crate::base::hex::HexId;
 
@@ -21,8 +21,10 @@ pub(super) struct Command {
     pub overridden: BTreeMap<u64, u64>,
     /// The commands up to this version no longer count. It keeps a member that was away from bringing them back.
     pub forgotten: u64,
-    /// The members that have written `line` to their files since.
-    pub saved_by: BTreeSet<HexId>,
+    /// The version of the last command that was ACL LOAD, or 0.
+    pub loaded: u64,
+    /// The members that have written a command to their files, each with the version of the last one.
+    pub saved_by: BTreeMap<HexId, u64>,
 }
 
 impl Command {
@@ -45,18 +47,20 @@ impl Command {
         if self.overridden.contains_key(&digest_of(in_files)) { self.line.as_deref() } else { in_files }
     }
 
+    /// Whether a member has written this very command to its files.
+    pub fn is_saved_by(&self, member: &HexId) -> bool {
+        self.saved_by.get(member) == Some(&self.version)
+    }
+
     /// Keeps the later command, which also overrides the line of the earlier one. A deletion wins a tie.
     pub fn merge(&mut self, other: Command) {
-        match (other.version, Reverse(&other.line)).cmp(&(self.version, Reverse(&self.line))) {
-            Ordering::Greater => (self.version, self.line, self.saved_by) = (other.version, other.line, other.saved_by),
-            Ordering::Equal => self.saved_by.extend(other.saved_by),
-            Ordering::Less => {}
+        if (other.version, Reverse(&other.line)) > (self.version, Reverse(&self.line)) {
+            (self.version, self.line) = (other.version, other.line);
         }
-        for (digest, version) in other.overridden {
-            self.overridden.entry(digest).and_modify(|known| *known = version.max(*known)).or_insert(version);
-        }
-        self.forgotten = self.forgotten.max(other.forgotten);
-        self.overridden.retain(|_, version| *version > self.forgotten);
+        (self.forgotten, self.loaded) = (self.forgotten.max(other.forgotten), self.loaded.max(other.loaded));
+        merge_versions(&mut self.overridden, other.overridden, self.forgotten);
+        merge_versions(&mut self.saved_by, other.saved_by, self.forgotten);
+        self.loaded = if self.loaded > self.forgotten { self.loaded } else { 0 };
         if self.is_forgotten() {
             *self = self.tombstone();
         } else if self.overridden.len() > OVERRIDDEN_MAX {
@@ -65,6 +69,14 @@ impl Command {
             self.overridden.extend(by_age.into_iter().take(OVERRIDDEN_MAX));
         }
     }
+}
+
+/// Keeps the higher version of each key, unless that is `forgotten` or lower.
+fn merge_versions<K: Ord>(own: &mut BTreeMap<K, u64>, other: BTreeMap<K, u64>, forgotten: u64) {
+    for (key, version) in other {
+        own.entry(key).and_modify(|known| *known = version.max(*known)).or_insert(version);
+    }
+    own.retain(|_, version| *version > forgotten);
 }
 
 /// nodes.conf stores these digests. So a release that writes a user's line differently needs a migration.

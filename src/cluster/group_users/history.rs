@@ -12,9 +12,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::UserLines;
 use super::command::{Command, digest_of};
 use super::shared::{MemberFiles, SharedUsers, hex_text, parse_version};
+use super::{GroupUsers, UserLines};
 use crate::acl::DEFAULT_USER;
 use crate::base::hex::{self, HexId};
 
@@ -79,15 +79,20 @@ impl SharedUsers {
         }
         Some(shared)
     }
+}
 
-    /// The commands as such changes, for a rolling upgrade and its rollback.
+impl GroupUsers {
+    /// The commands as such changes, and the default user for members without a password: for a rolling upgrade and its rollback.
     pub fn history_text(&self) -> String {
-        let commands = self.commands.iter().filter(|(_, command)| !command.is_forgotten());
+        let commands = self.shared.commands.iter().filter(|(_, command)| !command.is_forgotten());
         let changes = commands.map(|(name, Command { version, line, .. })| match line {
             Some(line) => format!("{version}:{}:{}", hex_text(name), hex_text(line)),
             None => format!("{version}:{}", hex_text(name)),
         });
-        changes.collect::<Vec<_>>().join(",")
+        let is_commanded = self.shared.commands.get(DEFAULT_USER).is_some_and(|command| !command.is_forgotten());
+        let first = self.default_with_password().filter(|_| !is_commanded);
+        let first = first.map(|line| format!("load/0:{}:{}", hex_text(DEFAULT_USER), hex_text(line)));
+        changes.chain(first).collect::<Vec<_>>().join(",")
     }
 }
 

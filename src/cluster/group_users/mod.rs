@@ -44,20 +44,26 @@ pub enum UserEvent {
     Started { lines: UserLines, is_witness: bool },
     /// A command has changed these users.
     Changed(NamedLines),
-    /// ACL LOAD has found these users in its files.
-    Read(UserLines),
+    /// ACL LOAD has changed these users, and has found these lines in its files.
+    Loaded(NamedLines, UserLines),
     /// It has written these users to its files.
     Saved(UserLines),
     /// It is the primary, and these voters have shown a password or a certificate.
     Trusted(BTreeSet<HexId>),
 }
 
+/// What follows from [`SharedUsers`], once somebody has asked for it.
+#[derive(Clone, Debug, Default)]
+struct Derived {
+    digest: OnceCell<u64>,
+    differing_counts: OnceCell<BTreeMap<HexId, usize>>,
+}
+
 /// What one member knows.
 #[derive(Clone, Debug, Default)]
 pub struct GroupUsers {
     shared: SharedUsers,
-    /// The digest of `shared`, once somebody has asked for it.
-    digest: OnceCell<u64>,
+    derived: Derived,
     highest_version: u64,
     /// The users of this member's files.
     own: UserLines,
@@ -92,7 +98,7 @@ impl GroupUsers {
 
     /// Equal on members that know the same.
     pub fn digest(&self) -> u64 {
-        *self.digest.get_or_init(|| {
+        *self.derived.digest.get_or_init(|| {
             let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
             self.shared.hash(&mut hasher);
             hasher.finish()
@@ -109,35 +115,48 @@ impl GroupUsers {
         self.shared.files.get(member).map(|files| !files.lines.is_empty())
     }
 
-    /// How many users this member has unlike most members with data.
-    pub fn differing_count(&self) -> usize {
-        let members = || self.told_files().map(|files| &files.lines);
-        if members().all(|lines| lines == self.base()) {
-            return 0;
-        }
-        let differs = |name: &&Vec<u8>| {
-            let own = self.line_on(self.base(), name);
-            2 * members().filter(|lines| self.line_on(lines, name) == own).count() <= members().count()
+    /// How many users a member has unlike most members with data. 0 for a witness.
+    pub fn differing_count(&self, member: &HexId) -> usize {
+        let count = |own: &UserLines| {
+            let differs = |name: &&Vec<u8>| {
+                let is_same =
+                    |(_, files): &(_, &MemberFiles)| self.line_on(&files.lines, name) == self.line_on(own, name);
+                2 * self.told_files().filter(is_same).count() <= self.told_files().count()
+            };
+            match self.told_files().all(|(_, files)| files.lines == *own) {
+                true => 0,
+                false => self.shared.names_in_files().collect::<BTreeSet<_>>().into_iter().filter(differs).count(),
+            }
         };
-        self.shared.names_in_files().filter(differs).collect::<BTreeSet<_>>().len()
+        let count_all = || self.told_files().map(|(member, files)| (*member, count(&files.lines))).collect();
+        self.derived.differing_counts.get_or_init(count_all).get(member).copied().unwrap_or(0)
     }
 
     /// Whether ACL LOAD must pass over a line, because the files of another member have a newer one. On the primary, only a
     /// saved command is newer: an edit that was taken back looks like none to a member that has never read it.
-    pub fn is_outdated(&self, name: &[u8], line: Line<'_>, is_primary: bool) -> bool {
+    pub fn is_outdated(&self, me: &HexId, name: &[u8], line: Line<'_>, is_primary: bool) -> bool {
         let before = self.own.get(name).map(Vec::as_slice);
         let command = self.shared.commands.get(name).filter(|command| command.applied_to(line) != line);
-        self.shared.data_files().any(|(member, files)| match command {
-            Some(Command { line: set, saved_by, .. }) if files.line(name) == set.as_deref() => {
-                before != set.as_deref() && (!is_primary || saved_by.contains(member))
-            }
-            _ => !is_primary && line == before && files.line(name) != line,
-        })
+        // This member's file has had the command, so the line is a later edit.
+        let has_had = |command: &Command| {
+            let has_read = self.shared.files.get(me).is_some_and(|files| files.version >= command.version);
+            before == command.line.as_deref() && (has_read || command.is_saved_by(me))
+        };
+        !command.is_some_and(has_had)
+            && self.shared.data_files().any(|(member, files)| {
+                let (other, set) = (files.line(name), command.map(|command| command.line.as_deref()));
+                let has_saved = command.is_some_and(|command| {
+                    let is_saved = command.saved_by.get(member).is_some_and(|version| *version >= command.loaded);
+                    is_saved && Some(command.applied_to(other)) == set
+                });
+                let has_newer = has_saved || !is_primary && (line == before || Some(other) == set);
+                member != me && other != line && has_newer
+            })
     }
 
     /// Takes note of an event on the member `me` at this Unix time. Returns the news, which the caller must merge and send.
     pub fn record(&mut self, event: UserEvent, me: HexId, now_ms: u64) -> SharedUsers {
-        let mut news = SharedUsers::default();
+        let (mut news, is_start) = (SharedUsers::default(), matches!(event, UserEvent::Started { .. }));
         match event {
             UserEvent::Started { lines, is_witness } => {
                 (self.own, self.is_witness) = (lines, is_witness);
@@ -145,61 +164,54 @@ impl GroupUsers {
                     self.merge(migrated);
                 }
             }
-            UserEvent::Changed(users) => {
-                let version = self.next_version(now_ms);
-                for (name, line) in users {
-                    let files = self.shared.data_files().map(|(_, files)| &files.lines).chain([self.base()]);
-                    let overridden = files.map(|lines| lines.get(&name).map(Vec::as_slice));
-                    let command = Command::new(version, line.as_deref(), overridden);
-                    news.commands.insert(name, command);
+            UserEvent::Changed(users) => news.commands = self.commands_for(users, now_ms),
+            UserEvent::Loaded(users, lines) => {
+                news.commands = self.commands_for(users, now_ms);
+                for (name, command) in &mut news.commands {
+                    // A load that only repeats another command must not let a later edit take that back.
+                    let repeats = |last: &Command| {
+                        !last.is_forgotten() && last.loaded < last.version && last.line == command.line
+                    };
+                    command.loaded =
+                        if self.shared.commands.get(name).is_some_and(repeats) { 0 } else { command.version };
                 }
+                self.own = lines;
             }
-            UserEvent::Read(lines) => self.own = lines,
             UserEvent::Saved(lines) => {
                 for (name, command) in &self.shared.commands {
                     if !command.is_forgotten() && command.line.as_ref() == lines.get(name) {
-                        news.commands.insert(name.clone(), Command { saved_by: [me].into(), ..command.clone() });
+                        let saved_by = [(me, command.version)].into();
+                        news.commands.insert(name.clone(), Command { saved_by, ..command.clone() });
                     }
                 }
                 self.own = lines;
             }
             UserEvent::Trusted(members) => news.trusted = (self.next_version(now_ms), members),
         }
-        SharedUsers { files: self.own_files(me, now_ms).files, ..news }
+        SharedUsers { files: self.own_files(me, now_ms, is_start).files, ..news }
     }
 
-    /// The news of this member's files, if the group has others for it. Empty otherwise.
-    pub fn own_files(&self, me: HexId, now_ms: u64) -> SharedUsers {
+    /// The news of this member's files, at its start or if the group has others for it. Empty otherwise.
+    pub fn own_files(&self, me: HexId, now_ms: u64, is_start: bool) -> SharedUsers {
         let none = UserLines::new();
         let lines = if self.is_witness { &none } else { &self.own };
         let is_told = self.shared.files.get(&me).is_some_and(|files| files.version > 0 && files.lines == *lines);
-        let files = (!is_told).then(|| (me, MemberFiles { version: self.next_version(now_ms), lines: lines.clone() }));
+        let files = (is_start || !is_told)
+            .then(|| (me, MemberFiles { version: self.next_version(now_ms), lines: lines.clone() }));
         SharedUsers { files: files.into_iter().collect(), ..SharedUsers::default() }
     }
 
     /// The news that ends the commands that no member with data needs. The caller must know the present files of all of them.
-    ///
-    /// A member that has saved a command and was edited since does not need it. But a saved command stays while all files
-    /// have its line, unless an operator has brought them there: a new member or an unread file may still have the old line.
     pub fn needless_commands(&self) -> SharedUsers {
-        let is_needless = |(name, command): &(&Vec<u8>, &Command)| {
-            let members = || self.shared.data_files().map(|(member, files)| (files, command.saved_by.contains(member)));
-            let is_overriding = members()
-                .any(|(files, has_saved)| !has_saved && command.applied_to(files.line(name)) != files.line(name));
-            let is_only_saved = members().all(|(files, _)| files.line(name) == command.line.as_deref())
-                && members().any(|(_, has_saved)| has_saved)
-                && (members().all(|(_, has_saved)| has_saved)
-                    || members().any(|(files, has_saved)| !has_saved && files.version < command.version));
-            !(command.is_forgotten() || is_overriding || is_only_saved)
-        };
-        let needless = self.shared.commands.iter().filter(is_needless);
+        let live = self.shared.commands.iter().filter(|(_, command)| !command.is_forgotten());
+        let needless = live.filter(|(name, command)| !self.is_needed(name, command));
         let commands = needless.map(|(name, command)| (name.clone(), command.tombstone())).collect();
         SharedUsers { commands, ..SharedUsers::default() }
     }
 
     pub fn merge(&mut self, news: SharedUsers) -> ChangedNames {
         self.highest_version = self.highest_version.max(news.highest_version());
-        self.shared.merge(news).inspect(|_| _ = self.digest.take())
+        self.shared.merge(news).inspect(|_| self.derived = Derived::default())
     }
 
     /// Periodic work: drops the files of former members, and notes whether the group is open.
@@ -208,7 +220,7 @@ impl GroupUsers {
         if self.shared.files.keys().any(|member| *member != me && !voters.contains(member)) {
             names = Some(self.shared.names_in_files().cloned().collect());
             self.shared.files.retain(|member, _| *member == me || voters.contains(member));
-            self.digest.take();
+            self.derived = Derived::default();
         }
         let knows_all = !voters.is_empty() && voters.iter().all(|voter| self.shared.files.contains_key(voter));
         let is_open = is_open(self.line_on(self.base(), DEFAULT_USER))
@@ -225,7 +237,7 @@ impl GroupUsers {
             Some(StoredHistory(values)) => history::VARIABLES.into_iter().zip(values.clone()).collect(),
             None if self.shared == SharedUsers::default() => Vec::new(),
             None => vec![
-                (history::VARIABLES[0], self.shared.history_text()),
+                (history::VARIABLES[0], self.history_text()),
                 (SHARED, self.shared.text()),
                 (WAS_OPEN, if self.was_open { "1" } else { "" }.to_owned()),
             ],
@@ -248,15 +260,45 @@ impl GroupUsers {
         Some(())
     }
 
-    /// The files that count for this member. A witness takes those that have stayed the same for the longest time.
+    fn commands_for(&self, users: NamedLines, now_ms: u64) -> BTreeMap<Vec<u8>, Command> {
+        let command = |(name, line): (Vec<u8>, Option<Vec<u8>>)| {
+            let files = self.shared.data_files().map(|(_, files)| &files.lines).chain([self.base()]);
+            let overridden = files.map(|lines| lines.get(&name).map(Vec::as_slice));
+            let command = Command::new(self.next_version(now_ms), line.as_deref(), overridden);
+            (name, command)
+        };
+        users.into_iter().map(command).collect()
+    }
+
+    fn is_needed(&self, name: &[u8], command: &Command) -> bool {
+        let members = || self.shared.data_files();
+        let has_line = |files: &MemberFiles| files.line(name) == command.line.as_deref();
+        let has_read_since = |files: &MemberFiles| files.version >= command.version;
+        if members().all(|(_, files)| has_line(files)) {
+            // Where only saves have written the line, a new member or an unread file may still have the old one.
+            let unsaved = || members().filter(|(member, _)| !command.is_saved_by(member));
+            let is_copied = unsaved().count() > 0 && unsaved().all(|(_, files)| has_read_since(files));
+            return unsaved().count() < members().count() && !is_copied;
+        }
+        // An operator can remove a saved user from the files, and can take back an edit that was loaded.
+        let is_overridden = |(member, files): (&HexId, &MemberFiles)| {
+            let line = files.line(name);
+            command.applied_to(line) != line && !(line.is_none() && command.is_saved_by(member))
+        };
+        let is_taken_back =
+            command.loaded == command.version && members().all(|(_, files)| has_read_since(files) && !has_line(files));
+        members().any(is_overridden) && !is_taken_back
+    }
+
+    /// The files that count for this member. A witness takes those that were read the longest time ago.
     fn base(&self) -> &UserLines {
-        let oldest = || self.told_files().min_by_key(|files| files.version);
+        let oldest = || self.told_files().map(|(_, files)| files).min_by_key(|files| files.version);
         self.is_witness.then(oldest).flatten().map_or(&self.own, |files| &files.lines)
     }
 
     /// The files of the members with data that have told them.
-    fn told_files(&self) -> impl Iterator<Item = &MemberFiles> {
-        self.shared.data_files().map(|(_, files)| files).filter(|files| files.version > 0)
+    fn told_files(&self) -> impl Iterator<Item = (&HexId, &MemberFiles)> {
+        self.shared.data_files().filter(|(_, files)| files.version > 0)
     }
 
     /// The user on a member whose files have `lines`.

@@ -1,10 +1,11 @@
 //! What the members of a group tell each other about users, and its text on the bus and in nodes.conf.
 //!
 //! ```text
-//! text      item,item...                                                no text has blanks
-//! item      c/name/version/line/forgotten/digest:version+.../id+...     a command; a deletion has `-` as its line
-//!           f/id/version/name:line+...                                  the files of a member
-//!           t/version/id+...                                            the trusted members
+//! text      item,item...                     no text has blanks
+//! item      c/name/version/line/forgotten/loaded/digest:version+.../id:version+...
+//!                                            a command; a deletion has `-` as its line
+//!           f/id/version/name:line+...       the files of a member
+//!           t/version/id+...                 the trusted members
 //! ```
 //!
 //! Names and lines are hexadecimal.
@@ -18,7 +19,7 @@ use crate::base::hex::{self, HexId};
 /// Only so many deleted users and forgotten commands are kept, because users with a short life would fill nodes.conf.
 pub(super) const TOMBSTONES_MAX: usize = 10_000;
 
-/// The users that a member's files had when it last read or wrote them. A witness has none.
+/// The users that a member's files had when it last read or wrote them. A witness has none. Each start raises the version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct MemberFiles {
     pub version: u64,
@@ -86,14 +87,16 @@ impl SharedUsers {
         of_commands.chain(self.files.values().map(|files| files.version)).fold(self.trusted.0, u64::max)
     }
 
-    /// Drops the oldest commands without a line. Deletions of users that a file still has go last.
+    /// Drops the oldest commands without a line: first the forgotten ones, and last the deletions of users that a file has.
     fn limit_tombstones(&mut self) {
         let tombstones = || self.commands.iter().filter(|(_, command)| command.line.is_none());
         if self.commands.len() <= TOMBSTONES_MAX || tombstones().count() <= TOMBSTONES_MAX {
             return;
         }
         let is_in_files = |name: &[u8]| self.files.values().any(|files| files.lines.contains_key(name));
-        let rank = |(name, command): (&Vec<u8>, &Command)| (is_in_files(name), command.version, name.clone());
+        let rank = |(name, command): (&Vec<u8>, &Command)| {
+            ((!command.is_forgotten()).then(|| is_in_files(name)), command.version, name.clone())
+        };
         let mut by_age: Vec<_> = tombstones().map(rank).collect();
         let excess = by_age.len() - TOMBSTONES_MAX;
         by_age.select_nth_unstable(excess).0.iter().for_each(|(.., name)| _ = self.commands.remove(name));
@@ -101,10 +104,11 @@ impl SharedUsers {
 
     pub fn text(&self) -> String {
         let commands = self.commands.iter().map(|(name, command)| {
-            let Command { version, line, overridden, forgotten, saved_by } = command;
+            let Command { version, line, overridden, forgotten, loaded, saved_by } = command;
             let line = line.as_deref().map_or("-".to_owned(), hex_text);
             let overridden = list(overridden.iter().map(|(digest, version)| format!("{digest}:{version}")));
-            format!("c/{}/{version}/{line}/{forgotten}/{overridden}/{}", hex_text(name), list(saved_by))
+            let saved_by = list(saved_by.iter().map(|(member, version)| format!("{member}:{version}")));
+            format!("c/{}/{version}/{line}/{forgotten}/{loaded}/{overridden}/{saved_by}", hex_text(name))
         });
         let files = self.files.iter().map(|(member, MemberFiles { version, lines })| {
             let lines = list(lines.iter().map(|(name, line)| format!("{}:{}", hex_text(name), hex_text(line))));
@@ -121,13 +125,14 @@ impl SharedUsers {
         let mut shared = SharedUsers::default();
         for item in text.split(',') {
             match item.split('/').collect::<Vec<_>>()[..] {
-                ["c", name, version, line, forgotten, overridden, saved_by] => {
+                ["c", name, version, line, forgotten, loaded, overridden, saved_by] => {
                     let command = Command {
                         version: parse_version(version)?,
                         line: if line == "-" { None } else { Some(bytes(line)?) },
                         overridden: pairs(overridden, |digest, at| Some((digest.parse().ok()?, parse_version(at)?)))?,
                         forgotten: parse_version(forgotten)?,
-                        saved_by: saved_by.split_terminator('+').map(id).collect::<Option<_>>()?,
+                        loaded: parse_version(loaded)?,
+                        saved_by: pairs(saved_by, |member, at| id(member).zip(parse_version(at)))?,
                     };
                     shared.commands.insert(bytes(name)?, command);
                 }

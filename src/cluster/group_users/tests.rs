@@ -58,7 +58,7 @@ fn a_file_counts_for_its_member_and_a_command_for_all() {
     let mut group = Group::new(OPEN, "first");
     group.note(0, start(OPEN, "edited"));
     assert_eq!(group.lines(b"a"), ["edited", "first", "first"]);
-    assert_eq!(group.0.each_ref().map(GroupUsers::differing_count), [1, 0, 0]);
+    assert_eq!([0, 1, 2].map(|member| group.0[2].differing_count(&id(member))), [1, 0, 0]);
     group.note(2, command("ordered"));
     assert_eq!(group.lines(b"a"), ["ordered"; 3]);
     group.note(1, start(OPEN, "edited"));
@@ -117,6 +117,58 @@ fn a_command_is_forgotten_once_its_saved_file_is_copied_to_all() {
 }
 
 #[test]
+fn a_saved_command_holds_against_a_file_that_is_restored() {
+    for line in ["", "ordered"] {
+        let mut group = Group::new(OPEN, "first");
+        group.note(0, command(line));
+        (0..3).for_each(|member| group.note(member, UserEvent::Saved(file(OPEN, line))));
+        group.note(1, start(OPEN, "first"));
+        assert_eq!(group.lines(b"a"), [line; 3]);
+    }
+}
+
+fn load(line: &str) -> UserEvent {
+    UserEvent::Loaded(vec![(b"a".to_vec(), Some(line.into()))], file(OPEN, line))
+}
+
+#[test]
+fn a_loaded_user_goes_once_all_members_have_started_without_it() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, load("loaded"));
+    (0..2).for_each(|member| group.note(member, start(OPEN, "")));
+    assert_eq!(group.lines(b"a"), ["loaded"; 3]);
+    group.note(2, start(OPEN, ""));
+    assert_eq!(group.lines(b"a"), [""; 3]);
+}
+
+#[test]
+fn a_command_that_a_load_has_repeated_outlasts_the_loaded_file() {
+    let mut group = Group::new(OPEN, "first");
+    group.note(0, command("ordered"));
+    group.note(0, load("ordered"));
+    (0..3).for_each(|member| group.note(member, start(OPEN, "first")));
+    assert_eq!(group.lines(b"a"), ["ordered"; 3]);
+}
+
+#[test]
+fn the_file_of_the_primary_is_outdated_from_a_save_until_its_next_edit() {
+    let mut group = Group::new(OPEN, "first");
+    group.note(0, command("saved"));
+    group.note(1, UserEvent::Saved(file(OPEN, "saved")));
+    group.note(0, command("later"));
+    assert!(group.0[0].is_outdated(&id(0), b"a", Some(b"first"), true));
+    group.note(0, load("edited"));
+    group.note(0, command("last"));
+    assert!(!group.0[0].is_outdated(&id(0), b"a", Some(b"edited"), true));
+}
+
+#[test]
+fn an_earlier_release_is_told_the_password_that_only_files_have() {
+    let told = SharedUsers::from_history(&Group::new(CLOSED, "").0[2].history_text(), None).unwrap();
+    assert_eq!(told.commands[DEFAULT_USER].line.as_deref(), Some(CLOSED.as_bytes()));
+}
+
+#[test]
 fn a_first_password_counts_for_its_member_and_the_last_one_for_all() {
     let mut group = Group::new(OPEN, "");
     group.note(0, start(CLOSED, ""));
@@ -129,7 +181,7 @@ fn a_first_password_counts_for_its_member_and_the_last_one_for_all() {
 }
 
 #[test]
-fn a_witness_takes_the_files_that_have_stayed_the_same_for_longest() {
+fn a_witness_takes_the_files_that_were_read_first() {
     let mut group = Group::new(CLOSED, "first");
     group.note(2, UserEvent::Started { lines: file(OPEN, "own"), is_witness: true });
     group.note(0, start(CLOSED, "edited"));
@@ -156,7 +208,7 @@ fn the_variables_are_read_as_they_were_written() {
     for damaged in ["1", "-1:61", "1:6", "1:aé0", "x/1:61", "18446744073709551615:61"] {
         assert!(read(&format!("group-users {damaged}")).is_none());
     }
-    for damaged in ["x", "c/61/1/-/0/", "c/61/1/6/0//", "c/61/1/-/0/1/", "f/1/1/", "t/-1/"] {
+    for damaged in ["x", "c/61/1/-/0/0/", "c/61/1/6/0/0//", "c/61/1/-/0/0/1/", "f/1/1/", "t/-1/"] {
         assert!(read(&format!("group-user-state {damaged}")).is_none());
     }
 }
@@ -193,7 +245,10 @@ fn only_the_latest_deletions_and_those_of_configured_users_are_kept() {
     let deletion = |at: u64| (at.to_string().into(), Command::new(at, None, []));
     let (users, commands) = (&mut group.0[0], (100..TOMBSTONES_MAX as u64 + 100).map(deletion).collect());
     users.merge(SharedUsers { commands, ..SharedUsers::default() });
-    assert_eq!([&b"a"[..], b"100", b"101"].map(|name| users.shared.commands.contains_key(name)), [true, false, true]);
+    let forgotten = [(DEFAULT_USER.to_vec(), Command::new(1 << 20, None, []).tombstone())].into();
+    users.merge(SharedUsers { commands: forgotten, ..SharedUsers::default() });
+    let is_kept = |name| users.shared.commands.contains_key(name);
+    assert_eq!([&b"a"[..], b"100", b"101", DEFAULT_USER].map(is_kept), [true, false, true, false]);
 }
 
 proptest! {

@@ -5,6 +5,7 @@ use crate::base::member::CopyId;
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::base::words::split_words;
+use crate::engine::accounts::UserId;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
@@ -145,6 +146,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let master_user: &[u8] =
         if cx.core.view.config.masteruser.is_empty() { b"default" } else { &cx.core.view.config.masteruser };
     facts.is_master_user = *cx.core.view.accounts.get(cx.caller.user).name == *master_user;
+    facts.has_ticket = cx.caller.user == UserId::MEMBER;
     let mut at = 1;
     let outcome = loop {
         let (Some(option), Some(value)) = (args.get(at), args.get(at + 1)) else { break Ok(true) };

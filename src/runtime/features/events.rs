@@ -150,6 +150,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         }
         NodeEvent::MapChanged => {
             replication::publish_role(host);
+            replication::replicas::close_removed_members(host);
             migration::follow_map(host);
         }
         NodeEvent::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),

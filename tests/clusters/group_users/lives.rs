@@ -86,7 +86,10 @@ const STEPS: &[(&str, Step)] = &[
             member.restore_volume(Volume::new());
             life.write(member, file);
             life.start(member);
-            life.oracle.commands.values_mut().for_each(|(.., changed)| _ = changed.insert(member.index, false));
+            for command in life.oracle.commands.values_mut() {
+                command.saved_by.remove(&member.index);
+                command.saved_since_load.remove(&member.index);
+            }
         }
     }),
 ];
@@ -106,7 +109,7 @@ impl Life {
             Some(password) => member.must(&format!("ACL SETUSER {name} on resetpass >{password} {RIGHTS}")),
             None => member.must(&format!("ACL DELUSER {name}")),
         };
-        self.oracle.command(name, line);
+        self.oracle.command(name, line, false);
     }
 
     /// The file of a member with one change.
@@ -136,16 +139,25 @@ impl Life {
         let (file, files) = (self.on_disk[primary.index].clone(), self.oracle.files.clone());
         for name in NAMES {
             let line = file.get(name).copied();
-            let is_outdated = self.oracle.commands.get(name).is_some_and(|(set, overridden, changed)| {
-                let has_it = |member: &usize| files[*member].get(name) == set.as_ref();
-                let is_saved = changed.iter().any(|(member, has_saved)| *has_saved && has_it(member));
-                line != *set && overridden.contains(&line) && !has_it(&primary.index) && is_saved
+            let is_outdated = self.oracle.commands.get(name).is_some_and(|command| {
+                let (at, line_on) = (primary.index, |member: usize| files[member].get(name).copied());
+                let has_had =
+                    line_on(at) == command.line && command.read_by.union(&command.saved_by).any(|one| *one == at);
+                let has_other =
+                    |one: &usize| *one != at && line_on(*one) != line && command.overridden.contains(&line_on(*one));
+                line != command.line
+                    && command.overridden.contains(&line)
+                    && !has_had
+                    && command.saved_since_load.iter().any(has_other)
             });
             if !is_outdated {
-                self.oracle.command(name, line);
+                let repeats = self.oracle.commands.get(name).is_some_and(|last| !last.is_load && last.line == line);
+                self.oracle.command(name, line, !repeats);
             }
         }
-        self.oracle.read(primary.index, file);
+        if file != files[primary.index] {
+            self.oracle.read(primary.index, file);
+        }
     }
 
     /// All members replicate, and take exactly the passwords that the oracle says.

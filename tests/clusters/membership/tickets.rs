@@ -31,7 +31,14 @@ fn a_rolling_restart_with_a_new_password_keeps_all_replicas() {
 #[test]
 fn a_witness_that_restarts_with_data_needs_the_password() {
     simulate(2, |seed| {
-        let group = start_group(seed, [&with_password("word"), &with_password("word"), WITNESS]);
+        // In the second run, the group has no password while the witness joins.
+        let first = if seed % 2 == 0 { with_password("word") } else { String::new() };
+        let group = start_group(seed, [&first, &first, WITNESS]);
+        sleep_ms(1500);
+        for index in 0..2 {
+            start_with(&group.node(index), &with_password("word"));
+            group.wait_for_group();
+        }
         let (primary, former) = (group.wait_for_group(), group.node(2));
         sleep_ms(1500);
         start_with(&former, "masteruser copy\nmasterauth other\n");
@@ -49,7 +56,11 @@ fn a_copy_of_a_member_at_another_address_gets_no_data() {
         let primary = group.wait_for_group();
         sleep_ms(1500);
         let copy = add_outsider(&group);
-        copy.restore_volume(group.node((primary.index + 1) % 3).copy_volume());
+        let original = group.node((primary.index + 1) % 3);
+        copy.restore_volume(original.copy_volume());
+        if seed % 2 == 1 {
+            original.shut_down();
+        }
         start_with(&copy, &with_password("staging"));
         assert_gets_no_data(&copy, &primary);
     });
@@ -69,5 +80,40 @@ fn a_removed_member_that_returns_with_the_key_gets_no_data() {
         removed.restore_volume(volume);
         start_with(&removed, &with_password("revoked"));
         assert_gets_no_data(&removed, &primary);
+    });
+}
+
+#[test]
+fn a_member_that_is_removed_loses_the_stream_of_its_ticket() {
+    simulate(1, |seed| {
+        let configuration = |password| with_password(password) + "cluster-secret one\ngroup-size 3\n";
+        let group = start_group(seed, [&configuration("word"); 3].map(String::as_str));
+        let primary = group.wait_for_group();
+        let removed = group.node((primary.index + 1) % 3);
+        start_with(&removed, &configuration("typo"));
+        group.wait_for_group();
+        removed.must("CONFIG SET cluster-secret other");
+        start_with(&group.add_host(), &configuration("word"));
+        primary.wait_for_log("it has left the group");
+        assert_gets_no_data(&removed, &primary);
+    });
+}
+
+#[test]
+fn a_member_with_a_mistaken_password_takes_over_last() {
+    simulate(6, |seed| {
+        let group = start_group(seed, [&with_password("word"); 3].map(String::as_str));
+        let primary = group.wait_for_group();
+        let [odd, usual] = [1 + seed % 2, 2 - seed % 2].map(|step| group.node((primary.index + step as usize) % 3));
+        start_with(&odd, &with_password("typo"));
+        group.wait_for_group().client().check(&[("SET a 1", "+OK"), ("WAIT 2 5000", ":2")]);
+        sleep_ms(1500);
+        match seed % 3 {
+            0 => primary.kill(),
+            1 => primary.shut_down(),
+            _ => _ = primary.must("FAILOVER"),
+        }
+        wait_until("one takes over", || [&odd, &usual].iter().any(|member| member.info("role") == "master"));
+        assert_eq!(usual.info("role"), "master");
     });
 }

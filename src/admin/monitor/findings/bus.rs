@@ -22,7 +22,7 @@ impl<'a> Findings<'a> {
                     format!("{first} and {} lack the password or the cluster-secret", count(unproven - 1, "other node"))
                 }
             };
-            let advice = "Anybody can join through such a node. Give it the password and any cluster-secret, or replace it \
+            let advice = "Others can join through such a node. Give it the password and any cluster-secret, or replace it \
                           with this release.";
             self.add(Severity::Warning, title, advice, self.cli(node, words));
         }
@@ -70,7 +70,10 @@ fn remedy(cause: &str) -> &'static str {
         "no-secret" | "other-secret" => "Give all nodes the same cluster-secret.",
         "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
-        "not-invited" => "Give the new node the cluster's password, or send a member CLUSTER MEET with its address.",
+        "not-invited" => {
+            "If that node is not meant to join, do nothing: one with slots of its own can erase the cluster. Otherwise \
+             give it the cluster's password, or send a member CLUSTER MEET with its address."
+        }
         "other-group" => "Correct group-name or group-members.",
         "earlier-release" => "Upgrade all nodes to 0.13 first, or stop all of them and then upgrade.",
         "bad-handshake" => "Find out what else uses the bus port.",

@@ -21,16 +21,14 @@ impl Findings<'_> {
                 true => "A replica should take over within seconds. If none does, the logs of the replicas say why.",
                 false => "No majority of its members answers. Start them again, or check the network between them.",
             };
-            self.add(Severity::Critical, format!("The group {} takes no writes", group.name), advice, command);
+            self.add(Severity::Critical, format!("The group {} takes no writes", group.name), advice, command.clone());
         }
-        for node in self.snapshot.nodes() {
-            let differing = node.stats.as_ref().map_or(0, |stats| stats.bus.differing_users_count as usize);
-            if differing > 0 {
-                let title = format!("{} has {} unlike the other members", node.address(), count(differing, "user"));
-                let advice = "A file counts only for its own member, so a failover would change who may log in. Give all \
-                              members the same files, and restart those that have read others.";
-                self.add(Severity::Warning, title, advice, self.cli(node, "acl list"));
-            }
+        for member in group.members.iter().filter(|member| member.differing_users_count > 0) {
+            let users = count(member.differing_users_count as usize, "user");
+            let title = format!("{} has {users} unlike the other members", member.address());
+            let advice = "A file counts only for its own member, so a failover would change who may log in. Give all \
+                          members the same files, and restart those that have read others.";
+            self.add(Severity::Warning, title, advice, command.clone());
         }
         for witness in group.members.iter().filter(|member| member.is_witness && !member.is_up) {
             let (address, advice) = (witness.address(), "Start it again. A failover needs a majority of the members.");

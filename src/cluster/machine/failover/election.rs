@@ -408,13 +408,15 @@ fn obstacle_to_standing(state: &ClusterState, candidacy: Candidacy, now_ms: u64)
         .then_some(Obstacle::OwnVote)
 }
 
-/// How many rivals have more data, and how many have as much and the smaller id.
+/// How many rivals have more data, and how many have as much and the smaller id. Among those, a member whose users differ
+/// comes last: it may have a mistaken password.
 fn rank(state: &ClusterState, own: DataCopy) -> (usize, usize) {
+    let place = |node: &ClusterNode| (state.group_users.differing_count(&node.id) > 0, node.id);
     let (mut ahead, mut ties) = (0, 0);
     for node in rivals(state).filter(|node| !node.contact.standing.stands_back) {
         match node.data_copy().compare(&own) {
             Ordering::Greater => ahead += 1,
-            Ordering::Equal => ties += usize::from(node.id < state.myself().id && !node.is_unreachable()),
+            Ordering::Equal => ties += usize::from(place(node) < place(state.myself()) && !node.is_unreachable()),
             Ordering::Less => {}
         }
     }

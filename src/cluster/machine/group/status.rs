@@ -9,6 +9,7 @@ use crate::cluster::group::{GroupProgress, GroupStatus, MemberHealth, MemberRole
 use crate::cluster::machine::data::Report;
 use crate::cluster::machine::scope::Reader;
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::is_up;
 use crate::cluster::queries::may_take_over;
 use crate::cluster::state::ClusterState;
 use crate::config::EndpointType;
@@ -48,7 +49,7 @@ impl GroupState {
 /// Finds the IP address at which a member is reached.
 pub type IpOf<'m> = &'m dyn Fn(&ClusterNode) -> Option<IpAddr>;
 
-/// The replica that must take over at an order: the one at this host and port, or else the one with the most data.
+/// The replica that must take over at an order: the one at this host and port, or else the one with the usual users and the most data.
 ///
 /// # Errors
 /// No replica could win the election now.
@@ -69,7 +70,15 @@ pub fn choose_replica(
         member.is_electable && target.is_none_or(|target| places.any(|place| place == target))
     };
     let copy = |index: &NodeIndex| data_of(reader, reader.state.node(*index)).copy();
-    let best = reader.state.indexes().filter(is_candidate).max_by(|one, other| copy(one).compare(&copy(other)));
+    let has_usual_users =
+        |index: &NodeIndex| reader.state.group_users.differing_count(&reader.state.node(*index).id) == 0;
+    let has_primary = voters::serving_member(reader.state).is_some_and(|index| is_up(reader.state.node(index)));
+    let compare = |one: &NodeIndex, other: &NodeIndex| {
+        let (by_users, by_data) = (has_usual_users(one).cmp(&has_usual_users(other)), copy(one).compare(&copy(other)));
+        // While the primary serves, the replica catches up before it takes over.
+        if has_primary { by_users.then(by_data) } else { by_data.then(by_users) }
+    };
+    let best = reader.state.indexes().filter(is_candidate).max_by(compare);
     best.ok_or(GroupFailoverRefusal::NoReplica)
 }
 
@@ -120,6 +129,7 @@ fn member_status(reader: Reader<'_, GroupState>, ip_of: IpOf<'_>, index: NodeInd
     };
     let report = data_of(reader, node);
     MemberStatus {
+        differing_users_count: reader.state.group_users.differing_count(&node.id),
         id: node.id,
         role,
         health,

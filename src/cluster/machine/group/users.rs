@@ -34,8 +34,13 @@ pub fn merge_users(scope: &mut Scope<'_, GroupState>, sender: HexId, news: Optio
 
 /// The message for a member whose ping or pong has shown that it knows other things than this node.
 pub fn users_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
-    let told = state.node(member).contact.group.as_ref()?.users_digest;
-    (told != Some(state.group_users.digest())).then(|| body_of(state.group_users.shared(), told.is_some()))
+    let (told, users) = (state.node(member).contact.group.as_ref()?.users_digest, &state.group_users);
+    let message = match told {
+        Some(digest) if digest == users.digest() => return None,
+        Some(_) => SyncMessage::Users(users.shared().text()),
+        None => SyncMessage::UserHistory(users.history_text()),
+    };
+    Some(Body::Sync(Box::new(message)))
 }
 
 /// Periodic work: follows the voters, and lets the primary forget the commands that no member needs.
@@ -44,7 +49,7 @@ pub fn tick_users(scope: &mut Scope<'_, GroupState>, now: Now) {
     let names = scope.state.group_users.follow_voters(me, &voters);
     apply(scope, names);
     // After a start from an old copy of nodes.conf, the others know later files of this member.
-    announce(scope, scope.state.group_users.own_files(me, u64::try_from(now.unix.get()).unwrap_or(0)));
+    announce(scope, scope.state.group_users.own_files(me, u64::try_from(now.unix.get()).unwrap_or(0), false));
     let (state, digest) = (&*scope.state, scope.state.group_users.digest());
     let knows_same = |node: &ClusterNode| is_up(node) && digest_of(node) == Some(digest);
     let is_known = |voter: &HexId| match state.group_users.has_data(voter) {
@@ -62,20 +67,13 @@ fn digest_of(node: &ClusterNode) -> Option<u64> {
     node.contact.group.as_ref()?.users_digest
 }
 
-fn body_of(users: &SharedUsers, has_digest: bool) -> Body {
-    let message =
-        if has_digest { SyncMessage::Users(users.text()) } else { SyncMessage::UserHistory(users.history_text()) };
-    Body::Sync(Box::new(message))
-}
-
 fn announce(scope: &mut Scope<'_, GroupState>, news: SharedUsers) {
     if news == SharedUsers::default() {
         return;
     }
     // A node that still loads has no links.
     if scope.others.data.files().is_some() {
-        scope.broadcast(body_of(&news, true), &|node| digest_of(node).is_some());
-        scope.broadcast(body_of(&news, false), &|node| node.contact.group.is_some() && digest_of(node).is_none());
+        scope.broadcast(Body::Sync(Box::new(SyncMessage::Users(news.text()))), &|node| digest_of(node).is_some());
     }
     let names = scope.state.group_users.merge(news);
     apply(scope, names);

@@ -596,7 +596,9 @@ pub const FIELDS: &[Field] = &[
     maybe(Group, "group_sentinel_clients", |f| f.group.as_ref().map(|_| f.bus.ports.sentinel_count.to_string())),
     maybe(Group, "group_unproven_members", |f| f.group.as_ref().map(|_| f.bus.auth.unproven_count.to_string())),
     maybe(Group, "group_unproven_member", |f| f.group.as_ref().and_then(|_| f.bus.auth.first_unproven.clone())),
-    maybe(Group, "group_differing_users", |f| f.group.as_ref().map(|_| f.bus.differing_users_count.to_string())),
+    maybe(Group, "group_differing_users", |f| {
+        Some(f.group.as_ref()?.members.first()?.differing_users_count.to_string())
+    }),
     maybe(Group, "group_refused_nodes", |f| f.group.as_ref().map(|_| f.bus.auth.refusals.len().to_string())),
     lines(Group, "refused", |f| if f.group.is_some() { refusals(f) } else { Vec::new() }),
     lines(Group, "member", |f| {

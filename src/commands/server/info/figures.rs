@@ -127,8 +127,6 @@ pub struct BusFigures {
     pub links_bytes: u64,
     pub ports: PortFigures,
     pub auth: AuthStatus,
-    /// The users that this member has unlike most members of its group.
-    pub differing_users_count: usize,
 }
 
 /// One core beside the others.
@@ -261,10 +259,6 @@ impl Share {
                 links_bytes: node.links_bytes(),
                 ports: node.group_ports,
                 auth: node.cluster.as_deref().and_then(|cluster| cluster.auth_status()).unwrap_or_default(),
-                differing_users_count: node
-                    .cluster
-                    .as_deref()
-                    .map_or(0, |cluster| cluster.state().group_users.differing_count()),
             },
             cluster_info: wanted.cluster.then(|| node.cluster_info()).flatten(),
             readiness: readiness::check(&core.view, &core.time.clock, node, verdict),

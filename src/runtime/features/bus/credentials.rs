@@ -1,6 +1,7 @@
 //! Gives the bus's authentication the present settings, users and certificates (core 0).
 
 use crate::cluster::auth::{BusCredentials, ReplicaUsers};
+use crate::engine::accounts::Account;
 use crate::engine::accounts::rights::Request;
 use crate::engine::core::{Core, FirstCore};
 use crate::engine::table::table;
@@ -21,12 +22,14 @@ pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
     }
 }
 
-/// The users that are on, and may run PSYNC.
+/// The users that are on, and may run PSYNC. In a cluster that has none, all that are on: it may have a password all the same.
 fn replica_users(core: &Core) -> ReplicaUsers {
     let Some(psync) = table().find_by_own_name(b"psync") else { return ReplicaUsers::new() };
     let args = ArgsBuf::from_iter([&b"psync"[..], b"?", b"-1"]);
     let request = Request::new(psync, args.as_args(), 0, &core.view.config);
-    let replicas =
-        core.view.accounts.all().filter(|account| account.user.is_on && account.rights.check(&request).is_ok());
+    let users = || core.view.accounts.all().filter(|account| account.user.is_on);
+    let may_replicate = |account: &Account| account.rights.check(&request).is_ok();
+    let takes_all = core.view.config.cluster_enabled && !users().any(may_replicate);
+    let replicas = users().filter(|account| takes_all || may_replicate(account));
     replicas.map(|account| (account.name.clone(), account.user.passwords.clone())).collect()
 }

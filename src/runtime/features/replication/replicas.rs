@@ -134,6 +134,16 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
     }
 }
 
+/// Closes the links of the replicas that have logged in with a ticket, and are no voters any more.
+pub fn close_removed_members(host: &mut impl FirstHost) {
+    let Some(cluster) = host.node().cluster.as_deref() else { return };
+    let voters = cluster.state().map().group.clone();
+    let is_removed = |one: &Replica| one.facts.has_ticket && one.facts.node_id.is_none_or(|id| !voters.contains(&id));
+    if host.node().replication.replicas.list.iter().any(is_removed) {
+        step(host, |machines, cx| machines.serving.close_unfit(cx, "it has left the group", is_removed));
+    }
+}
+
 /// A connection of a replica is gone.
 pub(super) fn left(host: &mut impl FirstHost, client_id: u64) {
     state_mut(host).transfers.sending.forget(client_id);

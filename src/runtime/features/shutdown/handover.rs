@@ -98,7 +98,13 @@ impl Handover {
             _ if !machine.state().reaches_majority() => "too few voters are up to elect a replica",
             Stage::Choosing { offset, asked, until_ms } => {
                 let is_in_step = |replica: &Replica| replica.heard >= asked && replica.has(Some(offset));
-                let in_step = candidates(node, machine).filter(|(replica, _)| is_in_step(replica));
+                // A member whose users differ may have a mistaken password, so it takes over only if no other does in time.
+                let users = &machine.state().group_users;
+                let differs =
+                    |replica: &Replica| replica.facts.node_id.is_some_and(|id| users.differing_count(&id) > 0);
+                let takes_any = now_ms >= until_ms || candidates(node, machine).all(|(replica, _)| differs(replica));
+                let in_step = candidates(node, machine)
+                    .filter(|(replica, _)| is_in_step(replica) && (takes_any || !differs(replica)));
                 match in_step.max_by_key(|(replica, _)| replica.acked) {
                     Some((replica, heir)) => {
                         tracing::info!("Asking replica {} to take over before shutting down.", replica.name());

@@ -179,7 +179,7 @@ fn count_lone(test: &str, appendonly: &str, line: &str, function: &str, figure: 
         }
     }
     // Waking another thread is a system call too, and splits a turn. A whole turn runs the command and sends the reply.
-    let functions = ["strings::", function, "Connection::prepare_send"];
+    let functions = ["strings::", function, "Connection>::prepare_send"];
     let mut least = u64::MAX;
     for _ in 0..LONE_ROUNDS_MAX {
         least = node.turns_calling(&functions, send).into_iter().fold(least, u64::min);

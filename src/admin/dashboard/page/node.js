@@ -4,7 +4,19 @@ import { Query } from "./api.js";
 import { confirmRemoval } from "./changes.js";
 import { charts } from "./charts.js";
 import { h } from "./dom.js";
-import { address, amount, bytes, count, duration, exact, localTime, microseconds, percent, ranges, roleOf } from "./format.js";
+import {
+  address,
+  amount,
+  bytes,
+  count,
+  duration,
+  exact,
+  localTime,
+  microseconds,
+  percent,
+  ranges,
+  roleOf,
+} from "./format.js";
 import { heatMap } from "./heat.js";
 import {
   bar,

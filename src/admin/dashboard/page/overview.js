@@ -3,7 +3,19 @@
 import { confirmAddition, confirmFailover, confirmRebalance, confirmSlots } from "./changes.js";
 import { charts } from "./charts.js";
 import { h, redraw } from "./dom.js";
-import { address, amount, bytes, count, exact, microseconds, ranges, rate, roleOf, SLOTS_COUNT, slotsCount } from "./format.js";
+import {
+  address,
+  amount,
+  bytes,
+  count,
+  exact,
+  microseconds,
+  ranges,
+  rate,
+  roleOf,
+  SLOTS_COUNT,
+  slotsCount,
+} from "./format.js";
 import { bar, button, hint, lag, nodeLink, nodesOf, panel, statusBadge } from "./parts.js";
 
 const FINDINGS_AT_FIRST = 3;

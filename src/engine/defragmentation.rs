@@ -43,6 +43,8 @@ pub struct Reading {
     pub changes_count: u64,
     /// A load changes keys without counting that.
     pub is_loading: bool,
+    /// A snapshot is under way. The large values that it shares cannot move.
+    pub is_saving: bool,
 }
 
 /// What one core, or all, have done in a round.
@@ -107,6 +109,8 @@ pub struct Defragmenter {
     effort_percent: u32,
     /// See [`Defragmenter::expect_waste`].
     expects_waste: bool,
+    /// A run has met the last snapshot, so its floor and its pause end with that.
+    has_met_snapshot: bool,
 }
 
 impl DefragStats {
@@ -132,6 +136,10 @@ impl Defragmenter {
 
     /// Takes a periodic reading.
     pub fn on_reading(&mut self, reading: Reading, config: &Config) -> Option<Order> {
+        self.has_met_snapshot |= reading.is_saving && self.phase != Phase::Idle;
+        if self.phase == Phase::Idle && !reading.is_saving && std::mem::take(&mut self.has_met_snapshot) {
+            (self.floor_until_ms, self.pause) = (0, (0, 0));
+        }
         self.floor_bytes =
             if reading.now_ms < self.floor_until_ms { self.floor_bytes.min(reading.waste_bytes) } else { 0 };
         self.released_bytes = self.released_bytes.min(reading.waste_bytes);
@@ -168,6 +176,7 @@ impl Defragmenter {
 
     /// Begins the next phase. Without a reading, the work ends.
     pub fn advance(&mut self, reading: Option<Reading>, config: &Config) -> Option<Order> {
+        self.has_met_snapshot |= reading.is_some_and(|reading| reading.is_saving);
         if self.phase == Phase::Round {
             self.phase = Phase::Release;
             return Some(Order::Release);
@@ -254,6 +263,7 @@ mod tests {
             spare_bytes: None,
             changes_count: mebibytes % 16,
             is_loading: false,
+            is_saving: false,
         }
     }
 
@@ -345,6 +355,14 @@ mod tests {
         assert_eq!(machine.on_reading(wasted(390), &config), None);
         assert_eq!(machine.on_reading(wasted(100), &config), None);
         assert_eq!(machine.on_reading(wasted(210), &config), Some(Order::Release));
+    }
+
+    #[test]
+    fn waste_that_a_round_has_left_beside_a_snapshot_gets_another_after_that() {
+        let (mut machine, config) = begun(300);
+        assert!(!goes_on(&mut machine, 0, Reading { is_saving: true, ..wasted(300) }));
+        let orders = [true, false].map(|is_saving| machine.on_reading(Reading { is_saving, ..wasted(300) }, &config));
+        assert_eq!(orders, [None, Some(Order::Release)]);
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(super) struct Gauge {
     pub has_long_scripts: bool,
     /// Waste, keys that are being evicted, and buffers that empty without any further request.
     pub returnable_bytes: usize,
+    /// A snapshot keeps old values. The waste among them cannot return before it has saved them.
+    pub has_snapshot_copies: bool,
 }
 
 /// Whom the brake holds.
@@ -116,6 +118,9 @@ impl Brake {
     /// Takes a measurement.
     pub fn follow(&mut self, gauge: Gauge) {
         let Gauge { now_ms, resident_bytes, returnable_bytes, .. } = gauge;
+        if self.last.is_some_and(|last| last.has_snapshot_copies) && !gauge.has_snapshot_copies {
+            (self.stuck, self.progress.at_ms) = (Finding::default(), now_ms);
+        }
         self.note_step(gauge);
         let spare_bytes = gauge.free_bytes.saturating_sub(gauge.needed_bytes + self.script_bytes(gauge));
         self.due_ms = now_ms + (spare_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
@@ -192,6 +197,16 @@ mod tests {
     fn a_node_with_room_or_with_nothing_to_return_does_not_wait() {
         assert_eq!(states([(0, 90, 30), (10, 91, 31), (20, 92, 32)]), [false; 3]);
         assert_eq!(states([(0, 100, 3), (10, 101, 3)]), [false; 2]);
+    }
+
+    #[test]
+    fn waste_that_has_stayed_during_a_snapshot_holds_writes_again_after_it() {
+        let mut brake = Brake::default();
+        let braked = [(0, true), (500, true), (600, false)].map(|(now_ms, has_snapshot_copies)| {
+            brake.follow(Gauge { has_snapshot_copies, ..gauge(now_ms, 100, 20) });
+            brake.braked()
+        });
+        assert_eq!(braked, [Braked::Writes, Braked::Nobody, Braked::Writes]);
     }
 
     #[test]

@@ -34,10 +34,13 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
     if host.core().stalls.lacks_room() && caller.client.core != host.core().view.id {
         return Some(Until::WritesHaveRoom);
     }
-    outrun_index.map(|index| match search::is_far_behind(&host.core().keyspace, index) {
-        true => Until::IndexHasRoom(index),
-        false => Until::NextTurn,
-    })
+    let core = host.core();
+    // An import has megabytes of input after a pause, which can fill the container before the turn measures it.
+    let awaits_brake = caller.origin.is_migration() && core.memory.is_brake_due(core.time.clock.monotonic_us() / 1000);
+    match outrun_index {
+        Some(index) if search::is_far_behind(&core.keyspace, index) => Some(Until::IndexHasRoom(index)),
+        index => (index.is_some() || awaits_brake).then_some(Until::NextTurn),
+    }
 }
 
 /// Whether writers wait in line although their stall has ended.

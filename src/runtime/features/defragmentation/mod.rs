@@ -252,6 +252,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         now_ms: core.time.clock.monotonic_us() / 1000,
         changes_count: core.memory.ledger().changes(),
         is_loading: core.view.disk.loading,
+        is_saving: core.node.as_ref().is_some_and(|node| node.persistence.saving.is_under_way()),
         ..Reading::default()
     };
     // Append-only files leave as much waste as their writes did, so a full container cannot wait for the end of a load.

@@ -135,7 +135,7 @@ impl Keyspace {
                 *cursor = Cursor::default();
                 break false;
             };
-            let (db, Some(slot)) = (cursor.db, database.next_occupied(cursor.slot)) else {
+            let (db, Some(slot)) = (cursor.db, database.next_held(cursor.slot)) else {
                 *cursor = Cursor { db: cursor.db + 1, ..Cursor::default() };
                 continue;
             };
@@ -223,6 +223,14 @@ mod tests {
             assert_eq!((counts.key_hits, counts.key_misses), (600, 0));
         }
         assert_eq!(text(keyspace.read(1, Key::new(b"599")).unwrap()), [b'v'; 599]);
+    }
+
+    #[test]
+    fn a_round_visits_the_keys_of_slots_that_are_arriving() {
+        let mut keyspace = keyspace(1);
+        keyspace.write(0, Key::new(b"key")).set_string(&[b'v'; 100]);
+        keyspace.hide_slots(&crate::base::slot::SlotSet::full());
+        assert_eq!(round(&mut keyspace, usize::MAX).0.key_hits, 1);
     }
 
     #[test]

@@ -85,14 +85,19 @@ enum Phase {
     Round,
 }
 
+/// The waste that a fruitless round has left, and until when that counts, in monotonic milliseconds.
+#[derive(Default)]
+struct Floor {
+    bytes: u64,
+    until_ms: u64,
+}
+
 /// The state of the machine.
 #[derive(Default)]
 pub struct Defragmenter {
     phase: Phase,
     answers_count: usize,
-    /// The floor, and until when it holds in monotonic milliseconds.
-    floor_bytes: u64,
-    floor_until_ms: u64,
+    floor: Floor,
     /// The least waste since the last run. The counts of changes when leftovers were last released, and at the last reading.
     released_bytes: u64,
     released_changes_count: u64,
@@ -138,10 +143,10 @@ impl Defragmenter {
     pub fn on_reading(&mut self, reading: Reading, config: &Config) -> Option<Order> {
         self.has_met_snapshot |= reading.is_saving && self.phase != Phase::Idle;
         if self.phase == Phase::Idle && !reading.is_saving && std::mem::take(&mut self.has_met_snapshot) {
-            (self.floor_until_ms, self.pause) = (0, (0, 0));
+            (self.floor.until_ms, self.pause) = (0, (0, 0));
         }
-        self.floor_bytes =
-            if reading.now_ms < self.floor_until_ms { self.floor_bytes.min(reading.waste_bytes) } else { 0 };
+        self.floor.bytes =
+            if reading.now_ms < self.floor.until_ms { self.floor.bytes.min(reading.waste_bytes) } else { 0 };
         self.released_bytes = self.released_bytes.min(reading.waste_bytes);
         let threshold_bytes = threshold_bytes(reading, config);
         let is_quiet = std::mem::replace(&mut self.changes_count, reading.changes_count) == reading.changes_count;
@@ -205,7 +210,7 @@ impl Defragmenter {
 
     fn has_much_waste(&self, now: Reading, config: &Config) -> bool {
         let divisor = if self.expects_waste { GOAL_DIVISOR } else { 1 };
-        now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config) / divisor
+        now.waste_bytes.saturating_sub(self.floor.bytes) > threshold_bytes(now, config) / divisor
     }
 
     fn is_round_due(&mut self, now: Reading, config: &Config) -> bool {
@@ -222,11 +227,11 @@ impl Defragmenter {
         let has_gained = now.waste_bytes + goal_bytes < before.waste_bytes || sparse_count > few_count && has_changed;
         self.fruitless_count = if has_gained { 0 } else { self.fruitless_count + 1 };
         if self.fruitless_count >= if deferred_count > few_count { FOREIGN_WINDOWS_COUNT } else { 1 } {
-            self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
-            self.floor_until_ms = now.now_ms + FLOOR_MS + FLOOR_FACTOR * (now.now_ms - before.now_ms);
+            self.floor.bytes = before.waste_bytes.min(now.waste_bytes);
+            self.floor.until_ms = now.now_ms + FLOOR_MS + FLOOR_FACTOR * (now.now_ms - before.now_ms);
             return false;
         }
-        now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
+        now.waste_bytes.saturating_sub(self.floor.bytes) > goal_bytes
     }
 
     /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one, or in a nearly full container.
@@ -234,7 +239,7 @@ impl Defragmenter {
         if reading.spare_bytes.is_some_and(|bytes| bytes < reading.waste_bytes) {
             return config.active_defrag_cycle_max;
         }
-        let percent = reading.waste_bytes.saturating_sub(self.floor_bytes) * 100 / reading.used_bytes.max(1);
+        let percent = reading.waste_bytes.saturating_sub(self.floor.bytes) * 100 / reading.used_bytes.max(1);
         let (lower, most) = (config.active_defrag_threshold_lower, config.active_defrag_cycle_max);
         let range = config.active_defrag_threshold_upper.saturating_sub(lower).max(1);
         let (above, least) =

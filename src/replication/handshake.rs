@@ -24,7 +24,6 @@
 use std::collections::VecDeque;
 
 use super::second_channel::SecondChannel;
-use crate::acl::MEMBER_USER;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::user_data;
@@ -48,8 +47,8 @@ pub struct Introduction {
     /// `masteruser` and `masterauth`; no password, no AUTH.
     pub user: Vec<u8>,
     pub password: Vec<u8>,
-    /// In a group: the password of [`MEMBER_USER`], for a primary that refuses `password`.
-    pub ticket: Option<Vec<u8>>,
+    /// In a group: a user and its password, for a primary that refuses those above.
+    pub ticket: Option<(Vec<u8>, Vec<u8>)>,
     /// The primary may need no password. In a group, one command removes it on all members.
     pub accepts_open_primary: bool,
     /// `replica-announce-port`, or the port that clients find.
@@ -209,7 +208,7 @@ impl Handshake {
     fn use_ticket(&mut self) {
         let Some(ticket) = self.introduction.ticket.take() else { return };
         tracing::warn!("The master refuses this member's masterauth. Logging in by the key of the group.");
-        (self.introduction.user, self.introduction.password) = (MEMBER_USER.to_vec(), ticket);
+        (self.introduction.user, self.introduction.password) = ticket;
     }
 
     fn introduce(&mut self) -> Vec<u8> {

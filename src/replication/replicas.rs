@@ -18,6 +18,17 @@ use crate::config::Config;
 use crate::persistence::rdb::Dialect;
 use crate::resp::Reply;
 
+/// How a replica has logged in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerLogin {
+    /// As `masteruser`, so it knows a password of that user.
+    MasterUser,
+    /// With a ticket, as a member of this node's group.
+    Ticket,
+    #[default]
+    Other,
+}
+
 /// What a client has said of itself with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerFacts {
@@ -25,10 +36,7 @@ pub struct PeerFacts {
     pub port: u16,
     /// It has named its port, as every server does, also one without TCP. Tools that read the stream do not.
     pub is_server: bool,
-    /// It has logged in as `masteruser`, so it knows a password of that user.
-    pub is_master_user: bool,
-    /// It has logged in with a ticket, as a member of this node's group.
-    pub has_ticket: bool,
+    pub login: PeerLogin,
     /// Where it can be reached, if not where it comes from.
     pub address: Vec<u8>,
     /// It finds the end of a snapshot by a mark.

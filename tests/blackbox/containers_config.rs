@@ -84,7 +84,7 @@ fn variables_win_over_the_file_and_lose_against_arguments() {
         ("SLOTCORE_NO_SUCH_DIRECTIVE", "1"),
         ("SLOTCORE_LOGFILE", "node.log"),
     ];
-    let (_node, mut client) = start(command(&program, &dir, &variables, &["node.conf", "--timeout", "3"]), port, None);
+    let (node, mut client) = start(command(&program, &dir, &variables, &["node.conf", "--timeout", "3"]), port, None);
     let found = settings(&mut client, &["timeout", "maxclients", "tcp-keepalive", "save", "maxmemory"]);
     let wanted = [
         ("timeout", "3"),
@@ -96,6 +96,7 @@ fn variables_win_over_the_file_and_lose_against_arguments() {
     assert_eq!(found, wanted.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
     let log = fs::read_to_string(dir.join("node.log")).expect("a log");
     assert!(log.contains("SLOTCORE_NO_SUCH_DIRECTIVE names no directive"), "{log}");
+    drop(node);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 

@@ -15,7 +15,7 @@ use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
-use crate::replication::replicas::{SnapshotFilter, SyncRequest};
+use crate::replication::replicas::{PeerLogin, SnapshotFilter, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::resp::Args;
 
@@ -145,8 +145,11 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let mut facts = cx.client().replica_facts.take().unwrap_or_default();
     let master_user: &[u8] =
         if cx.core.view.config.masteruser.is_empty() { b"default" } else { &cx.core.view.config.masteruser };
-    facts.is_master_user = *cx.core.view.accounts.get(cx.caller.user).name == *master_user;
-    facts.has_ticket = cx.caller.user == UserId::MEMBER;
+    facts.login = match cx.caller.user {
+        UserId::MEMBER => PeerLogin::Ticket,
+        user if *cx.core.view.accounts.get(user).name == *master_user => PeerLogin::MasterUser,
+        _ => PeerLogin::Other,
+    };
     let mut at = 1;
     let outcome = loop {
         let (Some(option), Some(value)) = (args.get(at), args.get(at + 1)) else { break Ok(true) };

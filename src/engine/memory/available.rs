@@ -137,7 +137,7 @@ impl CoreMemory {
                     free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
                     needed_bytes: self.forecast_bytes(clock),
                     has_long_scripts: self.has_long_scripts(clock),
-                    has_snapshot_copies: super::SnapshotRoom::has_copies(self),
+                    has_snapshot_copies: self.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0,
                     returnable_bytes: self.returnable_bytes(view) + excess_bytes.unwrap_or(0),
                 });
             }

@@ -385,7 +385,10 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
     ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
     ("it is text, and the other metrics of the in-sync set have its figures", "sync_reason sync_set"),
-    ("it is text, and the other metrics of the group have its figures", "group_name group_reason member"),
+    (
+        "it is text, and the other metrics of the group have its figures",
+        "group_name group_reason group_unproven_member member",
+    ),
     ("it is text: the address and the cause of each refusal on the bus", "refused cluster_refused"),
     ("it is text, and sums up the metrics of the link, of loading and of a halt", "replica_condition"),
     (

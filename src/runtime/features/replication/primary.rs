@@ -6,6 +6,7 @@ use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use super::sync_buffer::SpillSettings;
 use super::waiting_link::WaitingLink;
 use super::{ReplicationDriver, state, state_mut, step, stream};
+use crate::acl::MEMBER_USER;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::guards::Guard;
@@ -242,7 +243,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
         introduction: Introduction {
             user: config.masteruser.clone(),
             password: config.masterauth.clone(),
-            ticket: node.cluster.as_deref().and_then(|cluster| cluster.own_ticket()),
+            ticket: node.cluster.as_deref().and_then(|cluster| Some((MEMBER_USER.to_vec(), cluster.own_ticket()?))),
             accepts_open_primary: config.is_in_group(),
             port: if config.replica_announce_port == 0 { own_port } else { config.replica_announce_port },
             address: config.replica_announce_ip.clone(),

@@ -11,7 +11,7 @@ use super::{replicas, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::keyspace::modules::ModuleKinds;
 use crate::replication::modules::{self, Answer, PeerModules};
-use crate::replication::replicas::{Replica, SyncRequest};
+use crate::replication::replicas::{PeerLogin, Replica, SyncRequest};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::{FirstHost, retired};
 use crate::runtime::net::dial::Dialer;
@@ -75,7 +75,7 @@ pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Optio
         dialer: Dialer::new(host.core(), config.tls_replication),
         user: config.masteruser.clone(),
         // Any user with PSYNC can name a port, and must not learn the password of another user there.
-        password: if replica.facts.is_master_user { config.masterauth.clone() } else { Vec::new() },
+        password: if replica.facts.login == PeerLogin::MasterUser { config.masterauth.clone() } else { Vec::new() },
     };
     let (name, (sender, answer)) = (replica.name(), channel());
     let thread = threads::spawn_with_stack("probe", STACK_BYTES, move || {

@@ -16,7 +16,7 @@ use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::{Delivery, Serving, hand_over, output_limit};
 use crate::replication::modules::PeerModules;
-use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::replicas::{PeerLogin, Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
@@ -138,7 +138,9 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
 pub fn close_removed_members(host: &mut impl FirstHost) {
     let Some(cluster) = host.node().cluster.as_deref() else { return };
     let voters = cluster.state().map().group.clone();
-    let is_removed = |one: &Replica| one.facts.has_ticket && one.facts.node_id.is_none_or(|id| !voters.contains(&id));
+    let is_removed = |one: &Replica| {
+        one.facts.login == PeerLogin::Ticket && one.facts.node_id.is_none_or(|id| !voters.contains(&id))
+    };
     if host.node().replication.replicas.list.iter().any(is_removed) {
         step(host, |machines, cx| machines.serving.close_unfit(cx, "it has left the group", is_removed));
     }

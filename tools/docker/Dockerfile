@@ -40,7 +40,7 @@ RUN mkdir -p /out && \
     if [ -n "$PREBUILT" ]; then program=target/image/$PREBUILT; \
     elif [ "$GUIDED" = no ]; then cargo build --profile local --locked && program=target/local/slotcore; \
     else program=$(tools/guided-build); fi && \
-    cp "$program" /out/slotcore
+    if [ -n "$PREBUILT" ]; then cp "$program" /out/slotcore; else tools/docker/strip-program "$program" /out/slotcore; fi
 
 FROM ${BASE_IMAGE}
 # A base that has redis-cli already needs no packages.

@@ -106,7 +106,7 @@ find_program() {
     fi
     export SLOTCORE_BUILD_IMAGE=$SLOTCORE_BASE_IMAGE SLOTCORE_PREBUILT=slotcore
     mkdir -p target/image
-    strip --strip-debug -o target/image/slotcore "$built"
+    tools/docker/strip-program "$built" target/image/slotcore
     note "the program in the image was built outside of it: $built"
 }
 

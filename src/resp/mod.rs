@@ -15,7 +15,7 @@ pub use buffer::{Allowance, Mark, Overrun, ReplyBuffer, SHARED_BYTES_MIN};
 pub use lookahead::{LOOKAHEAD_MAX, Lookahead, Stopped, small_number};
 pub use reply::{Deferred, Reply, RespVersion};
 pub use request::{LARGE_BYTES_MIN, Parse, ProtocolError, REQUEST_BYTES_MAX, RequestLimits, RequestParser};
-pub use write::{write_head, write_request, write_word};
+pub use write::{write_head, write_length, write_request, write_word};
 
 /// After CLIENT REPLY BOUNDED, a read whose reply grows beyond about so many bytes gets [`REPLY_TOO_LONG`].
 pub const BOUNDED_REPLY_BYTES: usize = 1 << 20;

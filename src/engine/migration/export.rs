@@ -131,12 +131,13 @@ impl Exports {
                 walk.give_up_value(&mut Means { keyspace: &mut core.keyspace, kept, writer, out });
             }
             let bytes_min = if export.walks() && export.may_step() { CHUNK_BYTES } else { 1 };
-            if tap.output.len_bytes() >= bytes_min {
-                let mut bytes = tap.output.take();
+            if tap.output.len_bytes() >= bytes_min || tap.output.has_shared_arguments() {
+                let (mut bytes, shared) = tap.output.take();
                 // They may wait for long.
                 bytes.shrink_to_fit();
                 export.walked_in_chunks.push_back(std::mem::take(&mut export.walked_in_output));
-                news.push(MigrationMessage::Chunk { job, bytes: bytes.into(), keys: std::mem::take(&mut export.keys) });
+                let keys = std::mem::take(&mut export.keys);
+                news.push(MigrationMessage::Chunk { job, bytes: bytes.into(), shared, keys });
             }
             if !export.walks() && !std::mem::replace(&mut export.has_told, true) {
                 news.push(MigrationMessage::WalkEnds(job));

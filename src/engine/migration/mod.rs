@@ -11,6 +11,7 @@ use super::core::{Core, Effect};
 use super::keys;
 use super::spec::{CommandSpec, Flags, Group, Trait};
 use super::view::MigrationView;
+use super::write_log::journal::SharedArgument;
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -42,6 +43,7 @@ pub enum MigrationMessage<B, C> {
     Chunk {
         job: HexId,
         bytes: B,
+        shared: Vec<SharedArgument>,
         keys: u64,
     },
     /// All my slots are through.

@@ -280,3 +280,28 @@ fn a_target_takes_no_keys_while_its_snapshot_lacks_room() {
     assert!(holds_within(LIMIT, || last_job(&source, "state") == "success"));
     assert_eq!(client.must(&format!("GET {KEY}")).text(), "v");
 }
+
+#[test]
+fn large_arguments_for_a_slot_that_has_been_sent_arrive_without_a_copy_on_the_source() {
+    let Proxied { server: target, proxy } = proxied_as(Kind::Slotcore, PATIENT);
+    let source = patient_node(&["--cores", "1"]);
+    join(&[&target, &source]);
+    let mut client = source.connect();
+    fill_string().chunks(100).for_each(|lines| _ = client.pipeline(lines));
+    proxy.hold_command(STRING.command);
+    // The slot of the tag `d` is 11298, so the walk has passed it when it comes to the string.
+    begin_move(&source, &target, 11298, SLOT);
+    assert!(holds_within(LIMIT, || proxy.has_struck()));
+    let work_bytes = client.info_number("used_memory_work");
+    let values = ["a", "b", "c"].map(|letter| letter.repeat(8 << 20));
+    client.must(&format!("MSET {{d}}0 {} {{d}}short s {{d}}1 {}", values[0], values[1]));
+    client.must(&format!("SET {{d}}2 {} EX 9999", values[2]));
+    // The walk may still have been filling its window, which is much smaller than one of the values.
+    let grown_bytes = client.info_number("used_memory_work") - work_bytes;
+    assert!(grown_bytes < 8 << 20, "{grown_bytes}");
+    proxy.release();
+    assert!(holds_within(LIMIT, || last_job(&source, "state") == "success"));
+    let arrived = target.connect().must("MGET {d}0 {d}1 {d}2 {d}short");
+    let arrived: Vec<String> = arrived.items().iter().map(Value::text).collect();
+    assert!(arrived[..3] == values && arrived[3] == "s");
+}

@@ -86,7 +86,7 @@ fn walked(mut change: impl FnMut(&mut Keyspace)) -> (Vec<usize>, Vec<u8>, Keyspa
         let goes_on = walk.step(&mut means);
         steps.push(out.len_bytes() - before);
         if !goes_on {
-            return (steps, out.take(), keyspace);
+            return (steps, out.take().0, keyspace);
         }
         change(&mut keyspace);
     }
@@ -208,7 +208,7 @@ fn a_list_whose_ends_change_all_the_time_goes_in_small_steps() {
                 model.truncate(model.len() - count);
             }
         }
-        assert!(replayed_list(&out.take()) == model, "seed {seed}");
+        assert!(replayed_list(&out.take().0) == model, "seed {seed}");
         let most = steps.iter().max().expect("a step");
         assert!(*most <= 2 * STEP_BYTES_MAX, "seed {seed}: {most}");
     }
@@ -224,7 +224,7 @@ fn walk_through(keyspace: &mut Keyspace, mut change: impl FnMut(&mut Keyspace)) 
         let goes_on = walk.step(&mut Means { keyspace, kept: &mut kept, writer: &mut writer, out: &mut out });
         most_bytes = most_bytes.max(out.len_bytes() - before);
         if !goes_on {
-            return (most_bytes, out.take());
+            return (most_bytes, out.take().0);
         }
         change(keyspace);
     }

@@ -1,7 +1,7 @@
 //! Records a command without copying its large arguments: the readers get the buffers that those were received into.
 //!
-//! That works for a command that is a unit of its own, and that goes straight to its readers. The merge, the taps and
-//! transactions need their bytes in one piece.
+//! That works for a command that is a unit of its own, and that goes straight to its readers. The merge and transactions
+//! need their bytes in one piece.
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ impl Journal {
         let route = self.ordering.route;
         let is_direct = route == Route::Direct || route == Route::LogMerged && !self.for_log;
         let is_alone = !(self.held || self.has_unfinished_unit() || self.ordering.lent_files.is_some());
-        if !(is_direct && is_alone) || self.has_taps() || caller.is_muted {
+        if !(is_direct && is_alone) || caller.is_muted {
             return self.record_of_call(caller, words.iter().copied());
         }
         if self.db.replace(caller.db) != Some(caller.db) {
@@ -29,10 +29,7 @@ impl Journal {
         self.stream.begin_command(words.len());
         for word in words {
             self.stream.begin_word(word.len());
-            match (word.len() >= LARGE_BYTES_MIN)
-                .then(|| rest.find(|buffer| std::ptr::eq(&buffer[..], *word)))
-                .flatten()
-            {
+            match buffer_of(word, &mut rest) {
                 Some(buffer) => self.stream.share(buffer, Block::of_argument),
                 None => self.stream.write(word),
             }
@@ -42,6 +39,9 @@ impl Journal {
         self.position += length as u64;
         self.recorded_bytes += length as u64;
         self.unit.is_closed_early = true;
+        if self.has_taps() {
+            super::taps::feed(self.all_taps(), caller.db, words, buffers);
+        }
     }
 
     /// Like [`Journal::record_sharing`], for a request as it has come.
@@ -55,4 +55,10 @@ impl Journal {
     pub(in crate::engine::write_log) fn take_has_recorded(&mut self) -> bool {
         std::mem::take(&mut self.unit.is_closed_early) | self.has_open_unit()
     }
+}
+
+/// The buffer that `word` is, if there is one. Words and `buffers` must have the same order.
+#[inline]
+pub(super) fn buffer_of<'a>(word: &[u8], buffers: &mut impl Iterator<Item = &'a Bytes>) -> Option<&'a Bytes> {
+    (word.len() >= LARGE_BYTES_MIN).then(|| buffers.find(|buffer| std::ptr::eq(&buffer[..], word))).flatten()
 }

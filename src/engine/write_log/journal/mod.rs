@@ -44,7 +44,7 @@ pub use self::ordering::{Ordering, Route};
 pub use self::records::Record;
 pub use self::savepoint::Savepoint;
 use self::stream::{Readers, Stream, pieces_with};
-pub use self::taps::{Tap, TapOutput};
+pub use self::taps::{SharedArgument, Tap, TapOutput};
 use crate::engine::call::Caller;
 use crate::persistence::aof::writer::Source;
 use crate::replication::log::Block;
@@ -251,7 +251,7 @@ impl Journal {
     fn write_and_tap<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
         let words: Vec<&[u8]> = words.collect();
         self.stream.write_command(words.iter().copied());
-        self.tap_words(db, words.into_iter());
+        taps::feed(self.all_taps(), db, &words, &[]);
     }
 
     /// Adds a command without keys that only some servers know. A replica passes over its error, but Redis does not start

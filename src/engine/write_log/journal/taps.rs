@@ -3,14 +3,17 @@
 //! A tap gets the commands whose keys are in its slots. The target shows the slots only when it has all of their data,
 //! so a tap needs no MULTI and EXEC.
 
+use bytes::Bytes;
+
 use super::kept_commands::KeptCommands;
+use super::large_values::buffer_of;
 use super::{Journal, write_select};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::engine::keys;
 use crate::engine::spec::Keys;
 use crate::engine::table::table;
-use crate::resp::{ArgsBuf, write_request};
+use crate::resp::{ArgsBuf, write_head, write_length, write_word};
 
 /// What goes to another node with some slots.
 pub struct Tap {
@@ -28,8 +31,16 @@ pub struct Tap {
 #[derive(Default)]
 pub struct TapOutput {
     bytes: Vec<u8>,
+    shared: Vec<SharedArgument>,
     /// The database that is selected at the end of `bytes`.
     db: usize,
+}
+
+/// A large argument that stays in the buffer in which it has arrived.
+pub struct SharedArgument {
+    /// It belongs before the byte at this offset of the other output.
+    pub offset: usize,
+    pub bytes: Bytes,
 }
 
 /// The end of a tap's output at some moment.
@@ -47,6 +58,7 @@ impl TapOutput {
     /// Drops the commands behind a mark.
     pub(super) fn truncate_to(&mut self, mark: TapMark) {
         self.bytes.truncate(mark.len_bytes);
+        self.shared.retain(|argument| argument.offset < mark.len_bytes);
         self.db = mark.db;
     }
 
@@ -58,17 +70,38 @@ impl TapOutput {
         &mut self.bytes
     }
 
+    /// Appends a command. Words that are one of `buffers` are not copied.
+    fn write_command(&mut self, db: usize, words: &[&[u8]], buffers: &[Bytes]) {
+        write_head(self.in_database(db), words.len());
+        let mut rest = buffers.iter();
+        for word in words {
+            match buffer_of(word, &mut rest) {
+                Some(buffer) => {
+                    write_length(&mut self.bytes, word.len());
+                    self.shared.push(SharedArgument { offset: self.bytes.len(), bytes: buffer.clone() });
+                    self.bytes.extend_from_slice(b"\r\n");
+                }
+                None => write_word(&mut self.bytes, [*word].into_iter()),
+            }
+        }
+    }
+
+    /// The length without the shared arguments.
     pub fn len_bytes(&self) -> usize {
         self.bytes.len()
+    }
+
+    pub fn has_shared_arguments(&self) -> bool {
+        !self.shared.is_empty()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Takes all commands.
-    pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(self.in_database(0))
+    /// Takes all commands, and the arguments that belong between their bytes.
+    pub fn take(&mut self) -> (Vec<u8>, Vec<SharedArgument>) {
+        (std::mem::take(self.in_database(0)), std::mem::take(&mut self.shared))
     }
 }
 
@@ -102,15 +135,19 @@ impl Journal {
 
     /// Gives a command to the taps of its slot.
     pub(in crate::engine) fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
-        if !self.has_taps() {
-            return;
+        if self.has_taps() {
+            feed(self.all_taps(), db, &words.collect::<Vec<_>>(), &[]);
         }
-        let words: Vec<&[u8]> = words.collect();
-        self.all_taps().for_each(|tap| tap.kept.note(usize::from(db), &words));
-        if let Some(slot) = slot_of(&words) {
-            for tap in self.all_taps().filter(|tap| tap.slots.contains(slot)) {
-                write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
-            }
+    }
+}
+
+/// Gives a command to those of `taps` that have its slot. Words that are one of `buffers` are not copied.
+pub(super) fn feed<'a>(taps: impl Iterator<Item = &'a mut Tap>, db: u16, words: &[&[u8]], buffers: &[Bytes]) {
+    let slot = slot_of(words);
+    for tap in taps {
+        tap.kept.note(usize::from(db), words);
+        if slot.is_some_and(|slot| tap.slots.contains(slot)) {
+            tap.output.write_command(usize::from(db), words, buffers);
         }
     }
 }

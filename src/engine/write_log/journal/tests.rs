@@ -140,7 +140,7 @@ fn a_tap_has_what_concerns_its_slots_and_nothing_around_it() {
     }
     record(&mut journal, 2, "DEL {a}");
     journal.close_unit();
-    let tap = String::from_utf8(journal.tap_of(&job).unwrap().output.take()).unwrap();
+    let tap = String::from_utf8(journal.tap_of(&job).unwrap().output.take().0).unwrap();
     let commands: Vec<&str> = tap.split("\r\n").filter(|word| !word.starts_with(['*', '$'])).collect();
     assert_eq!(
         commands.join(" "),

@@ -9,6 +9,7 @@ use super::{
     MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, safeguard, say_words, state_mut, step,
     tell_first,
 };
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::machine::{Event as ClusterEvent, Grant};
@@ -18,6 +19,7 @@ use crate::engine::client::{Client, MigrationEnd, ReplyMode};
 use crate::engine::compression;
 use crate::engine::migration::bundle;
 use crate::engine::migration::export::{Exports, window_bytes};
+use crate::engine::write_log::journal::SharedArgument;
 use crate::resp::write_request;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 use crate::runtime::net::dial::Dialer;
@@ -171,21 +173,40 @@ pub(super) fn begin_walk(host: &mut impl FirstHost, job: HexId) {
     MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
 }
 
-pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
-    host.node_mut().migrations.note_sent(&job, keys, bytes.len() as u64);
+/// Appends a core's chunk to the connection to the target.
+pub(super) fn chunk_came(
+    host: &mut impl FirstHost,
+    from: CoreId,
+    job: HexId,
+    bytes: Uncounted,
+    shared: Vec<SharedArgument>,
+    keys: u64,
+) {
+    let length = bytes.len() + shared.iter().map(|argument| argument.bytes.len()).sum::<usize>();
+    host.node_mut().migrations.note_sent(&job, keys, length as u64);
     let traffic = &mut state_mut(host).traffic;
-    if traffic.put(job, from, bytes.len())
+    if traffic.put(job, from, length)
         && let Some(end) = traffic.end_of(job)
     {
         let bytes = Bytes::from(bytes.into_counted());
-        if bytes.len() < SHARED_BYTES_MIN {
-            host.push(end, &bytes);
-        } else if host.core_mut().own_client(end).is_some_and(|target| target.closing.is_none())
-            && let Some(connection) = host.connection_mut(end.index)
-        {
-            connection.push_piece(bytes);
-            host.schedule_send(end.index);
+        let mut sent_bytes = 0;
+        for argument in shared {
+            push(host, end, bytes.slice(sent_bytes..argument.offset));
+            push(host, end, argument.bytes);
+            sent_bytes = argument.offset;
         }
+        push(host, end, bytes.slice(sent_bytes..));
+    }
+}
+
+fn push(host: &mut impl FirstHost, target: ClientRef, bytes: Bytes) {
+    if bytes.len() < SHARED_BYTES_MIN {
+        host.push(target, &bytes);
+    } else if host.core_mut().own_client(target).is_some_and(|target| target.closing.is_none())
+        && let Some(connection) = host.connection_mut(target.index)
+    {
+        connection.push_piece(bytes);
+        host.schedule_send(target.index);
     }
 }
 

@@ -107,8 +107,8 @@ impl Feature for MigrationDriver {
             Said::Left(client) => {
                 (own.traffic.job_of(client).inspect(|job| _ = own.traffic.disconnect(*job)), Some(Event::Lost))
             }
-            Said::Chunk { job, bytes, keys } => {
-                return host.on_first(|host| export::chunk_came(host, from, job, bytes, keys));
+            Said::Chunk { job, bytes, shared, keys } => {
+                return host.on_first(|host| export::chunk_came(host, from, job, bytes, shared, keys));
             }
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),

@@ -334,6 +334,16 @@ fn note_upload(server: &mut CoreServer, client: ClientRef) {
     }
 }
 
+/// Whether the next client that waits for room may write. A nearly full container is measured before each one: the writes of all
+/// waiting clients together could take more than it has left.
+pub fn has_room_for_writer(server: &mut CoreServer) -> bool {
+    server.core.update_stalls();
+    if !server.core.stalls.lacks_room() && server.core.memory.is_container_nearly_full() {
+        server.follow_brake();
+    }
+    !server.core.stalls.lacks_room()
+}
+
 /// Whether work that could run now is a script that must wait for the brake. Scripts that have passed the gate together would
 /// otherwise run before the first one's memory is seen.
 #[cold]

@@ -41,10 +41,7 @@ impl CoreServer {
         self.resume_ended_waits();
         if self.waits.has_lines() {
             self.resume_throttled_writers();
-            resume_in_turn(self, Until::WritesHaveRoom, |server| {
-                server.core.update_stalls();
-                !server.core.stalls.lacks_room()
-            });
+            resume_in_turn(self, Until::WritesHaveRoom, limits::has_room_for_writer);
             resume_in_turn(self, Until::WorkHasRoom, |server| {
                 limits::measure_work(server);
                 congestion::has_room(&server.core, &server.waits)

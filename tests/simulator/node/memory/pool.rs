@@ -238,6 +238,32 @@ fn writes_wait_while_waste_fills_the_container_and_reads_go_on() {
 }
 
 #[test]
+fn writers_that_have_waited_for_a_full_container_go_on_only_while_it_has_room() {
+    let mut cache = node_in(1, 128);
+    cache.must("CONFIG SET maxmemory 0");
+    cache.must("DEBUG POPULATE 10000 old 4000");
+    cache.must("CONFIG SET activedefrag yes");
+    let writers = cache.connect(8);
+    cache.node.set_resident_waste_bytes(90 << 20);
+    cache.node.advance(Duration::from_millis(100));
+    cache.must("PING");
+    for (number, writer) in writers.iter().enumerate() {
+        cache.node.send(*writer, &format!("SETRANGE large{number} {} x", 2 * MIB));
+    }
+    cache.node.advance(Duration::from_millis(10));
+    assert_eq!(cache.must("DBSIZE").integer(), 10000);
+    // The brake begins at 118 MiB, so this leaves room for one or two of the writes.
+    let waste_bytes = 115 * MIB - cache.info("used_memory");
+    cache.node.set_resident_waste_bytes(waste_bytes as usize);
+    cache.node.advance(Duration::from_millis(10));
+    let written_count = cache.must("DBSIZE").integer() - 10000;
+    assert!((1..=2).contains(&written_count), "{written_count}");
+    cache.node.set_resident_waste_bytes(0);
+    cache.read(&writers, 1);
+    assert_eq!(cache.must("DBSIZE").integer(), 10008);
+}
+
+#[test]
 fn waste_that_never_returns_holds_writes_for_half_a_second_once() {
     // It cannot evict.
     let mut cache = node_in(1, 128);

@@ -145,7 +145,7 @@ directives! {
     client_query_buffer_limit: u64 = 1 << 30; "client-query-buffer-limit", memory(1 << 20, LONG), [DEBUG], Now;
     client_output_buffer_limit: OutputLimits = OutputLimits::DEFAULT; "client-output-buffer-limit", OutputLimitsKind, [MULTI], Now;
     maxmemory_clients: BytesOrPercent = BytesOrPercent::Bytes(0); "maxmemory-clients", MemoryOrPercent, [], Now;
-    maxmemory_work: Option<BytesOrPercent> = None; "maxmemory-work", MemoryOrAuto, [], Now;
+    maxmemory_work: Option<BytesOrPercent> = None; "maxmemory-work", OrAuto(MemoryOrPercent), [], Now;
     tracking_table_max_keys: u64 = 1_000_000; "tracking-table-max-keys", integer(0, LONG), [], Now;
     max_new_connections_per_cycle: u32 = 10; "max-new-connections-per-cycle", integer(1, 1000), [], Never("the node accepts up to 64 connections at a time");
     lookahead: u32 = 16; "lookahead", integer(1, INT), [], LOOKAHEAD;
@@ -483,8 +483,8 @@ directives! {
     cores: Cores = Cores::Auto; "cores", CoresKind, [IMMUTABLE], Now;
     active_cores: ActiveCores = ActiveCores::Auto; "active-cores", ActiveCoresKind, [], Now;
     io_backend: IoBackend = IoBackend::Auto; "io-backend", choice(), [IMMUTABLE], Now;
-    /// How long a core with few, quick clients may poll for their next request. 0 is never.
-    busy_poll_us: u32 = 50; "busy-poll-us", integer(0, 10_000), [], Now;
+    /// How long a busy core may poll for the next request. 0 is never, and `None` is `auto`.
+    busy_poll_us: Option<u32> = None; "busy-poll-us", OrAuto(integer(0, 10_000)), [], Now;
     value_compression: ValueCompression = ValueCompression::Auto; "value-compression", choice(), [], Now;
     /// For tests: each value is compressed right after its change, even if it grows.
     debug_compress_all: bool = false; "debug-compress-all", YesNo, [HIDDEN], Now;

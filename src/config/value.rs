@@ -183,6 +183,12 @@ pub enum BytesOrPercent {
     Percent(u8),
 }
 
+impl Default for BytesOrPercent {
+    fn default() -> BytesOrPercent {
+        BytesOrPercent::Bytes(0)
+    }
+}
+
 /// A number above 0 and below 1.
 pub struct Fraction;
 
@@ -237,29 +243,26 @@ impl Kind for MemoryOrPercent {
     }
 }
 
-/// As [`MemoryOrPercent`], or `auto`, which is `None`.
-pub struct MemoryOrAuto;
+/// A value of the kind `K`, or `auto`, which is `None`.
+pub struct OrAuto<K>(pub K);
 
-impl Kind for MemoryOrAuto {
-    type Value = Option<BytesOrPercent>;
+impl<K: Kind<Value: Default>> Kind for OrAuto<K> {
+    type Value = Option<K::Value>;
 
     fn parse(&self, words: &[Vec<u8>], _old: &Self::Value, origin: Origin) -> Result<Self::Value, String> {
         if single(words)?.eq_ignore_ascii_case(b"auto") {
             return Ok(None);
         }
-        MemoryOrPercent.parse(words, &BytesOrPercent::Bytes(0), origin).map(Some)
+        self.0.parse(words, &K::Value::default(), origin).map(Some)
     }
 
     fn format(&self, value: &Self::Value) -> Vec<u8> {
-        value.as_ref().map_or_else(|| b"auto".to_vec(), |value| MemoryOrPercent.format(value))
+        value.as_ref().map_or_else(|| b"auto".to_vec(), |value| self.0.format(value))
     }
 
     fn rewrite(&self, name: &str, value: &Self::Value, default: &Self::Value) -> Vec<Line> {
-        let shown = match value {
-            Some(BytesOrPercent::Bytes(bytes)) => with_unit(i128::from(*bytes)).into_bytes(),
-            _ => self.format(value),
-        };
-        one_line(name, &shown, value != default)
+        let Some(own) = value else { return one_line(name, b"auto", value != default) };
+        self.0.rewrite(name, own, own).into_iter().map(|line| Line { forced: value != default, ..line }).collect()
     }
 }
 

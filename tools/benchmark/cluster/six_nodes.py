@@ -19,7 +19,7 @@ from benchmark.speed import comparison
 
 ROUNDS_COUNT, PASSES_COUNT = 8, 2
 SHARDS_COUNT = 3
-LOADS = {"6 clients": 6, "50 clients": 50}
+LOADS = {"6 clients": 6, "12 clients": 12, "50 clients": 50}
 SETTINGS = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0"
 LOAD = "--cluster -t set -r 100000 -n 100000000 -q"
 WARM_UP_REQUESTS = 5000

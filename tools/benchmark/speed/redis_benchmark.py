@@ -41,6 +41,7 @@ class Load(NamedTuple):
 
 LOADS = (
     Load("-t get -n 50000", None),
+    Load("-t set -n 50000", None),
     Load("-t get -n 20000 -c 1", None),
     Load("-t set -n 50000", "everysec"),
     Load("-t set -n 40000 -c 4", "everysec"),

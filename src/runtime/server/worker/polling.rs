@@ -1,8 +1,8 @@
-//! Lets a core poll for a moment before it sleeps (`busy-poll-us`). With few clients, waking a sleeping CPU takes longer than
-//! a request does.
+//! Lets a core poll for a moment before it sleeps (`busy-poll-us`). Waking a sleeping CPU takes longer than a request does, and the
+//! client's send pays for a part of it.
 //!
-//! A core polls only while that pays and costs others nothing: its recent waits were shorter than the limit, few of its
-//! clients are active, and no other thread wants its CPU.
+//! A core polls only while that pays and costs others nothing: its recent waits were short, and no other thread wants its CPU.
+//! A sleeping core's waits include its own wake-up, so they cannot show whether polling would pay. A *trial* finds that out.
 
 use std::io;
 
@@ -12,10 +12,23 @@ use crate::runtime::io::backend::Backend;
 use crate::runtime::process::placement;
 use crate::runtime::process::work_time::note_polling;
 
-/// Active clients are counted over so many receives.
+/// Clients and their traffic are counted over so many receives.
 const COUNTED_RECEIVES: u32 = 64;
-/// More active clients than this hide the time of a wake-up from each other.
-const CLIENTS_COUNT_MAX: u32 = 8;
+/// More active clients than this hide the time of a wake-up from each other. Polling then saves only the CPU time that their sends
+/// take to wake the core. That is little beside the copying of so many bytes for each receive.
+const FEW_CLIENTS_COUNT: u32 = 8;
+const LARGE_EXCHANGE_BYTES: u64 = 4096;
+/// With `busy-poll-us auto`, waits are short below this length.
+const AUTO_LIMIT_NS: u64 = 50_000;
+/// A trial begins after so many waits in a row that exceed the limit by less than the slowest wake-ups of a client and a core.
+const TRIAL_STREAK_COUNT: u32 = 32;
+const WAKE_UPS_MAX_NS: u64 = 350_000;
+/// A trial has paid if it lasts for so many waits. It ends after this time, because the load may have changed.
+const PAID_WAITS_COUNT: u32 = 256;
+const TRIAL_NS: u64 = 1_000_000_000;
+/// The pause after a trial that has not paid. It doubles within this range.
+const TRIAL_PAUSE_MIN_NS: u64 = 10_000_000;
+const TRIAL_PAUSE_MAX_NS: u64 = 2_000_000_000;
 /// The last wait makes up one in so many parts of the mean wait.
 const MEAN_PARTS: u64 = 16;
 /// A wait counts up to so many times the limit, so that one pause does not end the polling.
@@ -30,39 +43,126 @@ const LOST_AHEAD_NS: u64 = 20_000_000;
 const TIME_SLICE_NS: u64 = 1_000_000;
 const TIME_SLICE_WEIGHT: u64 = 8;
 
-/// What one core has seen of its waits. Times are monotonic nanoseconds.
+/// How long a core polls, in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Limits {
+    /// The longest polling in one wait.
+    wait_ns: u64,
+    /// The core polls while the mean wait is below this.
+    mean_ns: u64,
+}
+
+impl Limits {
+    /// Those outside of a trial. `setting_us` is `busy-poll-us`, and `None` for `auto`.
+    fn of(setting_us: Option<u32>) -> Limits {
+        let limit_ns = setting_us.map_or(AUTO_LIMIT_NS, |us| u64::from(us) * 1000);
+        Limits { wait_ns: limit_ns, mean_ns: limit_ns }
+    }
+
+    /// Those of a trial after sleeps of this mean length. With `auto`, longer waits pay too if polling takes a quarter off them.
+    /// It does so only for clients that wait for their replies, and not for requests that come at their own pace.
+    fn of_trial(setting_us: Option<u32>, slept_ns: u64) -> Limits {
+        match setting_us {
+            Some(_) => Limits::of(setting_us),
+            None => Limits { wait_ns: slept_ns.max(AUTO_LIMIT_NS), mean_ns: (slept_ns / 4 * 3).max(AUTO_LIMIT_NS) },
+        }
+    }
+}
+
+/// A time in which a core polls although its waits were too long while it slept.
+struct Trial {
+    setting_us: Option<u32>,
+    limits: Limits,
+    end_ns: u64,
+    waits_count: u32,
+}
+
+/// Says whether a core's input is worth polling for.
 #[derive(Default)]
-pub(super) struct Polling {
+pub(super) struct Input {
     /// A bit for each connection of the current count, and its receives.
     receivers: u64,
     receives_count: u32,
-    has_few_clients: bool,
+    /// The bytes that the core had received and sent before them.
+    moved_bytes: u64,
+    is_worth_polling: bool,
+}
+
+impl Input {
+    /// Notes input for which no client waits.
+    #[inline]
+    pub fn note_unawaited(&mut self) {
+        self.is_worth_polling = false;
+    }
+
+    /// Notes that the connection with this index has received something. `moved_bytes` counts all that the core has received and sent.
+    #[inline]
+    pub fn note_receive(&mut self, index: u32, moved_bytes: impl FnOnce() -> u64) {
+        self.receivers |= 1 << (index % u64::BITS);
+        self.receives_count += 1;
+        if self.receives_count == COUNTED_RECEIVES {
+            let moved_bytes = moved_bytes();
+            let mean_bytes = moved_bytes.saturating_sub(self.moved_bytes) / u64::from(COUNTED_RECEIVES);
+            let is_worth_polling =
+                self.receivers.count_ones() <= FEW_CLIENTS_COUNT || mean_bytes < LARGE_EXCHANGE_BYTES;
+            *self = Input { moved_bytes, is_worth_polling, ..Input::default() };
+        }
+    }
+}
+
+/// What one core has seen of its waits. Times are monotonic nanoseconds.
+#[derive(Default)]
+pub(super) struct Polling {
+    pub input: Input,
     mean_wait_ns: u64,
+    /// How many waits in a row were short enough for a trial.
+    streak_count: u32,
+    trial: Option<Trial>,
+    trial_pause_ns: u64,
+    next_trial_ns: u64,
     /// When the time that was lost to other threads is made up for.
     lost_until_ns: u64,
 }
 
 impl Polling {
-    /// Notes input for which no client waits. The core does not poll for more of that.
-    #[inline]
-    pub fn note_unawaited_input(&mut self) {
-        self.has_few_clients = false;
+    fn limits(&self, setting_us: Option<u32>) -> Limits {
+        let trial = self.trial.as_ref().filter(|trial| trial.setting_us == setting_us);
+        trial.map_or(Limits::of(setting_us), |trial| trial.limits)
     }
 
-    /// Notes that the connection with this index has received something.
-    #[inline]
-    pub fn note_receive(&mut self, index: u32) {
-        self.receivers |= 1 << (index % u64::BITS);
-        self.receives_count += 1;
-        if self.receives_count == COUNTED_RECEIVES {
-            self.has_few_clients = self.receivers.count_ones() <= CLIENTS_COUNT_MAX;
-            (self.receivers, self.receives_count) = (0, 0);
+    /// For how long the core may poll now. `None` if it must sleep at once.
+    fn limit_ns(&self, now_ns: u64, setting_us: Option<u32>) -> Option<u64> {
+        let limits = self.limits(setting_us);
+        (self.mean_wait_ns < limits.mean_ns && self.lost_until_ns < now_ns + LOST_AHEAD_NS).then_some(limits.wait_ns)
+    }
+
+    /// Notes a wait that ends now, and begins or ends a trial.
+    fn note_wait(&mut self, now_ns: u64, wait_ns: u64, setting_us: Option<u32>) {
+        let limits = self.limits(setting_us);
+        let counted_ns = wait_ns.min(COUNTED_LIMITS_MAX * limits.wait_ns);
+        self.mean_wait_ns = (self.mean_wait_ns * (MEAN_PARTS - 1) + counted_ns) / MEAN_PARTS;
+        let is_too_long = self.mean_wait_ns >= limits.mean_ns;
+        if let Some(trial) = &mut self.trial {
+            trial.waits_count += 1;
+            if is_too_long || now_ns >= trial.end_ns {
+                self.trial_pause_ns = match trial.waits_count >= PAID_WAITS_COUNT {
+                    true => 0,
+                    false => (2 * self.trial_pause_ns).clamp(TRIAL_PAUSE_MIN_NS, TRIAL_PAUSE_MAX_NS),
+                };
+                self.next_trial_ns = now_ns + self.trial_pause_ns;
+                self.trial = None;
+            }
+            return;
         }
-    }
-
-    fn note_wait(&mut self, wait_ns: u64, limit_ns: u64) {
-        self.mean_wait_ns =
-            (self.mean_wait_ns * (MEAN_PARTS - 1) + wait_ns.min(COUNTED_LIMITS_MAX * limit_ns)) / MEAN_PARTS;
+        let may_pay = is_too_long && wait_ns < limits.wait_ns + WAKE_UPS_MAX_NS;
+        self.streak_count = if may_pay { self.streak_count.saturating_add(1) } else { 0 };
+        if self.streak_count >= TRIAL_STREAK_COUNT && now_ns >= self.next_trial_ns {
+            let limits = Limits::of_trial(setting_us, self.mean_wait_ns);
+            self.trial = Some(Trial { setting_us, limits, end_ns: now_ns + TRIAL_NS, waits_count: 0 });
+            self.streak_count = 0;
+            // A few long waits end it.
+            self.mean_wait_ns = limits.mean_ns / 4 * 3;
+        }
     }
 
     /// Notes that another thread has had the CPU for so long. A core that had slept could have interrupted it.
@@ -71,36 +171,33 @@ impl Polling {
         let lost_ns = if is_repeated { lost_ns * TIME_SLICE_WEIGHT } else { lost_ns };
         self.lost_until_ns = self.lost_until_ns.max(now_ns) + lost_ns.min(LOST_AHEAD_NS) * LOST_PARTS;
     }
-
-    fn pays(&self, now_ns: u64, limit_ns: u64) -> bool {
-        self.mean_wait_ns < limit_ns && self.lost_until_ns < now_ns + LOST_AHEAD_NS
-    }
 }
 
 impl<B: Backend> Worker<B> {
     /// Submits all operations, and waits until `want` completions are ready. It may return earlier.
     #[inline]
     pub(super) fn wait(&mut self, want: usize) -> io::Result<()> {
-        let limit_ns = u64::from(self.server.core.view.config.busy_poll_us) * 1000;
-        match self.idle.polling.has_few_clients && limit_ns > 0 && placement::allows_polling() {
-            true => self.poll_and_sleep(want, limit_ns),
+        let setting_us = self.server.core.view.config.busy_poll_us;
+        match self.idle.polling.input.is_worth_polling && setting_us != Some(0) && placement::allows_polling() {
+            true => self.poll_and_sleep(want, setting_us),
             false => self.backend.submit(want),
         }
     }
 
-    fn poll_and_sleep(&mut self, want: usize, limit_ns: u64) -> io::Result<()> {
+    fn poll_and_sleep(&mut self, want: usize, setting_us: Option<u32>) -> io::Result<()> {
         if writer::awaits_fsync(&self.server) {
             return self.backend.submit(want);
         }
         let begun_ns = self.server.core.time.nanos.now_ns();
-        let polls = self.idle.polling.pays(begun_ns, limit_ns);
-        if polls {
+        let limit_ns = self.idle.polling.limit_ns(begun_ns, setting_us);
+        if let Some(limit_ns) = limit_ns {
             self.poll(want, limit_ns, writer::awaits_disk(&self.server))?;
         }
-        if !polls || self.completions.len() < want {
+        if limit_ns.is_none() || self.completions.len() < want {
             self.backend.submit(want - self.completions.len())?;
         }
-        self.idle.polling.note_wait(self.server.core.time.nanos.now_ns().saturating_sub(begun_ns), limit_ns);
+        let now_ns = self.server.core.time.nanos.now_ns();
+        self.idle.polling.note_wait(now_ns, now_ns.saturating_sub(begun_ns), setting_us);
         Ok(())
     }
 
@@ -136,23 +233,56 @@ impl<B: Backend> Worker<B> {
 mod tests {
     use super::*;
 
-    const LIMIT_NS: u64 = 50_000;
-
-    /// The share of these waits, repeated, in which a core would poll.
-    fn polled_percent(waits_us: &[u64]) -> usize {
+    /// The share of the time in which a core polls, over ten seconds of these waits. A sleep makes a wait longer by `wake_up_us`.
+    fn polled_percent(setting_us: Option<u32>, waits_us: &[u64], wake_up_us: u64) -> f64 {
         let mut polling = Polling::default();
-        let polls = waits_us.iter().cycle().map(|wait_us| {
-            polling.note_wait(wait_us * 1000, LIMIT_NS);
-            polling.pays(0, LIMIT_NS)
-        });
-        polls.skip(100).take(100).filter(|polls| *polls).count()
+        let (mut now_ns, mut polled_ns) = (0, 0);
+        for wait_ns in waits_us.iter().cycle().map(|wait_us| wait_us * 1000) {
+            let limit_ns = polling.limit_ns(now_ns, setting_us).unwrap_or(0);
+            assert!(setting_us.is_none_or(|us| limit_ns <= u64::from(us) * 1000));
+            polled_ns += limit_ns.min(wait_ns);
+            let wait_ns = wait_ns + if wait_ns > limit_ns { wake_up_us * 1000 } else { 0 };
+            now_ns += wait_ns;
+            polling.note_wait(now_ns, wait_ns, setting_us);
+            if now_ns > 10_000_000_000 {
+                break;
+            }
+        }
+        polled_ns as f64 * 100.0 / now_ns as f64
     }
 
     #[test]
-    fn a_core_polls_only_while_nearly_all_waits_are_short() {
-        assert_eq!(polled_percent(&[10, 30]), 100);
-        assert_eq!(polled_percent(&[1000]), 0);
-        assert_eq!(polled_percent(&[10, 10, 10, 1000]), 0, "a write, with its file and its replica, each millisecond");
+    fn a_core_polls_for_quick_clients_whatever_a_wake_up_costs() {
+        let after_a_pause = |wait_us| [vec![50_000; 2], vec![wait_us; 1 << 20]].concat();
+        for (wait_us, wake_up_us) in [(20, 0), (20, 100), (70, 60), (150, 150)] {
+            let percent = polled_percent(None, &after_a_pause(wait_us), wake_up_us);
+            assert!(percent > 97.0, "{wait_us} and {wake_up_us}: {percent}");
+        }
+    }
+
+    #[test]
+    fn requests_that_come_at_their_own_pace_cost_next_to_no_polling() {
+        // The last is a write, with its file and its replica, each millisecond.
+        for (waits_us, percent_max) in [(&[95][..], 0.2), (&[300], 0.5), (&[1000], 0.01), (&[10, 10, 10, 1000], 0.01)] {
+            let percent = polled_percent(None, waits_us, 0);
+            assert!(percent < percent_max, "{waits_us:?}: {percent}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_the_longest_polling_and_the_longest_mean_wait() {
+        assert!(polled_percent(Some(200), &[150], 0) > 99.0);
+        assert!(polled_percent(Some(50), &[70], 60) < 0.2);
+    }
+
+    #[test]
+    fn many_clients_are_worth_polling_for_only_with_small_requests_and_replies() {
+        let mut input = Input::default();
+        for (clients_count, bytes, is_worth) in [(50, 100, true), (50, 10_000, false), (4, 10_000, true)] {
+            let moved_bytes = input.moved_bytes + bytes * u64::from(COUNTED_RECEIVES);
+            (0..COUNTED_RECEIVES).for_each(|turn| input.note_receive(1000 + turn % clients_count, || moved_bytes));
+            assert_eq!(input.is_worth_polling, is_worth);
+        }
     }
 
     #[test]
@@ -160,19 +290,10 @@ mod tests {
         let mut polling = Polling::default();
         let mut polls_after_loss = |lost_at_ms: u64, later_ms: [u64; 2]| {
             polling.note_lost(lost_at_ms * 1_000_000, 3_000_000);
-            later_ms.map(|after_ms| polling.pays((lost_at_ms + after_ms) * 1_000_000, LIMIT_NS))
+            later_ms.map(|after_ms| polling.limit_ns((lost_at_ms + after_ms) * 1_000_000, None).is_some())
         };
         assert_eq!(polls_after_loss(0, [70, 80]), [false, true], "one loss");
         assert_eq!(polls_after_loss(80, [500, 700]), [false, true], "the thread is still there");
         assert_eq!(polls_after_loss(2000, [70, 80]), [false, true], "one loss, much later");
-    }
-
-    #[test]
-    fn only_active_connections_count() {
-        let mut polling = Polling::default();
-        for (clients_count, are_few) in [(4, true), (50, false), (1, true)] {
-            (0..COUNTED_RECEIVES).for_each(|turn| polling.note_receive(1000 + turn % clients_count));
-            assert_eq!(polling.has_few_clients, are_few);
-        }
     }
 }

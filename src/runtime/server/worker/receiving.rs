@@ -17,8 +17,8 @@ impl<B: Backend> Worker<B> {
             && core.clients.get(index as usize).is_some_and(|client| client.is_upstream);
         // Only in sync mode does each write wait for the replica.
         match is_of_primary && core.view.cluster.sync == SyncRole::Off {
-            true => self.idle.polling.note_unawaited_input(),
-            false => self.idle.polling.note_receive(index),
+            true => self.idle.polling.input.note_unawaited(),
+            false => self.idle.polling.input.note_receive(index, || core.stats.received_bytes + core.stats.sent_bytes),
         }
         match self.is_stream(index, completion) {
             true => self.receive_stream(index, completion),

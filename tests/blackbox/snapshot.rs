@@ -616,3 +616,29 @@ fn an_expired_key_that_nobody_met_is_in_the_file_as_in_redis() {
         assert_eq!(loaded_by_redis(&file_of(server)).connect().must("DBSIZE").integer(), 1);
     });
 }
+
+/// How many bytes of a file are in the page cache. `None` if it is in memory anyway, or there is no `fincore`.
+fn cached_bytes(path: &Path) -> Option<u64> {
+    let is_on_ext4 = nix::sys::statfs::statfs(path).ok()?.filesystem_type() == nix::sys::statfs::EXT4_SUPER_MAGIC;
+    let output =
+        Command::new("fincore").args(["--bytes", "--noheadings", "--output", "RES"]).arg(path).output().ok()?;
+    String::from_utf8_lossy(&output.stdout).trim().parse().ok().filter(|_| is_on_ext4)
+}
+
+#[test]
+fn a_snapshot_without_room_in_the_page_cache_is_written_past_it_and_redis_loads_it() {
+    // The usual folder of the tests may be in memory.
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("direct-{}", std::process::id()));
+    fs::create_dir_all(&dir).unwrap();
+    let server = Server::slotcore(&[DEBUG[0], DEBUG[1], "--rdbcompression", "no", "--dir", dir.to_str().unwrap()]);
+    let mut client = server.connect();
+    client.must("DEBUG POPULATE 5000 key 1000");
+    client.must("DEBUG SET-SNAPSHOT-ROOM 1000000");
+    client.must("BGSAVE");
+    wait_for_save(&mut client);
+    let path = dir.join("dump.rdb");
+    assert!(cached_bytes(&path).is_none_or(|bytes| bytes <= 1 << 20));
+    assert_eq!(digest(&mut loaded_by_redis(&path).connect()), digest(&mut client));
+    drop(server);
+    fs::remove_dir_all(dir).unwrap();
+}

@@ -48,6 +48,11 @@ impl SnapshotRoom {
             || grown_bytes() <= memory.room_bytes(view).saturating_sub(copied_bytes)
     }
 
+    /// Whether the page cache has room for a file that is as large as the node's memory.
+    pub fn could_cache_file(memory: &CoreMemory, view: &NodeView) -> bool {
+        view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64) >= memory.node_bytes() as u64
+    }
+
     /// Whether copies outside of a snapshot, which hold so many bytes, have taken more than half of the room.
     pub fn is_exceeded_by(memory: &CoreMemory, view: &NodeView, held_bytes: u64) -> bool {
         let room_bytes = || view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64);

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
+use super::direct::DirectWriter;
 use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::base::folder;
 use crate::persistence::rdb::{Checksum, file};
@@ -37,6 +38,8 @@ pub struct FileSettings {
     pub checksum: bool,
     /// `rdb-save-incremental-fsync`.
     pub incremental_fsync: bool,
+    /// The file is written past the page cache, if its file system allows that.
+    pub is_direct: bool,
     /// The writer begins only when this is set: an earlier file of that name is in its place then.
     pub after: Option<Arc<OnceLock<()>>>,
     /// Set for `dbfilename`. The name of a base is always new.
@@ -113,6 +116,7 @@ pub fn remove_now(settings: &FileSettings) -> Result<(), String> {
 
 struct Writer {
     file: File,
+    direct: Option<DirectWriter>,
     path: PathBuf,
     settings: FileSettings,
     fate: Arc<OnceLock<Fate>>,
@@ -132,7 +136,8 @@ impl Writer {
                 reason(&error)
             )
         })?;
-        Ok(Writer { file, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 })
+        let direct = settings.is_direct.then(|| DirectWriter::begin(&file)).flatten();
+        Ok(Writer { file, direct, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 })
     }
 
     /// Works until the file is in its place, something fails, or nobody wants it any more.
@@ -162,7 +167,10 @@ impl Writer {
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), String> {
         let failed = |error| format!("Write error saving DB on disk({}): {}", self.settings.name, reason(&error));
-        self.file.write_all(bytes).map_err(failed)?;
+        match &mut self.direct {
+            Some(direct) => direct.write_all(&mut self.file, bytes).map_err(failed)?,
+            None => self.file.write_all(bytes).map_err(failed)?,
+        }
         if self.settings.checksum {
             self.checksum.update(bytes);
         }
@@ -177,7 +185,8 @@ impl Writer {
     fn put_in_place(&mut self) -> Result<(), String> {
         let mut footer = Vec::new();
         file::footer(self.settings.checksum.then(|| self.checksum.clone()), &mut footer);
-        let written = self.file.write_all(&footer).and_then(|()| self.file.sync_all());
+        let rest = self.direct.take().map_or(Ok(()), |direct| direct.finish(&mut self.file));
+        let written = rest.and_then(|()| self.file.write_all(&footer)).and_then(|()| self.file.sync_all());
         written.map_err(|error| format!("Write error saving DB on disk(fsync): {}", reason(&error)))?;
         if *self.fate.get_or_init(|| Fate::Kept) == Fate::GivenUp {
             return Err("A snapshot was given up".to_owned());
@@ -225,6 +234,7 @@ mod tests {
             temporary_end,
             checksum: true,
             incremental_fsync: true,
+            is_direct: false,
             after: None,
             place: None,
         }
@@ -277,7 +287,8 @@ mod tests {
         fs::write(&path, b"").unwrap();
         let settings = settings(&folder);
         let fate = Arc::default();
-        let writer = Writer { file: full, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 };
+        let writer =
+            Writer { file: full, direct: None, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 };
         writer.run(&jobs_taken, &report);
         drop(report);
         let all: Vec<Written> = reports.iter().collect();

@@ -10,6 +10,7 @@
 //! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`. `data_dir` keeps
 //! a new file from destroying other data.
 
+mod direct;
 mod file;
 pub mod file_stream;
 pub mod flush;
@@ -33,6 +34,7 @@ use super::replies::error_reply;
 use super::{Driver, Feature, FirstHost, Host, disk, retired};
 use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
+use crate::base::simulated;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -547,7 +549,13 @@ fn open(host: &mut impl FirstHost, due: DueSnapshot) {
 
 /// Begins a snapshot that is written to a file: the base of a rewrite, or else `dbfilename`.
 pub fn begin_file(host: &mut impl FirstHost, due: DueSnapshot, base: Option<Base>) {
-    let (plan, settings) = (plan(host, due.purpose, base.as_ref()), file_settings(host, base));
+    let plan = plan(host, due.purpose, base.as_ref());
+    // A restart loads a file faster from the page cache. So a file is written past it only if it would not stay there anyway,
+    // and if nobody is about to read it.
+    let is_direct = matches!(due.purpose, SaveFor::Background | SaveFor::Foreground | SaveFor::Rewrite)
+        && !SnapshotRoom::could_cache_file(&host.core().memory, &host.core().view)
+        && !simulated::must_repeat();
+    let settings = FileSettings { is_direct, ..file_settings(host, base) };
     begin(host, due, plan, |host| file::begin(settings, host.waker()));
 }
 
@@ -642,6 +650,7 @@ fn file_settings(host: &mut impl FirstHost, base: Option<Base>) -> FileSettings 
             temporary_end: format!("{}.rdb", config.appendfilename),
             checksum: config.rdbchecksum,
             incremental_fsync: config.aof_rewrite_incremental_fsync,
+            is_direct: false,
             after: None,
             place,
         },
@@ -651,6 +660,7 @@ fn file_settings(host: &mut impl FirstHost, base: Option<Base>) -> FileSettings 
             temporary_end: config.dbfilename.clone(),
             checksum: config.rdbchecksum,
             incremental_fsync: config.rdb_save_incremental_fsync,
+            is_direct: false,
             after: state(host).flushes.end(),
             place,
         },

@@ -12,12 +12,13 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::call::Call;
 use crate::engine::client::{Client, ReplyMode};
 use crate::engine::core::Core;
+use crate::engine::keys;
 use crate::engine::placement::{RunsOn, common_slot};
 use crate::engine::rules;
 use crate::engine::span::{self, Span};
 use crate::engine::spec::{CommandSpec, Flags, Keys, RunKind};
 use crate::engine::split;
-use crate::engine::table::{CommandTable, table};
+use crate::engine::table::{CommandId, CommandTable, table};
 use crate::keyspace::Key;
 use crate::resp::Args;
 
@@ -28,11 +29,70 @@ const SPECIAL: Flags = Flags::PROTECTED.and(Flags::BLOCKING).and(Flags::LATE).an
 pub struct FastPath<'a> {
     /// The last request that was accepted. The next one replaces all but its caller, which is costly to copy.
     call: Call<'a>,
-    /// Commands with one of these flags are left to the gate.
-    left_out: Flags,
+    checks: Checks,
+}
+
+/// What all fast paths check of a request. It is valid until anything else runs on this core, effects included.
+pub(super) struct Checks {
+    /// Data commands with one of these flags are left to the gate.
+    pub left_out: Flags,
     /// `None` if the user may do everything.
     account: Option<AccountRef>,
     commands: &'static CommandTable,
+}
+
+impl Checks {
+    /// `None` unless the client and the node are ordinary. Without `may_write`, writes are left out.
+    #[inline(always)]
+    pub fn of(core: &Core, client: &Client, may_write: bool) -> Option<Checks> {
+        Some(Checks {
+            left_out: left_out(core, client, may_write)?,
+            account: (!core.view.accounts.trusts(client.user)).then(|| core.view.accounts.get(client.user).clone()),
+            commands: table(),
+        })
+    }
+
+    /// The command of a request in the database `db`, if it has the right number of arguments and the user may send it.
+    #[inline(always)]
+    pub fn command(&self, core: &Core, args: &Args<'_>, db: u16) -> Option<CommandId> {
+        let command = self.commands.find(args.get(0)?).filter(|command| command.spec().arity.accepts(args.len()))?;
+        if let Some(account) = &self.account {
+            account.rights.check(&Request::new(command, *args, db, &core.view.config)).ok()?;
+        }
+        Some(command)
+    }
+
+    /// Whether this is a data command that is not left to the gate.
+    #[inline(always)]
+    pub fn takes_data_command(&self, spec: &CommandSpec) -> bool {
+        matches!(spec.run, RunKind::OnKeys) && !spec.flags.has_any(self.left_out)
+    }
+}
+
+/// The slot of a request whose only key is `known`. That is an argument whose slot has been computed already.
+#[inline(always)]
+pub(super) fn known_slot(spec: &CommandSpec, args: &Args<'_>, known: Option<Key<'_>>) -> Option<Slot> {
+    let at = match spec.keys {
+        Keys::At(at, _) => at,
+        Keys::Counted { count_at, .. } if keys::keys_count(args, count_at) == Some(1) => count_at + 1,
+        _ => return None,
+    };
+    let key = known?;
+    std::ptr::eq(key.bytes, args.get(at)?).then_some(key.slot)
+}
+
+/// The slot of all keys of a request, if they have one, and this node serves all of its keys.
+#[inline(always)]
+pub(super) fn served_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>, known: Option<Key<'_>>) -> Option<Slot> {
+    let span = known_slot(spec, args, known).map_or_else(|| span::of_arguments(spec, args), Span::Slot);
+    let Span::Slot(slot) = span else { return None };
+    is_served(core, slot).then_some(slot)
+}
+
+/// Whether this node serves all keys of a slot.
+#[inline(always)]
+pub(super) fn is_served(core: &Core, slot: Slot) -> bool {
+    !core.view.cluster.enabled || core.view.cluster.is_settled_here(slot)
 }
 
 impl<'a> FastPath<'a> {
@@ -43,14 +103,9 @@ impl<'a> FastPath<'a> {
         if client.transaction.is_some() {
             return None;
         }
-        let left_out = left_out(core, client, may_write)?;
-        let (commands, args) = (table(), Args::from_parts(&[], &[], &[]));
-        Some(FastPath {
-            call: Call { command: commands.rows().next()?.0, caller: client.caller(core.view.id), slot: None, args },
-            left_out,
-            account: (!core.view.accounts.trusts(client.user)).then(|| core.view.accounts.get(client.user).clone()),
-            commands,
-        })
+        let checks = Checks::of(core, client, may_write)?;
+        let (command, args) = (checks.commands.rows().next()?.0, Args::from_parts(&[], &[], &[]));
+        Some(FastPath { call: Call { command, caller: client.caller(core.view.id), slot: None, args }, checks })
     }
 
     /// Returns the call and the core that runs it, or `None` if the gate must judge the request. `known` is an argument
@@ -65,17 +120,13 @@ impl<'a> FastPath<'a> {
     ) -> Option<(&Call<'a>, CoreId)> {
         self.call.args = args;
         let args = &self.call.args;
-        let command = self.commands.find(args.get(0)?)?;
+        let command = self.checks.command(core, args, self.call.caller.db)?;
         let spec = command.spec();
-        if !matches!(spec.run, RunKind::OnKeys) || spec.flags.has_any(self.left_out) || !spec.arity.accepts(args.len())
-        {
+        if !self.checks.takes_data_command(spec) {
             return None;
         }
-        if let Some(account) = &self.account {
-            account.rights.check(&Request::new(command, *args, self.call.caller.db, &core.view.config)).ok()?;
-        }
-        let slot = match (spec.keys, known) {
-            (Keys::At(at, _), Some(key)) if std::ptr::eq(key.bytes, args.get(at)?) => Some(key.slot),
+        let slot = match known_slot(spec, args, known) {
+            Some(slot) => Some(slot),
             _ if core.view.cluster.enabled => common_slot(core, spec, args).ok()?,
             _ if core.view.facts.cores_count == 1 => None,
             _ => only_slot(core, spec, args, stays_unlinked),
@@ -92,7 +143,7 @@ impl<'a> FastPath<'a> {
 
 /// If the client and the node are ordinary, returns the flags of the data commands that are still left to the gate.
 #[inline(always)]
-pub(super) fn left_out(core: &Core, client: &Client, may_write: bool) -> Option<Flags> {
+fn left_out(core: &Core, client: &Client, may_write: bool) -> Option<Flags> {
     let is_client_ordinary = client.authenticated
         && client.tracking.is_none()
         && !client.is_receiver

@@ -3,17 +3,15 @@
 //! It holds under the same conditions as `fast_path`, and it also only accepts. A script can change these conditions, so
 //! they are checked for each request.
 
-use super::fast_transaction::{has_rights, is_served};
-use super::{Verdict, fast_path, judge};
+use super::fast_path::{Checks, served_slot};
+use super::{Verdict, judge};
 use crate::base::assertions::test_assert;
 use crate::base::slot::Slot;
 use crate::engine::core::Core;
-use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::placement::RunsOn;
-use crate::engine::span::{self, Span};
-use crate::engine::spec::{Flags, Keys};
-use crate::engine::table::{CommandId, table};
+use crate::engine::spec::Flags;
+use crate::engine::table::CommandId;
 use crate::keyspace::Key;
 use crate::resp::Args;
 
@@ -27,30 +25,19 @@ pub fn admit(
     known: Option<Key<'_>>,
 ) -> Option<(CommandId, Option<Slot>)> {
     let client = &core.clients[index as usize];
-    let left_out = fast_path::left_out(core, client, true)?;
-    let command = table().find(args.get(0)?)?;
+    let checks = Checks::of(core, client, true)?;
+    let command = checks.command(core, args, client.db)?;
     let spec = command.spec();
     if client.transaction.is_some()
-        || left_out.has(Flags::WRITE)
+        || checks.left_out.has(Flags::WRITE)
         || memory_limit::may_be_huge(args)
         || core.view.are_slots_spread()
-        || !(spec.runs_script() && spec.arity.accepts(args.len()) && has_rights(core, index, command, args))
+        || !spec.runs_script()
         || core.scripting.is_roaming_script(&core.view, spec, args)
     {
         return None;
     }
-    let span = match (spec.keys, known) {
-        (Keys::Counted { count_at, .. }, Some(key))
-            if keys::keys_count(args, count_at) == Some(1) && std::ptr::eq(key.bytes, &args[count_at + 1]) =>
-        {
-            Span::Slot(key.slot)
-        }
-        _ => span::of_arguments(spec, args),
-    };
-    let Span::Slot(slot) = span else { return None };
-    if !is_served(core, slot) || core.view.owners.owner(slot) != core.view.id {
-        return None;
-    }
+    let slot = served_slot(core, spec, args, known).filter(|slot| core.view.owners.owner(*slot) == core.view.id)?;
     // With one core and without cluster mode, the gate computes no slot.
     let slot = (core.view.cluster.enabled || core.view.facts.cores_count > 1).then_some(slot);
     test_assert!(gate_agrees(core, index, args, slot), "the fast path took {command:?}");

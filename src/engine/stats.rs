@@ -308,10 +308,16 @@ impl CoreStats {
     /// The counters of a command. Those of all commands are allocated when the first are needed.
     #[inline(always)]
     pub fn of(&mut self, command: CommandId) -> &mut CommandStats {
-        if command.index() >= self.commands.len() {
+        self.at(command.index())
+    }
+
+    /// Like [`CoreStats::of`], by the index of the command.
+    #[inline(always)]
+    pub fn at(&mut self, index: usize) -> &mut CommandStats {
+        if index >= self.commands.len() {
             self.add_commands(table().len());
         }
-        &mut self.commands[command.index()]
+        &mut self.commands[index]
     }
 
     #[cold]

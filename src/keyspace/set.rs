@@ -112,8 +112,14 @@ impl Set {
     /// The members of this set that are in all `others`, or without `are_common` in none of them. `None` unless all are sets of
     /// integers, and this one is within the limit of that form.
     pub fn filter_integers(&self, others: &[&Set], are_common: bool, limits: SetLimits) -> Option<Set> {
+        let kept = (self.len() as u64 <= limits.intset_max()).then(|| self.filtered_integers(others, are_common))??;
+        Some(Set::from_intset(IntSet::from_ascending(&kept)))
+    }
+
+    /// Like [`Set::filter_integers`], as an ascending list of any length.
+    pub fn filtered_integers(&self, others: &[&Set], are_common: bool) -> Option<Vec<i64>> {
         let SetForm::Integers(own) = &self.form else { return None };
-        let mut kept = (own.len() as u64 <= limits.intset_max()).then(|| own.to_vec())?;
+        let mut kept = own.to_vec();
         for other in others {
             let SetForm::Integers(integers) = &other.form else { return None };
             if kept.len() * MERGED_RATIO_MAX < integers.len() {
@@ -122,7 +128,7 @@ impl Set {
                 kept = integers.merge(&kept, |is_kept, is_in_other| is_kept & (is_in_other == are_common));
             }
         }
-        Some(Set::from_intset(IntSet::from_ascending(&kept)))
+        Some(kept)
     }
 
     /// See [`Set::from_intset`].

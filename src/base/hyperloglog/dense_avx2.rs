@@ -1,9 +1,10 @@
-//! The loops of `dense` over all registers, 32 at a time. The compiler does not find these shuffles by itself.
+//! The loops of `dense` and `estimate` over all registers, 32 at a time. The compiler does not find these shuffles by itself.
 
 use std::arch::x86_64::{
-    __m256i, _mm256_and_si256, _mm256_loadu_si256, _mm256_loadu2_m128i, _mm256_madd_epi16, _mm256_maddubs_epi16,
-    _mm256_max_epu8, _mm256_or_si256, _mm256_permutevar8x32_epi32, _mm256_set1_epi16, _mm256_set1_epi32,
-    _mm256_setr_epi8, _mm256_setr_epi32, _mm256_shuffle_epi8, _mm256_slli_epi32, _mm256_storeu_si256,
+    __m256i, _mm256_and_si256, _mm256_cmpeq_epi8, _mm256_loadu_si256, _mm256_loadu2_m128i, _mm256_madd_epi16,
+    _mm256_maddubs_epi16, _mm256_max_epu8, _mm256_min_epu8, _mm256_or_si256, _mm256_permutevar8x32_epi32,
+    _mm256_sad_epu8, _mm256_set1_epi8, _mm256_set1_epi16, _mm256_set1_epi32, _mm256_setr_epi8, _mm256_setr_epi32,
+    _mm256_setzero_si256, _mm256_shuffle_epi8, _mm256_slli_epi32, _mm256_storeu_si256, _mm256_sub_epi8,
 };
 
 use super::Registers;
@@ -19,6 +20,49 @@ pub(super) fn try_merge_into(vectors: Vectors, registers: &mut Registers, packed
 pub(super) fn try_set_all(vectors: Vectors, packed: &mut [u8], registers: &Registers) -> bool {
     // SAFETY: the CPU has AVX2.
     vectors.has_avx2().then(|| unsafe { set_all(packed, registers) }).is_some()
+}
+
+/// How many registers have each value, which must be below 64. `None` if `vectors` lacks AVX2.
+pub(super) fn try_count_values(vectors: Vectors, registers: &Registers) -> Option<[u32; 64]> {
+    // SAFETY: the CPU has AVX2.
+    vectors.has_avx2().then(|| unsafe { count_values(registers) })
+}
+
+/// Registers have only about a dozen different values. So comparing whole vectors with each of these is faster than an increment
+/// for each register.
+#[target_feature(enable = "avx2")]
+fn count_values(registers: &Registers) -> [u32; 64] {
+    /// A block has 128 rows, so the counter of a column fits a byte.
+    const BLOCK_BYTES: usize = 4096;
+    /// So many values are counted in one pass over a block.
+    const PASS_VALUES: usize = 4;
+    let mut counts = [0; 64];
+    for block in registers.as_chunks::<BLOCK_BYTES>().0 {
+        let rows = block.as_chunks::<32>().0;
+        let (mut lowest, mut highest) = (_mm256_set1_epi8(-1), _mm256_setzero_si256());
+        for row in rows {
+            lowest = _mm256_min_epu8(lowest, from_bytes(row));
+            highest = _mm256_max_epu8(highest, from_bytes(row));
+        }
+        let lowest = to_bytes(lowest).into_iter().fold(u8::MAX, u8::min);
+        let highest = to_bytes(highest).into_iter().fold(0, u8::max);
+        for first in (usize::from(lowest)..=usize::from(highest)).step_by(PASS_VALUES) {
+            let values: [__m256i; PASS_VALUES] = std::array::from_fn(|at| _mm256_set1_epi8((first + at) as i8));
+            let mut columns = [_mm256_setzero_si256(); PASS_VALUES];
+            for row in rows {
+                let row = from_bytes(row);
+                for at in 0..PASS_VALUES {
+                    // Equal bytes give -1.
+                    columns[at] = _mm256_sub_epi8(columns[at], _mm256_cmpeq_epi8(row, values[at]));
+                }
+            }
+            for (count, columns) in counts[first..].iter_mut().zip(columns) {
+                let sums = to_bytes(_mm256_sad_epu8(columns, _mm256_setzero_si256()));
+                *count += sums.as_chunks::<8>().0.iter().map(|sum| u64::from_le_bytes(*sum) as u32).sum::<u32>();
+            }
+        }
+    }
+    counts
 }
 
 #[target_feature(enable = "avx2")]

@@ -16,33 +16,19 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts values that are below 64. Registers have only about a dozen different ones, so comparing whole vectors with each
-    /// of these is faster than an increment for each register.
+    /// Counts values that are below 64.
     pub(super) fn of(vectors: Vectors, registers: &Registers) -> Histogram {
-        /// A block has 32 rows, so the counter of a column fits a byte.
-        const BLOCK_BYTES: usize = 4096;
-        const ROW_BYTES: usize = 128;
-        let mut counts = [0; 64];
-        vectors.run(
-            #[inline(always)]
-            || {
-                for block in registers.as_chunks::<BLOCK_BYTES>().0 {
-                    let widen = |(low, high): (u8, u8), value: &u8| (low.min(*value), high.max(*value));
-                    let (low, high) = block.iter().fold((u8::MAX, 0), widen);
-                    for value in low..=high {
-                        let mut columns = [0u8; ROW_BYTES];
-                        for row in block.as_chunks::<ROW_BYTES>().0 {
-                            for (count, register) in columns.iter_mut().zip(row) {
-                                *count = count.wrapping_add(u8::from(*register == value));
-                            }
-                        }
-                        counts[usize::from(value)] +=
-                            columns.iter().fold(0u32, |sum, count| sum.wrapping_add(u32::from(*count)));
-                    }
-                }
-            },
-        );
-        Histogram(counts)
+        #[cfg(target_arch = "x86_64")]
+        if let Some(counts) = super::dense_avx2::try_count_values(vectors, registers) {
+            return Histogram(counts);
+        }
+        _ = vectors;
+        // Neighbours often have the same value. With one table, each increment would wait for the one before.
+        let mut tables = [[0; 64]; 8];
+        for eight in registers.as_chunks::<8>().0 {
+            tables.iter_mut().zip(eight).for_each(|(table, value)| table[usize::from(value % 64)] += 1);
+        }
+        Histogram(std::array::from_fn(|value| tables.iter().map(|table| table[value]).sum()))
     }
 
     /// `value` is below 64.

@@ -44,7 +44,9 @@ fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (keys, limit) = parse_counting(cx, args, false)?;
     let sources = Sources::look_up(cx, &keys, Operation::Intersection)?;
     let sets = sources.sets(cx.keyspace);
-    let count = smallest_first(sets).map_or(0, |sets| intersection(&sets).take(limit).count());
+    let count = smallest_first(sets).map_or(0, |sets| {
+        count_integers(sets[0], &sets[1..], true, limit).unwrap_or_else(|| intersection(&sets).take(limit).count())
+    });
     cx.reply.integer(count as i64);
     Ok(())
 }
@@ -72,9 +74,16 @@ fn sdiffcard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let sources = Sources::look_up(cx, &keys, Operation::Difference)?;
     let sets = sources.sets(cx.keyspace);
     let others: Vec<&Set> = sets[1..].iter().flatten().copied().collect();
-    let count = sets[0].map_or(0, |first| only_in(first, &others).take(limit).count());
+    let count = sets[0].map_or(0, |first| {
+        count_integers(first, &others, false, limit).unwrap_or_else(|| only_in(first, &others).take(limit).count())
+    });
     cx.reply.integer(count as i64);
     Ok(())
+}
+
+/// Counts as [`Set::filtered_integers`] filters. `None` also if the limit may end a count member by member early.
+fn count_integers(first: &Set, others: &[&Set], are_common: bool, limit: usize) -> Option<usize> {
+    (first.len() <= limit).then(|| first.filtered_integers(others, are_common)).flatten().map(|kept| kept.len())
 }
 
 /// The keys and the limit of a command that counts. There is at least one key.

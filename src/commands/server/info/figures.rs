@@ -22,7 +22,6 @@ use crate::engine::scripts::ScriptFigures;
 use crate::engine::search::SearchFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::{CommandStats, CoreStats};
-use crate::engine::table::table;
 use crate::engine::verdict;
 use crate::engine::view::NodeFacts;
 use crate::engine::waiters::WaitFigures;
@@ -386,7 +385,7 @@ fn resting_shares(core: &Core, working_count: usize) -> Vec<Immutable<Share>> {
 /// Adds the counters by command of all cores but the first `working_count`.
 pub fn add_resting_calls(core: &Core, working_count: usize, stats: &mut CoreStats) {
     for calls in resting_shares(core, working_count).iter().filter_map(|share| share.calls.as_ref()) {
-        calls.iter().for_each(|(index, theirs)| stats.commands[*index].merge(theirs));
+        calls.iter().for_each(|(index, theirs)| stats.at(*index).merge(theirs));
     }
 }
 
@@ -421,7 +420,7 @@ impl<'a> Figures<'a> {
             facts,
             clock,
             common,
-            stats: CoreStats::new(table().len()),
+            stats: CoreStats::default(),
             keyspace: KeyspaceStats::default(),
             lazyfree_pending: 0,
             packing: PackStats::default(),

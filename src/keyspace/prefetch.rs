@@ -99,16 +99,20 @@ impl Keyspace {
         let mut searches = [None; PREFETCH_MAX_KEYS];
         let mut count = 0;
         // Three passes (tables, words, entries), so that each finds what the one before has asked for.
-        for key in keys {
-            let Some(search) = searches.get_mut(count) else { break };
-            let database = if self.borrowed.is_some() { &self.holder(key.slot).databases[db] } else { database };
-            if let Some(table) = database.table(key.slot.index()) {
-                prefetch(std::ptr::from_ref(table).cast());
-                *search =
-                    Some(Search { table, hash: self.hasher.hash(key.bytes), key_address: key.bytes.as_ptr().addr() });
-                count += 1;
-            }
-        }
+        keys.into_iter().for_each(
+            #[inline(always)]
+            |key| {
+                let database = if self.borrowed.is_some() { &self.holder(key.slot).databases[db] } else { database };
+                if let Some(table) = database.table(key.slot.index())
+                    && let Some(search) = searches.get_mut(count)
+                {
+                    prefetch(std::ptr::from_ref(table).cast());
+                    let key_address = key.bytes.as_ptr().addr();
+                    *search = Some(Search { table, hash: self.hasher.hash(key.bytes), key_address });
+                    count += 1;
+                }
+            },
+        );
         self.prefetched.search(&searches[..count]);
     }
 }

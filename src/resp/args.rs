@@ -127,9 +127,12 @@ impl<'a> Args<'a> {
         let bytes = &self.data[first.start as usize..last.start as usize + last.length as usize];
         assert!(data.len() + bytes.len() < Span::LARGE as usize);
         let shift = (data.len() as u32).wrapping_sub(first.start);
-        // For so few, `extend` would take longer to choose among its loops.
-        for span in self.spans {
-            spans.push(Span { start: span.start.wrapping_add(shift), length: span.length });
+        let shifted = |span: Span| Span { start: span.start.wrapping_add(shift), length: span.length };
+        match *self.spans {
+            // For so few, `extend` would take longer to choose among its loops.
+            [name, key] => spans.extend_from_slice(&[shifted(name), shifted(key)]),
+            [name, key, value] => spans.extend_from_slice(&[shifted(name), shifted(key), shifted(value)]),
+            _ => spans.extend(self.spans.iter().copied().map(shifted)),
         }
         data.extend_from_slice(bytes);
     }

@@ -324,6 +324,9 @@ pub(super) fn write_header(out: &mut Vec<u8>, kind: u8, number: i64) {
     } else if (10..100).contains(&number) {
         let number = number as u8;
         out.extend_from_slice(&[kind, b'0' + number / 10, b'0' + number % 10, b'\r', b'\n']);
+    } else if (100..1000).contains(&number) {
+        let digit = |power: u16| b'0' + (number as u16 / power % 10) as u8;
+        out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']);
     } else {
         out.push(kind);
         out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());

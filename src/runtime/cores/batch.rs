@@ -195,11 +195,21 @@ impl RequestBatch {
         self.heads.get(index + 1).is_none_or(|next| next.position.place != self.heads[index].position.place)
     }
 
-    /// The likely key of the request at this place, or an empty one.
+    /// The likely keys of the requests at these places.
     #[inline(always)]
-    pub fn key(&self, place: usize) -> Key<'_> {
-        let bytes = likely_key(&self.args(place)).unwrap_or_default();
-        self.heads[place].slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot })
+    pub fn keys(&self, places: Range<usize>) -> impl Iterator<Item = Key<'_>> {
+        let mut begin = self.heads.get(places.start.wrapping_sub(1)).map_or(0, |head| head.spans_end as usize);
+        // Among large arguments, the key would take longer to find than a prefetch saves.
+        let heads = if self.large.is_empty() { &self.heads[places] } else { &[] };
+        heads.iter().filter_map(
+            #[inline(always)]
+            move |head| {
+                let spans =
+                    &self.spans[std::mem::replace(&mut begin, head.spans_end as usize)..head.spans_end as usize];
+                let bytes = likely_key(&Args::from_parts(&self.data, spans, &[]))?;
+                Some(head.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+            },
+        )
     }
 
     /// The database of the request at this place.

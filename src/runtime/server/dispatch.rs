@@ -477,7 +477,7 @@ fn parse_keys<'a>(core: &Core, index: u32, ahead: &'a Lookahead, data: &'a [u8],
         *key = likely_key(&ahead.request(at, data)).map(Key::new);
     }
     let keys = &keys[..routing::direct_count(core, keys)];
-    core.prefetch_keys(core.clients[index as usize].db as usize, keys.iter().flatten().copied());
+    core.prefetch_keys(core.clients[index as usize].db as usize, keys.iter().filter_map(|key| *key));
 }
 
 /// Runs a request of the fast path, or adds it to a batch. Returns whether the step after a request has work to do.

@@ -382,23 +382,14 @@ impl CoreServer {
 /// Loads the keys of the next requests of a batch into the CPU's cache.
 #[inline(never)]
 fn prefetch_from(core: &Core, batch: &RequestBatch, first: usize) {
-    let group = first..batch.len().min(first + LOOKAHEAD_MAX);
-    core.prefetch_keys(
-        batch.db(first),
-        group.map(
-            #[inline(always)]
-            |index| batch.key(index),
-        ),
-    );
+    core.prefetch_keys(batch.db(first), batch.keys(first..batch.len().min(first + LOOKAHEAD_MAX)));
 }
 
 /// Loads the keys of the collected batches into the CPU's cache that have too few requests to do that themselves.
 fn prefetch_for_small_batches(core: &Core, mesh: &Mesh<Message>) {
     let small = mesh.collected_requests().filter(|batch| batch.len() < PREFETCH_MIN);
-    let mut requests = small.flat_map(|batch| (0..batch.len()).map(move |place| (batch, place))).peekable();
-    while let Some((first, _)) = requests.peek() {
-        let db = first.db(0);
-        let group = requests.by_ref().take(LOOKAHEAD_MAX);
-        core.prefetch_keys(db, group.map(|(batch, place)| batch.key(place)));
+    let mut keys = small.flat_map(|batch| batch.keys(0..batch.len()).map(move |key| (batch, key))).peekable();
+    while let Some((first, _)) = keys.peek() {
+        core.prefetch_keys(first.db(0), keys.by_ref().take(LOOKAHEAD_MAX).map(|(_, key)| key));
     }
 }

@@ -27,7 +27,7 @@ const KEYS_COUNT: usize = 256;
 const NODES_MAX: usize = 3;
 
 /// Whether this is a build that the figures are for. `tools/test` has its own settings, which decide what is inlined.
-fn has_figures() -> bool {
+pub(super) fn has_figures() -> bool {
     let version = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let is_other_build = match cfg!(test_build) {
         true => option_env!("CARGO_PROFILE_DEV_LTO") != Some("off"),
@@ -42,7 +42,7 @@ fn request(line: &str, number: usize) -> String {
 
 /// Checks the instructions that `count` finds for each request. A dearer code path adds to the count of every node,
 /// so the least count of a request is the one to compare.
-fn assert_fit(count: impl Fn() -> Option<Vec<u64>>, figures: &[(&str, u64)]) {
+pub(super) fn assert_fit(count: impl Fn() -> Option<Vec<u64>>, figures: &[(&str, u64)]) {
     let mut least = vec![u64::MAX; figures.len()];
     let is_too_high = |(counted, (_, figure)): (&u64, &(&str, u64))| *counted > figure * ALLOWED_PERCENT / 100;
     for _ in 0..NODES_MAX {

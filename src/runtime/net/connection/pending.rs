@@ -355,7 +355,8 @@ impl PendingReplies {
     /// Appends the replies that wait for no earlier one, with the bytes that follow them, and removes their places.
     #[inline]
     fn release_arrived(&mut self, output: &mut ReplyBuffer) {
-        let mut rest = &mut self.places[..];
+        let packed_count = self.early.take_run(&self.places, output);
+        let mut rest = &mut self.places[packed_count..];
         loop {
             let count = match rest {
                 [Place { stage: Stage::Arrived(reply), .. }, ..] => {
@@ -405,6 +406,32 @@ impl EarlyReplies {
         let mut reply = Box::new(ReplyBuffer::new());
         from.drain_into(&mut reply, length);
         Early::Apart(reply)
+    }
+
+    /// Appends the first replies of `places` to `output`, as long as they are packed and nothing stands between them. Returns how
+    /// many they are. That is the usual end of a pipeline for several cores, so replies that lie side by side are copied as one.
+    #[inline]
+    fn take_run(&mut self, places: &[Place], output: &mut ReplyBuffer) -> usize {
+        let (mut count, mut piece) = (0, 0..0);
+        let before_bytes = output.len_bytes();
+        for place in places {
+            let Place { stage: Stage::Arrived(Early::Packed(range)), following_bytes: 0, .. } = place else { break };
+            if range.start != piece.end {
+                output.extend(&self.packed[piece.start as usize..piece.end as usize]);
+                piece.start = range.start;
+            }
+            piece.end = range.end;
+            count += 1;
+        }
+        if count > 0 {
+            output.extend(&self.packed[piece.start as usize..piece.end as usize]);
+            self.len_bytes -= output.len_bytes() - before_bytes;
+            self.packed_count -= count;
+            if self.packed_count == 0 {
+                self.packed.clear();
+            }
+        }
+        count
     }
 
     /// Takes `count` replies with `length` bytes together out of `from`, if they can be packed. Returns where they begin.

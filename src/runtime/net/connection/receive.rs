@@ -17,7 +17,7 @@ use crate::runtime::io::backend::{Backend, RECEIVE_BUFFER_BYTES};
 use crate::runtime::net::read_budget::ReadBudgets;
 
 /// The shortest argument that is received in place. For shorter ones, the additional turns cost more than the copy.
-const LONG_BYTES_MIN: usize = 128 * 1024;
+const LONG_BYTES_MIN: usize = 96 * 1024;
 /// How many receives after a long argument take one buffer each. They all cost less than the copy of one such argument.
 const SINGLES_AFTER_LONG: u8 = 8;
 /// How many receives take one buffer each after a client has had more input than its budget.

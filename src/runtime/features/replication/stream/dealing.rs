@@ -20,6 +20,7 @@ use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::spec::Trait;
 use crate::engine::table::table;
+use crate::keyspace::PREFETCH_MAX_KEYS;
 use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
@@ -208,7 +209,7 @@ fn deal_group(
     let mut here = stream.runnable_items().filter(|item| first_core > 0 && runs_here(item)).peekable();
     if let Some(db) = here.peek().map(|first| first.db) {
         let keys = here.filter_map(|item| apply::key_to_prefetch(&stream.args(item), item.slot()));
-        host.core().prefetch_keys(usize::from(db), keys);
+        host.core().prefetch_keys(usize::from(db), keys.take(PREFETCH_MAX_KEYS));
     }
     let mut is_open = false;
     for item in stream.runnable_items() {

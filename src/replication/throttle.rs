@@ -4,8 +4,9 @@
 //! replica reads, and gives the rate at which the node may write. Each core keeps to its share of the lowest such rate
 //! with a [`WriteBudget`].
 //!
-//! Only bytes that a replica has read change its measured rate. So a replica that stalls never lowers the limit, and
-//! after [`STALL_MS`] it sets none. Then `client-output-buffer-limit` closes its link, as in Redis.
+//! At first a slow replica and a frozen one look alike. So a replica sets a limit only once it has shown that it reads, or while
+//! half of its output limit is used. After [`STALL_MS`] without progress it sets none. Then `client-output-buffer-limit` closes its
+//! link, as in Redis.
 
 use std::ops::RangeInclusive;
 
@@ -54,6 +55,9 @@ struct Drain {
     /// Where the next measurement begins. `None` until the host has received something.
     window: Option<Progress>,
     acked_offset: Option<u64>,
+    /// The offset from which on the replica itself must have read: the host of a frozen one still takes a few bytes. 0 once the replica
+    /// has acknowledged more.
+    proving_offset: u64,
     /// From then on the replica counts as stalled, unless it gets on.
     stalls_at: MonotonicMillis,
 }
@@ -79,29 +83,49 @@ impl DrainMeter {
             return None;
         }
         let (now, acked_offset) = (Progress { at, offset: (reading.received_offset)() }, reading.acked_offset);
-        // Until it is known whether the replica is slow or has stalled, writers fill at most half of its lower limit.
-        let rate = limits().min().unwrap_or(OutputLimits::DEFAULT.replica.soft_bytes);
-        let stalls_at = at.plus(STALL_MS);
-        let drain = self.0.get_or_insert(Drain { rate, last: now, window: None, acked_offset, stalls_at });
+        let default = OutputLimits::DEFAULT.replica;
+        let highest_bytes = limits().max().unwrap_or(default.hard_bytes);
+        // Until the replica has stalled or its rate is known, writers do not fill the other half of its limit at this rate.
+        let cautious_rate = limits().fold(highest_bytes / 4, u64::min);
+        let drain = self.0.get_or_insert(Drain {
+            rate: cautious_rate,
+            last: now,
+            window: None,
+            acked_offset,
+            proving_offset: now.offset + target_bytes / 2,
+            stalls_at: at.plus(STALL_MS),
+        });
         if now.offset > drain.last.offset {
             drain.advance(now);
         }
         // A host with a large receive buffer opens its window seldom. Acknowledgements show that the replica still reads.
         if acked_offset > std::mem::replace(&mut drain.acked_offset, acked_offset) {
-            drain.stalls_at = at.plus(ACKED_STALL_MS);
+            (drain.stalls_at, drain.proving_offset) = (at.plus(ACKED_STALL_MS), 0);
         }
+        let base_rate = match () {
+            () if at > drain.stalls_at => return None,
+            () if drain.is_reading() => drain.rate,
+            () if reading.waiting_bytes > highest_bytes / 2 => cautious_rate,
+            () => return None,
+        };
         // From twice the replica's rate at half of the target, to half of its rate at twice the target.
-        let rate = drain.rate.saturating_mul(target_bytes) / reading.waiting_bytes;
-        (at <= drain.stalls_at).then(|| rate.max(drain.rate / 2).max(RATE_MIN))
+        let rate = base_rate.saturating_mul(target_bytes) / reading.waiting_bytes;
+        Some(rate.max(base_rate / 2).max(RATE_MIN))
     }
 
     /// Whether the replica is behind, and is known to read faster than the limit lets the node write.
     pub fn is_catching_up(&self, now: MonotonicMillis) -> bool {
-        self.0.is_some_and(|drain| drain.window.is_some() && drain.rate > RATE_MIN && now <= drain.stalls_at)
+        let is_faster = |drain: &Drain| drain.is_reading() && drain.window.is_some() && drain.rate > RATE_MIN;
+        self.0.is_some_and(|drain| is_faster(&drain) && now <= drain.stalls_at)
     }
 }
 
 impl Drain {
+    /// Whether the replica has shown that it is not frozen.
+    fn is_reading(&self) -> bool {
+        self.last.offset >= self.proving_offset
+    }
+
     fn advance(&mut self, now: Progress) {
         let has_stalled = now.at > self.stalls_at;
         self.last = now;
@@ -244,9 +268,13 @@ mod tests {
     const STEP_BYTES: u64 = MB / 4;
     const LIMIT: OutputLimit = OutputLimits::DEFAULT.replica;
 
-    /// A primary whose writers want 300 MB a second, and a replica whose host takes the stream in steps of 256 KB.
+    /// A primary with writers, and a replica whose host takes the stream in steps of 256 KB.
     #[derive(Default)]
     struct Model {
+        /// The MB that the writers want to write in a second. The default is 300.
+        wanted_mb: Option<u64>,
+        /// The replica's host reads, but the replica acknowledges nothing.
+        is_frozen: bool,
         meter: DrainMeter,
         limit: WriteLimit,
         budget: Option<WriteBudget>,
@@ -268,7 +296,7 @@ mod tests {
                 let offset = self.read / STEP_BYTES * STEP_BYTES;
                 self.waiting_max = self.waiting_max.max(self.written - offset);
                 let acked_offset = Some(self.acked);
-                if rate > 0 && self.now_ms.is_multiple_of(1000) {
+                if rate > 0 && !self.is_frozen && self.now_ms.is_multiple_of(1000) {
                     self.acked = self.read;
                 }
                 let reading =
@@ -281,7 +309,7 @@ mod tests {
                         budget
                     });
                 }
-                for _ in 0..300 {
+                for _ in 0..self.wanted_mb.unwrap_or(300) {
                     if self.budget.as_mut().is_some_and(|budget| budget.is_spent(now_us, self.written)) {
                         break;
                     }
@@ -301,10 +329,19 @@ mod tests {
 
     #[test]
     fn writers_go_at_the_speed_of_a_slow_replica_which_stays_within_its_limits() {
-        for (rate, settling_s) in [(MB / 2, 160), (3 * MB, 20), (20 * MB, 5), (150 * MB, 5)] {
+        // The first two look frozen for so long that only the hard limit can hold. The soft one spares them while they catch up.
+        let (hard, soft) = (LIMIT.hard_bytes, LIMIT.soft_bytes);
+        for (rate, settling_s, limit_bytes) in
+            [(MB / 2, 700, hard), (3 * MB, 120, hard), (20 * MB, 8, soft), (150 * MB, 5, soft)]
+        {
             let mut model = Model::default();
-            model.run(settling_s * 1000, rate);
-            assert!(model.waiting_max < LIMIT.soft_bytes, "{} at {rate}", model.waiting_max);
+            model.run(3000, rate);
+            for _ in 0..settling_s {
+                let is_spared = model.meter.is_catching_up(MonotonicMillis(model.now_ms.cast_signed()));
+                assert!(is_spared || model.written - model.read < soft, "at {rate}");
+                model.run(1000, rate);
+            }
+            assert!(model.waiting_max < limit_bytes, "{} at {rate}", model.waiting_max);
             model.waiting_max = 0;
             assert!(model.run(5000, rate).abs_diff(5 * rate) < 4 * MB);
             assert!(model.waiting_max < 2 * TARGET_BYTES, "{} at {rate}", model.waiting_max);
@@ -312,13 +349,23 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_replica_slows_writers_for_a_second_and_never_stops_them() {
+    fn a_frozen_replica_slows_no_writer_although_its_host_still_takes_some_bytes() {
+        let mut model = Model { wanted_mb: Some(80), ..Model::default() };
+        model.run(1001, 400 * MB);
+        model.is_frozen = true;
+        model.run(500, MB);
+        model.run(5000, 0);
+        assert_eq!(model.limit.limited_ms, 0);
+    }
+
+    #[test]
+    fn writers_that_fill_half_of_a_frozen_replicas_limit_are_slowed_for_the_rest_of_a_second() {
         let mut model = Model::default();
         model.run(1001, 400 * MB);
         assert!((0..10).all(|_| model.run(100, 0) > 3 * MB));
         model.run(50, 0);
         assert!(model.run(100, 0) > 29 * MB && model.limit.current.lag.is_none());
-        assert!((1000..1010).contains(&model.limit.limited_ms), "{}", model.limit.limited_ms);
+        assert!((560..600).contains(&model.limit.limited_ms), "{}", model.limit.limited_ms);
     }
 
     #[test]

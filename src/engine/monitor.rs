@@ -14,6 +14,28 @@ use crate::resp::Args;
 /// What stands in place of an address for commands that a script has called.
 pub(super) const SCRIPT_SOURCE: &str = "lua";
 
+/// A call that monitors wait for. They do not see it if it is refused where it was to run, such as for lack of memory.
+pub struct Expected {
+    /// How often its command had been refused before.
+    rejected_count: u64,
+}
+
+impl Expected {
+    /// Must come before the call runs. `None` without monitors.
+    #[inline(always)]
+    pub fn new(core: &mut Core, call: &Call<'_>) -> Option<Expected> {
+        (!core.clients.monitors().is_empty()).then(|| Expected { rejected_count: core.stats.of(call.command).rejected })
+    }
+
+    /// Does what [`feed`] does, unless the call has been refused.
+    #[cold]
+    pub fn feed(self, core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {
+        if core.stats.of(call.command).rejected == self.rejected_count {
+            feed(core, call, peer);
+        }
+    }
+}
+
 /// Feeds a request to all monitors after it has run, so that SELECT shows the database that it has chosen. `peer` is
 /// the address of the client, if that is on another core.
 pub fn feed(core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {

@@ -340,6 +340,13 @@ impl CoreStats {
         }
     }
 
+    /// Counts a call whose time is that of other calls, which `commands_ns` has already.
+    #[inline]
+    pub fn called_around(&mut self, command: CommandId, duration_ns: u64, track: bool) {
+        self.called(command, duration_ns, false, track);
+        self.commands_ns -= duration_ns;
+    }
+
     /// Adds to the time of a call that has been counted.
     pub fn add_time(&mut self, command: CommandId, duration_ns: u64) {
         self.commands_ns += duration_ns;

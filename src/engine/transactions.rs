@@ -219,6 +219,8 @@ pub struct Exec {
     pub may_be_undone: bool,
     /// The commands that have run so far have changed data.
     pub has_written: bool,
+    /// How long they have taken.
+    pub spent_ns: u64,
 }
 
 impl Exec {
@@ -235,6 +237,7 @@ impl Exec {
             watch_cores: CoreSet::default(),
             may_be_undone: false,
             has_written: false,
+            spent_ns: 0,
         }
     }
 
@@ -311,11 +314,16 @@ pub fn end_watches(core: &mut Core, owner: CoreId, client_id: u64) -> bool {
 pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
     Reply::new(output, exec.caller.resp).null_array();
     core.dependencies().note_read(exec.caller.client, None);
-    feed_exec(core, exec);
+    report_end(core, exec);
 }
 
-/// Shows EXEC itself to the monitors, after the commands of its transaction.
-pub fn feed_exec(core: &mut Core, exec: &Exec) {
+/// Counts EXEC itself with the time of its transaction, and shows it to the monitors after the commands of that.
+#[inline]
+pub fn report_end(core: &mut Core, exec: &Exec) {
+    core.stats.called_around(exec.command, exec.spent_ns, core.view.config.latency_tracking);
+    if exec.spent_ns >= core.observed.thresholds().slow_threshold_ns {
+        core.note_latency("command", exec.spent_ns);
+    }
     if !core.clients.monitors().is_empty() {
         let args: ArgsBuf = [&exec.spelling[..]].into_iter().collect();
         // A SELECT of the transaction has changed the copy of the client.
@@ -375,6 +383,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     core.running.guest = exec.guest.take();
     core.log.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
+    let begun_ns = core.stats.last_instant_ns;
     let mut queue = std::mem::take(&mut exec.queue);
     let stands_at = queue.iter_mut().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
@@ -395,6 +404,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
         is_aborted || core.scripting.parked.has_parked_script() || core.scripting.attempt.has_failed()
     });
     exec.queue = queue;
+    exec.spent_ns += core.stats.last_instant_ns.saturating_sub(begun_ns);
     core.scripting.follows_writes = false;
     if core.scripting.attempt.is_on() {
         attempt::end(core);
@@ -411,7 +421,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
         execute::refuse(core, None, &error, output);
     }
     let Some(place) = stands_at.filter(|_| !is_aborted) else {
-        feed_exec(core, exec);
+        report_end(core, exec);
         core.running.spare_queues.keep(std::mem::take(&mut exec.queue));
         return Ran::ToItsEnd;
     };
@@ -437,7 +447,8 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
     if let Err(error) = admit_queued(core, &call) {
         return execute::refuse(core, Some(call.command), &error, output);
     }
-    if !core.clients.monitors().is_empty() {
+    let expected = monitor::Expected::new(core, &call);
+    if expected.is_some() {
         monitor::feed_script(core, &call, None);
     }
     match call.command.spec().run {
@@ -449,8 +460,8 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
             core.scripting.attempt.end_command(&core.memory, &core.keyspace);
         }
     }
-    if !core.clients.monitors().is_empty() {
-        monitor::feed(core, &call, None);
+    if let Some(expected) = expected {
+        expected.feed(core, &call, None);
     }
 }
 

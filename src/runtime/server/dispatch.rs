@@ -387,7 +387,7 @@ impl CoreServer {
     #[inline]
     fn run_in_place(&mut self, call: &Call<'_>) {
         report_buffers(&mut self.core, &mut self.connections, call);
-        let client = call.caller.client;
+        let (client, expected) = (call.caller.client, monitor::Expected::new(&mut self.core, call));
         if call.caller.wants_reply {
             self.replies().reply_here(client, |core, out| execute::run(core, call, out));
         } else {
@@ -398,8 +398,8 @@ impl CoreServer {
                 self.replies().reply_here(client, |_, out| out.take_all_of(&mut scratch));
             }
         }
-        if !self.core.clients.monitors().is_empty() {
-            monitor::feed(&mut self.core, call, None);
+        if let Some(expected) = expected {
+            expected.feed(&mut self.core, call, None);
         }
     }
 
@@ -409,14 +409,14 @@ impl CoreServer {
         let spec = call.command.spec();
         let target = ReplyTarget { client: call.caller.client, sequence };
         // Without an address, the request began before MONITOR had reached its client's core.
-        let is_monitored =
-            !self.core.clients.monitors().is_empty() && (peer.is_some() || target.client.core == self.core.view.id);
+        let expected = monitor::Expected::new(&mut self.core, call)
+            .filter(|_| peer.is_some() || target.client.core == self.core.view.id);
         if spec.run.is_for_first_core() {
             self.run_on_first(call, target, None);
         } else {
             let scope = scope_of_call(&self.core, call);
             let mut reply = self.replies().new_reply();
-            if is_monitored && spec.runs_script() {
+            if expected.is_some() && spec.runs_script() {
                 monitor::feed_script(&mut self.core, call, peer);
             }
             match run_handler(&mut self.core, call, sequence, &mut reply) {
@@ -429,8 +429,8 @@ impl CoreServer {
                 }
             }
         }
-        if is_monitored {
-            monitor::feed(&mut self.core, call, peer);
+        if let Some(expected) = expected {
+            expected.feed(&mut self.core, call, peer);
         }
     }
 

@@ -49,6 +49,8 @@ pub struct Pieces {
     unit: Option<(CoreId, ReplyTarget, Box<ReplyBuffer>)>,
     /// The unit has keys of several cores, and their files must get their parts before it ends.
     must_divide: bool,
+    /// When the first piece was sent, in monotonic nanoseconds.
+    begun_ns: u64,
 }
 
 impl Pieces {
@@ -91,9 +93,6 @@ impl CoreServer {
             watch_cores: watched,
             ..Exec::new(call.command, caller, &call.args, transaction.queue)
         });
-        if plan.is_ok() {
-            core.stats.called(call.command, 0, false, false);
-        }
         if matches!(plan, Ok(Plan::OneCore)) && transaction.objection.is_none() {
             return self.send_exec(runner, exec, sequence);
         }
@@ -118,7 +117,8 @@ impl CoreServer {
                 };
                 let queue = std::mem::take(&mut exec.queue).into_iter();
                 let must_divide = unit.is_some() && spans_files(&self.core, &exec);
-                return self.send_pieces(Pieces { exec, queue, sequence, unit, must_divide });
+                let begun_ns = self.core.stats.last_instant_ns;
+                return self.send_pieces(Pieces { exec, queue, sequence, unit, must_divide, begun_ns });
             }
         }
         self.departures().unwatch(target.client.id, watch_cores);
@@ -268,7 +268,8 @@ impl CoreServer {
         if let Some((core, target, reply)) = pieces.unit {
             self.end_unit(core, target, reply);
         }
-        transactions::feed_exec(&mut self.core, &pieces.exec);
+        pieces.exec.spent_ns = self.core.stats.last_instant_ns.saturating_sub(pieces.begun_ns);
+        transactions::report_end(&mut self.core, &pieces.exec);
         self.core.clients[client.index as usize].end_caching();
         self.carry_out_effects();
         self.remove_if_finished(client.index);

@@ -69,7 +69,7 @@ impl CoreServer {
     }
 }
 
-/// Takes the transaction from a client whose EXEC has been admitted, and counts that command.
+/// Takes the transaction from a client whose EXEC has been admitted.
 #[inline(always)]
 fn take_transaction(core: &mut Core, command: CommandId, caller: &Caller, args: &Args<'_>) -> Exec {
     core.memory.forget_incoming();
@@ -77,7 +77,6 @@ fn take_transaction(core: &mut Core, command: CommandId, caller: &Caller, args: 
     let queue = client.transaction.take().expect("the gate has found a transaction").queue;
     note_command(client, command.spec());
     queue.iter().for_each(|one| client.writes.note_command(one.command.spec().flags));
-    core.stats.called(command, 0, false, false);
     Exec::new(command, *caller, args, queue)
 }
 

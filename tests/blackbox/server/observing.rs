@@ -156,3 +156,40 @@ fn info_says_why_writes_wait() {
     client.must("CLIENT UNPAUSE");
     assert_eq!(client.info("write_stalls").as_deref(), Some("none"));
 }
+
+#[test]
+fn exec_has_the_time_of_its_transaction() {
+    let server = Server::slotcore(&["--latency-monitor-threshold", "5"]);
+    let client = &mut server.connect();
+    // Each script takes a millisecond of the node's own clock, so only their sum is slow.
+    let script = "local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end \
+                  local begun = now() while now() < begun + 1000 do end";
+    client.must("MULTI");
+    (0..20).for_each(|_| _ = client.cmd(&["EVAL", script, "1", "key"]));
+    client.must("EXEC");
+    let info = client.must("INFO commandstats latencystats").text();
+    let usec = info.split_once("cmdstat_exec:calls=1,usec=").and_then(|(_, rest)| rest.split(',').next());
+    assert!(
+        usec.unwrap().parse::<u64>().unwrap() >= 19_000 && info.contains("latency_percentiles_usec_exec"),
+        "{info}"
+    );
+    let events = client.must("LATENCY LATEST");
+    let event = events.items().iter().find(|event| event.items()[0].text() == "command");
+    assert!(event.unwrap().items()[3].integer() >= 19, "{events}");
+}
+
+#[test]
+fn a_monitor_sees_no_write_that_is_refused_for_memory() {
+    crate::support::on_both_with(&["--maxmemory", "1"], |server| {
+        let (mut monitor, mut client) = (server.connect(), server.connect());
+        monitor.must("MONITOR");
+        // These keys are on different cores.
+        for line in ["SET a 1", "SET b 1", "SET c 1", "RPUSH d 1", "BLMOVE d e LEFT LEFT 1", "MSET a 1 b 1 c 1"] {
+            assert!(client.line(line).to_string().starts_with("-OOM"), "{line}");
+        }
+        assert!(client.cmd(&["EVAL", "return redis.call('set', KEYS[1], 1)", "1", "a"]).is_error());
+        client.must("ECHO end");
+        let lines = [(); 2].map(|()| monitor.read().to_string());
+        assert!(lines[0].contains("EVAL") && lines[1].contains("ECHO"), "{lines:?}");
+    });
+}

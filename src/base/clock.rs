@@ -187,6 +187,16 @@ impl NanoClock {
         self.counted_ns().saturating_add_signed(self.offset_ns)
     }
 
+    /// Like [`NanoClock::now_ns`], but it takes no virtual time. A projection charges each other reading as a command.
+    #[inline]
+    #[must_use]
+    pub fn peek_ns(&self) -> u64 {
+        match self.counter.is_none() && simulated::is_active() {
+            true => simulated::pass(0).saturating_add_signed(self.offset_ns),
+            false => self.now_ns(),
+        }
+    }
+
     /// Acts as if the counter had jumped, for tests.
     pub fn jump(&mut self, by_ns: i64) {
         self.offset_ns = self.offset_ns.saturating_add(by_ns);

@@ -1,31 +1,39 @@
-//! The logs of COMMANDLOG: slow calls (which SLOWLOG shows, too), large requests and large replies, newest first.
+//! The logs of COMMANDLOG: slow calls (which SLOWLOG shows, too), large requests, large replies and stalls, newest first.
 //!
 //! An entry lies on the core that holds its client, since only that core knows the client's address and name; the
 //! core that ran the call sends it there.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use super::redact::redacted;
 use super::spec::{CommandSpec, Flags};
+use super::stall_watch::{Cause, Stall};
 use super::view::NodeView;
 use crate::base::clock::Clock;
+use crate::base::core_id::CoreId;
+use crate::base::sorting::CompactSort;
 use crate::config::Config;
 use crate::resp::Args;
 
-/// Which of the three logs.
+/// The log of stalls is never longer, because a full one is sorted for each new entry.
+const STALLS_MAX: usize = 128;
+
+/// Which of the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
     Slow,
     LargeRequest,
     LargeReply,
+    Stall,
 }
 
 impl LogKind {
-    const ALL: [LogKind; 3] = [LogKind::Slow, LogKind::LargeRequest, LogKind::LargeReply];
+    const ALL: [LogKind; 4] = [LogKind::Slow, LogKind::LargeRequest, LogKind::LargeReply, LogKind::Stall];
 
     /// The log that COMMANDLOG calls by this name, in any letter case.
     pub fn parse(name: &[u8]) -> Option<LogKind> {
-        let mut named = LogKind::ALL.into_iter().zip(["slow", "large-request", "large-reply"]);
+        let mut named = LogKind::ALL.into_iter().zip(["slow", "large-request", "large-reply", "stall"]);
         named.find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| kind)
     }
 
@@ -35,8 +43,23 @@ impl LogKind {
             LogKind::Slow => config.slowlog_max_len,
             LogKind::LargeRequest => config.commandlog_large_request_max_len,
             LogKind::LargeReply => config.commandlog_large_reply_max_len,
+            LogKind::Stall => return LogKind::Slow.length_max(config).min(STALLS_MAX),
         };
         usize::try_from(length).unwrap_or(usize::MAX)
+    }
+
+    /// Cuts a log, which has its newest entry first, to its length. Of stalls, the newest keep one half of the room and the longest
+    /// the other. So many short stalls do not erase an incident.
+    pub fn trim(self, entries: &mut VecDeque<LogEntry>, config: &Config) {
+        let length_max = self.length_max(config);
+        if self != LogKind::Stall || entries.len() <= length_max {
+            return entries.truncate(length_max);
+        }
+        let mut older = Vec::from(entries.split_off(length_max.div_ceil(2)));
+        older.compact_sort_by_key(|entry| Reverse((entry.value.cast_signed(), entry.id)));
+        older.truncate(length_max / 2);
+        older.compact_sort_by_key(|entry| Reverse((entry.unix_us, entry.id)));
+        entries.extend(older);
     }
 }
 
@@ -48,7 +71,7 @@ pub struct LogEntry {
     pub id: u64,
     /// When the turn began in which the call ran.
     pub unix_us: i64,
-    /// Microseconds in the slow log, and bytes in the others.
+    /// Microseconds in the slow log and for stalls, and bytes in the others.
     pub value: u64,
     /// Without secrets, and shortened as `slowlog-entry-max-argc` and `slowlog-entry-max-string-len` say.
     pub arguments: Vec<Vec<u8>>,
@@ -84,6 +107,27 @@ impl LogEntry {
             client_name: Vec::new(),
         })
     }
+
+    /// The entry of a stall on `core`. Its arguments are the cause and the core, and then the name of a job or a guard, or a command
+    /// and its first key.
+    pub fn of_stall(stall: Stall, core: CoreId, clock: &Clock) -> LogEntry {
+        let subject = match stall.cause {
+            Cause::Background(job) => Some(job),
+            Cause::Guard(guard) => Some(guard.row().name),
+            _ => stall.call.as_ref().map(|call| call.command.spec().name),
+        };
+        let mut arguments = vec![stall.cause.name().into(), format!("core-{}", core.index()).into_bytes()];
+        arguments.extend(subject.map(Vec::from).into_iter().chain(stall.call.and_then(|call| call.key)));
+        LogEntry {
+            kind: LogKind::Stall,
+            id: 0,
+            unix_us: clock.unix_us(),
+            value: stall.duration_ns / 1000,
+            arguments,
+            client_address: String::new(),
+            client_name: Vec::new(),
+        }
+    }
 }
 
 fn shortened(config: &Config, args: &Args<'_>) -> Vec<Vec<u8>> {
@@ -105,8 +149,8 @@ fn shortened(config: &Config, args: &Args<'_>) -> Vec<Vec<u8>> {
 #[derive(Default)]
 pub struct CommandLogs {
     /// By [`LogKind`], newest first.
-    entries: [VecDeque<LogEntry>; 3],
-    added_counts: [u64; 3],
+    entries: [VecDeque<LogEntry>; LogKind::ALL.len()],
+    added_counts: [u64; LogKind::ALL.len()],
 }
 
 impl CommandLogs {
@@ -133,9 +177,9 @@ impl CommandLogs {
         self.trim(config);
     }
 
-    /// Drops the oldest entries of logs that are longer than the settings allow.
+    /// Drops entries of logs that are longer than the settings allow.
     pub fn trim(&mut self, config: &Config) {
-        LogKind::ALL.into_iter().for_each(|kind| self.entries[kind as usize].truncate(kind.length_max(config)));
+        LogKind::ALL.into_iter().for_each(|kind| kind.trim(&mut self.entries[kind as usize], config));
     }
 
     /// Gives an entry its id, and adds it.
@@ -152,6 +196,17 @@ impl CommandLogs {
 mod tests {
     use super::*;
     use crate::resp::ArgsBuf;
+
+    #[test]
+    fn short_stalls_do_not_erase_a_long_one() {
+        let (config, mut log) = (Config { slowlog_max_len: 4, ..Config::default() }, VecDeque::new());
+        for (time_us, duration_us) in (0..).zip([11, 900, 12, 500, 13, 14, 15, 16]) {
+            let stall = Stall { cause: Cause::NoCpu, duration_ns: duration_us * 1000, client: None, call: None };
+            log.push_front(LogEntry::of_stall(stall, CoreId::FIRST, &Clock::at(time_us, 0)));
+            LogKind::Stall.trim(&mut log, &config);
+        }
+        assert_eq!(Vec::from_iter(log.iter().map(|entry| entry.value)), [16, 15, 500, 900]);
+    }
 
     #[test]
     fn arguments_are_shortened_as_the_settings_say() {

@@ -245,6 +245,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
     core.log.journal.close_unit();
     let ended_ns = core.time.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(core.stats.last_instant_ns);
+    core.observed.stall_watch.note_call(call, core.stats.last_instant_ns, ended_ns, &core.view.config);
     core.stats.last_instant_ns = ended_ns;
     PartialResult { part, duration_ns, counted_bytes: 0 }
 }
@@ -382,6 +383,7 @@ fn timed(
     let ended_ns = core.time.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
     core.stats.last_instant_ns = ended_ns;
+    core.observed.stall_watch.note_call(call, begun_ns, ended_ns, &core.view.config);
     if core.running.wait.is_some() || core.key_users.key_moves.has_begun() || core.scripting.parked.has_parked_script()
     {
         return; // counted when the reply is ready

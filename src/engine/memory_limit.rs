@@ -191,6 +191,7 @@ fn relieve(core: &mut Core) -> Pressure {
     let ended_ns = core.time.nanos.now_ns();
     core.stats.last_instant_ns = core.stats.last_instant_ns.max(ended_ns);
     core.note_latency("eviction-cycle", ended_ns.saturating_sub(begun_ns));
+    core.observed.stall_watch.note_job("eviction", ended_ns.saturating_sub(begun_ns));
     pressure
 }
 

@@ -77,6 +77,7 @@ pub mod slot_usage;
 pub mod span;
 pub mod spec;
 pub mod split;
+pub mod stall_watch;
 pub mod stalls;
 pub mod stats;
 pub mod subscriptions;

@@ -6,6 +6,7 @@ use super::latency::LatencyEvents;
 use super::memory::{self, CHARGED_REPLY_BYTES_MIN, NOTED_REPLY_BYTES_MIN};
 use super::slot_usage::SlotUsage;
 use super::spec::Part;
+use super::stall_watch::StallWatch;
 use crate::config::Config;
 
 /// What a core logs and measures of single calls.
@@ -16,6 +17,7 @@ pub struct Observations {
     /// The last session of HOTKEYS, until it is reset.
     pub(super) hot_keys: Option<Box<Session>>,
     pub latency: LatencyEvents,
+    pub stall_watch: StallWatch,
     thresholds: Thresholds,
     /// Fetches the shares of INFO that all cores but the first so many have shown while they rest.
     resting_figures: Box<dyn Fn(usize) -> Part>,
@@ -41,6 +43,7 @@ impl Observations {
             command_logs: CommandLogs::default(),
             hot_keys: None,
             latency: LatencyEvents::default(),
+            stall_watch: StallWatch::default(),
             thresholds: Thresholds::default(),
             resting_figures,
         }
@@ -69,6 +72,7 @@ impl Observations {
         let measures_all =
             self.slot_usage.is_measured() || self.hot_keys().is_some_and(|session| session.ended.is_none());
         self.thresholds.slow_threshold_ns = slow_threshold_ns(config);
+        self.stall_watch.configure(config);
         let charged_bytes = match memory::limits_clients(config) {
             true => CHARGED_REPLY_BYTES_MIN,
             false if memory::has_budget(config) => NOTED_REPLY_BYTES_MIN,

@@ -321,6 +321,7 @@ pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
 #[inline]
 pub fn report_end(core: &mut Core, exec: &Exec) {
     core.stats.called_around(exec.command, exec.spent_ns, core.view.config.latency_tracking);
+    core.observed.stall_watch.note_transaction(exec.caller.client, exec.spent_ns);
     if exec.spent_ns >= core.observed.thresholds().slow_threshold_ns {
         core.note_latency("command", exec.spent_ns);
     }

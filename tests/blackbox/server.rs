@@ -6,6 +6,7 @@ mod migration_tasks;
 mod observing;
 mod peers;
 mod restart;
+mod stalls;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,6 @@
-//! COMMANDLOG, and SLOWLOG, which shows one of its three logs. Each core has the entries of its own clients.
+//! COMMANDLOG, and SLOWLOG, which shows one of its logs. Each core has the entries of its own clients.
+
+use std::collections::VecDeque;
 
 use crate::base::sorting::CompactSort;
 use crate::commands::answer_ok;
@@ -70,7 +72,7 @@ pub const COMMANDS: &[CommandRow] = &[
     CommandRow {
         name: "commandlog",
         since: "8.1.0",
-        summary: "Shows and clears the logs of slow calls, large requests and large replies.",
+        summary: "Shows and clears the logs of slow calls, large requests, large replies and stalls.",
         ..SLOWLOG
     },
     CommandRow {
@@ -79,7 +81,7 @@ pub const COMMANDS: &[CommandRow] = &[
         traits: &[Trait::OnlyReports],
         summary: "Lists the entries of a log, newest first.",
         complexity: "O(N) where N is the number of entries returned",
-        syntax: "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        syntax: "count <SLOW | LARGE-REQUEST | LARGE-REPLY | STALL>",
         run: Run::OnEveryCore { part: get_part, merge: get_merge },
         ..OF_COMMANDLOG
     },
@@ -88,7 +90,7 @@ pub const COMMANDS: &[CommandRow] = &[
         arity: Arity::Exactly(3),
         traits: &[Trait::OnlyReports],
         summary: "Counts the entries of a log.",
-        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY | STALL>",
         run: Run::OnEveryCore { part: len_part, merge: len_merge },
         ..OF_COMMANDLOG
     },
@@ -97,7 +99,7 @@ pub const COMMANDS: &[CommandRow] = &[
         arity: Arity::Exactly(3),
         summary: "Empties a log.",
         complexity: "O(N) where N is the number of entries in the log",
-        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
+        syntax: "<SLOW | LARGE-REQUEST | LARGE-REPLY | STALL>",
         run: Run::OnEveryCore { part: reset_part, merge: answer_ok },
         ..OF_COMMANDLOG
     },
@@ -146,15 +148,26 @@ fn count(args: &Args<'_>) -> Result<usize, CommandError> {
 /// SLOWLOG GET [count] and COMMANDLOG GET count type, one core's share.
 fn get_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let count = count(args)?;
-    let entries: Vec<LogEntry> =
-        cx.core.observed.command_logs.entries(kind(args)?).iter().take(count).cloned().collect();
-    Ok(Part::new(entries))
+    Ok(entries_part(cx, kind(args)?, count))
+}
+
+/// One core's newest `count` entries of a log, for [`merged_entries`].
+pub(super) fn entries_part(cx: &Context<'_>, kind: LogKind, count: usize) -> Part {
+    Part::new(Vec::from_iter(cx.core.observed.command_logs.entries(kind).iter().take(count).cloned()))
+}
+
+/// The log of the node, newest first.
+pub(super) fn merged_entries(cx: &Context<'_>, kind: LogKind, parts: Vec<Part>) -> VecDeque<LogEntry> {
+    let mut entries: Vec<LogEntry> = parts.into_iter().flat_map(Part::take::<Vec<LogEntry>>).collect();
+    entries.compact_sort_by_key(|entry| std::cmp::Reverse((entry.unix_us, entry.id)));
+    let mut entries = entries.into();
+    kind.trim(&mut entries, &cx.core.view.config);
+    entries
 }
 
 fn get_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let mut entries: Vec<LogEntry> = parts.into_iter().flat_map(Part::take::<Vec<LogEntry>>).collect();
-    entries.compact_sort_by_key(|entry| std::cmp::Reverse((entry.unix_us, entry.id)));
-    entries.truncate(count(args)?.min(kind(args)?.length_max(&cx.core.view.config)));
+    let mut entries = merged_entries(cx, kind(args)?, parts);
+    entries.truncate(count(args)?);
     cx.reply.array(entries.len());
     for entry in &entries {
         cx.reply.array(6);
@@ -191,12 +204,12 @@ fn commandlog_help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     cx.help(
         "COMMANDLOG",
         &[
-            "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+            "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY|STALL)",
             "    List the newest entries (all for -1), each with its number, the time, the duration in",
             "    microseconds or the size in bytes, the arguments, the client's address and its name.",
-            "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+            "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY|STALL)",
             "    Count the entries.",
-            "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+            "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY|STALL)",
             "    Forget all entries.",
         ],
     );

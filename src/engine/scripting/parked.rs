@@ -41,7 +41,9 @@ fn count(core: &mut Core, caller: Caller, slot: Option<Slot>, running: &Running,
     let args = words.as_args();
     if let Some(command) = args.get(0).and_then(|name| table().find(name)) {
         let duration_us = now_us().saturating_sub(*begun_us);
-        execute::count_late(core, &Call { command, caller, slot, args }, duration_us * 1000, failed);
+        let call = Call { command, caller, slot, args };
+        execute::count_late(core, &call, duration_us * 1000, failed);
+        core.observed.stall_watch.note_busy_script(&call, duration_us * 1000, &core.view.config);
     }
 }
 

@@ -16,14 +16,16 @@ pub enum Place {
 }
 
 struct Job {
+    /// What the log of stalls calls it.
+    name: &'static str,
     place: Place,
     urgency: fn(&CoreServer) -> Option<Urgency>,
     work: fn(&mut CoreServer, TimeSlice),
 }
 
 macro_rules! jobs {
-    ($($place:ident: $urgency:path => $work:path,)*) => {
-        const JOBS: &[Job] = &[$(Job { place: Place::$place, urgency: $urgency, work: $work },)*];
+    ($($name:literal, $place:ident: $urgency:path => $work:path,)*) => {
+        const JOBS: &[Job] = &[$(Job { name: $name, place: Place::$place, urgency: $urgency, work: $work },)*];
 
         /// Each turn asks this, so it makes no call through the table.
         #[inline]
@@ -34,24 +36,24 @@ macro_rules! jobs {
 }
 
 jobs! {
-    BeforeTurn: maintenance::lazy_free_urgency => maintenance::free_garbage,
-    BeforeTurn: maintenance::compaction_urgency => maintenance::compact,
-    BeforeTurn: maintenance::labels_urgency => maintenance::index_labels,
-    BeforeTurn: maintenance::script_garbage_urgency => maintenance::collect_script_garbage,
-    BeforeTurn: snapshots::walk_urgency => snapshots::continue_walk,
-    BeforeTurn: migration::walk_urgency => migration::continue_walk,
-    BeforeTurn: search::indexing_urgency => search::index_writes,
-    BeforeTurn: search::upkeep_urgency => search::keep_indexes_up,
-    BeforeTurn: defragmentation::round_urgency => defragmentation::continue_round,
-    BeforeTurn: defragmentation::purge_urgency => defragmentation::continue_purge,
-    BeforeTurn: packing::recent_urgency => packing::pack_recent,
-    BeforeTurn: packing::pass_urgency => packing::continue_pass,
-    InTurn: maintenance::expiry_urgency => maintenance::expire,
-    InTurn: maintenance::dropped_keys_urgency => maintenance::report_dropped_keys,
-    InTurn: maintenance::tracking_urgency => maintenance::trim_tracking,
-    InTurn: key_moves::dump_urgency => key_moves::dump,
-    InTurn: key_moves::restore_urgency => key_moves::restore,
-    InTurn: scaling::survey_urgency => scaling::continue_survey,
+    "lazy-free", BeforeTurn: maintenance::lazy_free_urgency => maintenance::free_garbage,
+    "compaction", BeforeTurn: maintenance::compaction_urgency => maintenance::compact,
+    "series-labels", BeforeTurn: maintenance::labels_urgency => maintenance::index_labels,
+    "script-garbage", BeforeTurn: maintenance::script_garbage_urgency => maintenance::collect_script_garbage,
+    "snapshot", BeforeTurn: snapshots::walk_urgency => snapshots::continue_walk,
+    "slot-move", BeforeTurn: migration::walk_urgency => migration::continue_walk,
+    "indexing", BeforeTurn: search::indexing_urgency => search::index_writes,
+    "indexing", BeforeTurn: search::upkeep_urgency => search::keep_indexes_up,
+    "defragmentation", BeforeTurn: defragmentation::round_urgency => defragmentation::continue_round,
+    "defragmentation", BeforeTurn: defragmentation::purge_urgency => defragmentation::continue_purge,
+    "compression", BeforeTurn: packing::recent_urgency => packing::pack_recent,
+    "compression", BeforeTurn: packing::pass_urgency => packing::continue_pass,
+    "expiry", InTurn: maintenance::expiry_urgency => maintenance::expire,
+    "dropped-keys", InTurn: maintenance::dropped_keys_urgency => maintenance::report_dropped_keys,
+    "tracking", InTurn: maintenance::tracking_urgency => maintenance::trim_tracking,
+    "migrate", InTurn: key_moves::dump_urgency => key_moves::dump,
+    "restore", InTurn: key_moves::restore_urgency => key_moves::restore,
+    "scaling", InTurn: scaling::survey_urgency => scaling::continue_survey,
 }
 
 /// One core's state.
@@ -86,6 +88,7 @@ pub fn run(server: &mut CoreServer, place: Place) -> bool {
         let Some(slice) = slice.filter(|_| (job.urgency)(server).is_some()) else { continue };
         (job.work)(server, slice);
         let spent_ns = slice.spent_ns(&server.core.time.nanos);
+        server.core.observed.stall_watch.note_job(job.name, spent_ns);
         if server.background.scheduler.charge(index, spent_ns) {
             server.core.stats.idle_upkeep_ns += spent_ns;
         }

@@ -222,6 +222,9 @@ impl HeldOutput<'_> {
                 self.core.stats.commit_waits.record(now_us.saturating_sub(mark.since_us) * 1000);
                 client.writes.note_released(&mark.condition);
             }
+            let guard = if mark.condition.commit > 0 { Guard::InSyncSet } else { Guard::Disk };
+            let waiter = ClientRef { core: self.core.view.id, index, id: client.id };
+            self.core.observed.stall_watch.note_guard(guard, waiter, now_us.saturating_sub(mark.since_us));
             held.release_oldest();
             has_released = true;
         }

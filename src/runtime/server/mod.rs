@@ -20,7 +20,7 @@
 //! Only code that may run a request gets the whole server. The rest gets a view of the parts that it needs, such as
 //! `Waiting`, `Replies`, `Departures`, `HeldOutput` and `Pushes`.
 //!
-//! `limits`, `background` and `tick` work beside the requests. The drivers of features see the server in
+//! `limits`, `background`, `stall_log` and `tick` work beside the requests. The drivers of features see the server in
 //! `feature_host`.
 
 mod accepting;
@@ -62,6 +62,7 @@ mod resting;
 mod resuming;
 mod routing;
 mod splitting;
+mod stall_log;
 mod state_updates;
 mod subscriptions;
 mod tick;
@@ -202,6 +203,7 @@ impl CoreServer {
     pub fn begin_pass(&mut self) {
         let now_ns = self.core.read_clock();
         self.core.stats.turn_begins(now_ns);
+        self.core.observed.stall_watch.begin_pass(now_ns);
         self.mesh.order.show_turn(self.core.time.clock.monotonic_us());
     }
 

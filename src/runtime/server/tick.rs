@@ -84,7 +84,9 @@ impl CoreServer {
             let sums = self.core.clients.figures(&self.core.time.clock);
             metrics::publish(self, sums);
         }
-        self.core.stats.ticks_ns += self.core.time.nanos.now_ns().saturating_sub(begun_ns);
+        let spent_ns = self.core.time.nanos.now_ns().saturating_sub(begun_ns);
+        self.core.stats.ticks_ns += spent_ns;
+        self.core.observed.stall_watch.note_job("periodic", spent_ns);
     }
 }
 

@@ -47,7 +47,7 @@ impl Waiting<'_> {
     /// Counts the wait of a client for its guard, if it has one.
     pub fn charge(&mut self, client: ClientRef) {
         let core = &mut *self.core;
-        self.waits.charge(client.id, |until| guards::guard_of(core, until));
+        self.waits.charge(client.id, core.time.clock.monotonic_us(), |until| guards::guard_of(core, until));
         core.stats.guards.follow(&mut self.waits.delays, core.time.clock.monotonic_us());
     }
 

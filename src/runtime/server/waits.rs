@@ -91,6 +91,13 @@ impl Until {
     }
 }
 
+/// The guard that a wait counts for, and since when, in monotonic microseconds.
+#[derive(Clone, Copy)]
+pub struct Charge {
+    pub guard: Guard,
+    pub since_us: u64,
+}
+
 /// One client's wait on one core.
 pub struct Wait {
     pub client: ClientRef,
@@ -101,7 +108,7 @@ pub struct Wait {
     /// The client has sent its last request. If that one blocks, the client is closed.
     pub has_input_ended: bool,
     /// The guard that holds a request of the client. It stays when the wait is over, but no longer counts.
-    guard: Option<Guard>,
+    charge: Option<Charge>,
     /// The place in the line of its kind. `None` once the wait is over, until the client is resumed.
     ticket: Option<u64>,
 }
@@ -124,6 +131,8 @@ pub struct Waits {
     /// How many of the clients are those of other cores.
     foreign_count: usize,
     pub delays: Delays,
+    /// For each guard, the oldest of its waits that have ended in this turn.
+    released: Vec<(ClientRef, Charge)>,
     /// The client that is being resumed from a pause, and its guard. A pause that changes resumes all, which then wait on.
     resumed: Option<(u64, Guard)>,
 }
@@ -139,6 +148,7 @@ impl Waits {
             last_ticket: 0,
             foreign_count: 0,
             delays: Delays::default(),
+            released: Vec::new(),
             resumed: None,
         }
     }
@@ -212,7 +222,7 @@ impl Waits {
         if self.get(client.id).is_none_or(is_replaced) {
             // The same wait goes on, and stays charged.
             let old = self.get_mut(client.id).filter(|old| old.until == until && !old.is_over());
-            let guard = old.and_then(|old| old.guard.take());
+            let charge = old.and_then(|old| old.charge.take());
             self.remove(client.id);
             self.last_ticket += 1;
             if !until.is_own() {
@@ -222,20 +232,20 @@ impl Waits {
             let ticket = Some(self.last_ticket);
             self.by_client.insert(
                 client.id,
-                Wait { client, until, work: VecDeque::new(), has_input_ended: false, guard, ticket },
+                Wait { client, until, work: VecDeque::new(), has_input_ended: false, charge, ticket },
             );
         }
         self.by_client.get_mut(&client.id).expect("the client waits now")
     }
 
     /// Counts the wait of a client for the guard that `guard_of` names, unless that has been done.
-    pub fn charge(&mut self, client_id: u64, guard_of: impl FnOnce(Until) -> Option<Guard>) {
-        let Some(wait) = self.by_client.get_mut(&client_id).filter(|wait| wait.guard.is_none() && !wait.is_over())
+    pub fn charge(&mut self, client_id: u64, now_us: u64, guard_of: impl FnOnce(Until) -> Option<Guard>) {
+        let Some(wait) = self.by_client.get_mut(&client_id).filter(|wait| wait.charge.is_none() && !wait.is_over())
         else {
             return;
         };
-        wait.guard = guard_of(wait.until);
-        if let Some(guard) = wait.guard {
+        if let Some(guard) = guard_of(wait.until) {
+            wait.charge = Some(Charge { guard, since_us: now_us });
             self.delays.begin(guard, self.resumed != Some((client_id, guard)));
         }
     }
@@ -246,9 +256,32 @@ impl Waits {
             && let Some(ticket) = wait.ticket.take()
         {
             self.lines.remove(&(wait.until, ticket));
-            wait.guard.into_iter().for_each(|guard| self.delays.end(guard));
             self.over.push_back(client_id);
+            if let (client, Some(charge)) = (wait.client, wait.charge) {
+                self.release(client, charge);
+            }
         }
+    }
+
+    /// Counts that a guard holds a client no longer.
+    fn release(&mut self, client: ClientRef, charge: Charge) {
+        self.delays.end(charge.guard);
+        match self.released.iter_mut().find(|(_, known)| known.guard == charge.guard) {
+            Some((_, known)) if known.since_us <= charge.since_us => {}
+            Some(known) => *known = (client, charge),
+            None => self.released.push((client, charge)),
+        }
+    }
+
+    /// Whether [`Waits::take_released`] has anything.
+    #[inline]
+    pub fn has_released(&self) -> bool {
+        !self.released.is_empty()
+    }
+
+    /// For each guard, the oldest of its waits that have ended since the last call.
+    pub fn take_released(&mut self) -> impl Iterator<Item = (ClientRef, Charge)> {
+        self.released.drain(..)
     }
 
     /// Ends the waits of all kinds for which `has_come` is true. It is asked once for each kind.
@@ -269,7 +302,7 @@ impl Waits {
         while let Some(id) = self.over.pop_front() {
             if self.get(id).is_some_and(Wait::is_over) {
                 let wait = self.remove(id)?;
-                self.resumed = wait.guard.filter(|_| wait.until == Until::PauseEnds).map(|guard| (id, guard));
+                self.resumed = wait.charge.filter(|_| wait.until == Until::PauseEnds).map(|charge| (id, charge.guard));
                 return Some(wait);
             }
         }
@@ -285,7 +318,7 @@ impl Waits {
     pub fn remove(&mut self, client_id: u64) -> Option<Wait> {
         let wait = self.by_client.remove(&client_id)?;
         wait.ticket.map(|ticket| self.lines.remove(&(wait.until, ticket)));
-        wait.ticket.and(wait.guard).into_iter().for_each(|guard| self.delays.end(guard));
+        wait.ticket.and(wait.charge).into_iter().for_each(|charge| self.release(wait.client, charge));
         self.foreign_count -= usize::from(wait.client.core != self.core);
         self.by_client.shrink_if_sparse();
         Some(wait)

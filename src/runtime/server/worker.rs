@@ -19,20 +19,21 @@ mod deadlines;
 mod pacing;
 mod polling;
 mod receiving;
+mod timers;
 
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use self::deadlines::DeadlineTimers;
 use self::pacing::Pacing;
 use self::polling::Polling;
+use self::timers::{Due, RunningTimers};
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
 use super::background::{self, Place};
-use super::{client_walk, congestion, resting};
+use super::{client_walk, congestion, resting, stall_log};
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
@@ -84,17 +85,6 @@ struct TurnSends {
     count: usize,
     /// Whether one of them leaves output behind, which can be sent as soon as the send has completed.
     has_more: bool,
-}
-
-/// The timers that run in the backend.
-#[derive(Default)]
-struct RunningTimers {
-    /// Whether the timer of the tick is running, and the nap timer.
-    is_ticking: bool,
-    is_napping: bool,
-    /// The last turn with sends, in monotonic microseconds.
-    sent_at_us: u64,
-    deadlines: DeadlineTimers,
 }
 
 /// How a core waits for work.
@@ -240,6 +230,7 @@ impl<B: Backend> Worker<B> {
             // Before other cores learn of the stop and close their clients, which may connect again at once.
             acceptor.borrow().stop_listening();
         }
+        let ended_ns = stall_log::end_turn(&mut self.server);
         self.server.end_pass();
         let is_busy = background::end_turn(&mut self.server)
             || !self.completions.is_empty()
@@ -253,7 +244,7 @@ impl<B: Backend> Worker<B> {
             // The turn may have brought work after its tick.
             self.set_ticking(is_busy || !resting::is_left_alone(&self.server));
         }
-        self.submit(is_busy)?;
+        self.submit(is_busy, ended_ns)?;
         Ok(Step::Running)
     }
 
@@ -301,6 +292,7 @@ impl<B: Backend> Worker<B> {
     fn stand_by(&mut self, phase: Phase, has_got_on: bool) -> io::Result<()> {
         let polls_count = if has_got_on || self.phase.0 != phase { 0 } else { SPINS_MAX.min(self.phase.1 + 1) };
         self.phase = (phase, polls_count);
+        self.server.core.observed.stall_watch.note_wait_for_cores();
         if polls_count < SPINS_MAX {
             // The last core to arrive waits for nobody.
             if !self.server.mesh.barrier.has_result() {
@@ -359,8 +351,8 @@ impl<B: Backend> Worker<B> {
         }
     }
 
-    /// Submits all operations, and sleeps if the core has nothing else to do.
-    fn submit(&mut self, is_busy: bool) -> io::Result<()> {
+    /// Submits all operations, and sleeps if the core has nothing else to do. Its turn has ended at `ended_ns`.
+    fn submit(&mut self, is_busy: bool, ended_ns: u64) -> io::Result<()> {
         self.start_deadline_timer();
         if self.idle.pacing.paused.is_some() && !self.timers.is_napping {
             self.start_nap_timer(pacing::PAUSE);
@@ -390,7 +382,8 @@ impl<B: Backend> Worker<B> {
         let want =
             sends.count + usize::from(!(sends.has_more || sends.count > 0 && features::has_more_output(&self.server)));
         self.idle.is_waiting = !is_busy && self.server.begin_wait();
-
+        let due_ns = self.timers.first_due_ns(ended_ns);
+        self.server.core.observed.stall_watch.expect_turn(if self.idle.is_waiting { due_ns } else { ended_ns });
         if self.idle.is_waiting { self.wait(want) } else { self.backend.submit(0) }
     }
 
@@ -492,11 +485,13 @@ impl<B: Backend> Worker<B> {
     fn start_tick_timer(&mut self) {
         self.timers.is_ticking = true;
         let hz = self.server.core.view.config.hz.clamp(1, 500);
-        self.backend.start_timer(Timer::Tick, Duration::from_millis(1000 / u64::from(hz)));
+        let delay = Duration::from_millis(1000 / u64::from(hz));
+        self.timers.tick_due = Due::after(delay);
+        self.backend.start_timer(Timer::Tick, delay);
     }
 
     fn start_nap_timer(&mut self, delay: Duration) {
-        self.timers.is_napping = true;
+        (self.timers.is_napping, self.timers.nap_due) = (true, Due::after(delay));
         self.backend.start_timer(Timer::Nap, delay);
     }
 

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use hdrhistogram::Histogram;
 
+use super::command_log;
+use crate::engine::accounts::rights::Request;
+use crate::engine::command_log::LogKind;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::latency::LatencyEvents;
@@ -11,10 +14,11 @@ use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part, Trait};
 use crate::engine::stats::CoreStats;
 use crate::engine::table::{CommandId, table};
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, ArgsBuf, Reply};
 
 mod doctor;
 mod graph;
+mod stalls;
 
 /// The first step of a histogram that is shown, in ns; each next one is twice as long.
 const FIRST_STEP_NS: u64 = 1024;
@@ -46,7 +50,13 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         traits: &[Trait::OnlyReports],
-        ..row("latency|doctor", Arity::Exactly(2), "Explains what took long and what may help.", "", on_events(doctor))
+        ..row(
+            "latency|doctor",
+            Arity::Exactly(2),
+            "Explains what took long and what may help.",
+            "",
+            Run::OnEveryCore { part: doctor_part, merge: doctor },
+        )
     },
     row("latency|graph", Arity::Exactly(3), "Draws how long an event took.", "event", on_events(graph)),
     CommandRow {
@@ -147,12 +157,29 @@ fn graph(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResu
     Ok(())
 }
 
-/// LATENCY DOCTOR.
+/// LATENCY DOCTOR, one core's share: its events and its stalls.
+fn doctor_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    Ok(Part::new((events_part(cx, args)?, command_log::entries_part(cx, LogKind::Stall, usize::MAX))))
+}
+
 fn doctor(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let events = merged(parts);
-    let text = doctor::report(&events, &cx.core.view.config, cx.core.time.clock.unix().seconds());
+    let (events, stalls) = parts.into_iter().map(Part::take::<(Part, Part)>).unzip();
+    let stalls = command_log::merged_entries(cx, LogKind::Stall, stalls);
+    let now_s = cx.core.time.clock.unix().seconds();
+    let text = stalls::report(stalls.into(), may_read_logs(cx), now_s)
+        + &doctor::report(&merged(events), &cx.core.view.config, now_s);
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
+}
+
+/// Whether the user may run COMMANDLOG GET, and so see the keys and the clients of stalls.
+fn may_read_logs(cx: &Context<'_>) -> bool {
+    let (view, words) = (&cx.core.view, ArgsBuf::from_iter(["commandlog", "get", "-1", "stall"]));
+    let is_allowed = |command| {
+        let request = Request::new(command, words.as_args(), 0, &view.config);
+        view.accounts.get(cx.caller.user).rights.check(&request).is_ok()
+    };
+    table().find_full(b"commandlog|get").is_some_and(is_allowed)
 }
 
 /// LATENCY RESET [event ...], one core's share: the names of the events that it had.

@@ -28,7 +28,7 @@ const INT: i128 = i32::MAX as i128;
 const LONG: i128 = i64::MAX as i128;
 
 /// What a group of directives waits for.
-const CRASH: Applies = Later("crash reports");
+const CRASH: Applies = Later("other ends of a crash");
 const ARRAYS: Applies = Never("the pages of arrays have a fixed size");
 const TEMPLATES: Applies = Never("each hash has its own field names");
 const FORKLESS: Applies = Never("a snapshot never forks");
@@ -178,7 +178,7 @@ directives! {
     proc_title_template: String = "{title} {listen-addr} {server-mode}".to_owned();
         "proc-title-template", text_or_empty().checked(title_template), [], Now;
     locale_collate: String = String::new(); "locale-collate", text_or_empty(), [], Never("SORT and scripts compare text byte by byte, as in the C locale");
-    crash_log_enabled: bool = true; "crash-log-enabled", YesNo, [], CRASH;
+    crash_log_enabled: bool = true; "crash-log-enabled", YesNo, [], Now;
     crash_memcheck_enabled: bool = true; "crash-memcheck-enabled", YesNo, [], CRASH;
     use_exit_on_panic: bool = false; "use-exit-on-panic", YesNo, [HIDDEN], CRASH;
     watchdog_period: u32 = 0; "watchdog-period", integer(0, INT), [HIDDEN], Later("the watchdog");

@@ -18,6 +18,7 @@ use super::memory_limit;
 use super::origin::{Check, Origin};
 use super::routing;
 use super::row::{Handler, Run, handler_of};
+use super::running;
 use super::slot_usage::SlotCost;
 use super::spec::{CommandResult, Flags, Group, Part};
 use super::table::CommandId;
@@ -229,6 +230,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> PartialResult {
     core.keyspace.no_touch = call.caller.no_touch;
     let reply = Reply::new(&mut scratch, call.caller.resp);
     core.running.client_id = call.caller.client.id;
+    running::note_begun(call.command);
     let part = with_expired_keys(core, &call.caller, |core| {
         part(&mut Context::new(core, call.caller, call.slot, reply), &call.args)
     });
@@ -290,6 +292,7 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Co
     let mark = scratch.mark();
     let outer = std::mem::replace(&mut core.running.origin, call.caller.origin);
     core.running.client_id = call.caller.client.id;
+    running::note_begun(call.command);
     emptied_documents::make_way(core, call);
     let remarks = &mut Remarks::default();
     let outcome = match *handler_of(call.command) {
@@ -344,6 +347,7 @@ fn timed(
     let mark = output.mark();
     core.keyspace.no_touch = call.caller.no_touch;
     core.running.client_id = call.caller.client.id;
+    running::note_begun(call.command);
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
     let is_limited = memory_limit::limit_reply(core, call, output);

@@ -1,10 +1,29 @@
 //! What a core knows about the requests that have begun. Only the engine sets the facts about the running command.
 
+use std::cell::Cell;
+
 use super::client::Client;
 use super::long_reads::{LongRead, LongReads};
 use super::origin::Origin;
+use super::table::CommandId;
 use super::transaction_queue::SpareQueues;
 use super::waiters::Wait;
+
+thread_local! {
+    /// A signal handler reads it, and so cannot reach the core.
+    static LAST_COMMAND: Cell<Option<CommandId>> = const { Cell::new(None) };
+}
+
+/// Notes that the handler of a command begins on this thread.
+#[inline(always)]
+pub(super) fn note_begun(command: CommandId) {
+    LAST_COMMAND.set(Some(command));
+}
+
+/// The last command whose handler has begun on this thread, for the report of a crash.
+pub fn last_command() -> Option<CommandId> {
+    LAST_COMMAND.get()
+}
 
 /// What is known about the command that runs now, beside its `Call`.
 pub struct RunningCommand {

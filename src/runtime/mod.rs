@@ -94,7 +94,7 @@ pub fn start(
     companion: Option<Companion>,
     prepared: impl FnOnce(),
 ) -> Result<(), String> {
-    end_with_the_first_panic();
+    process::crash::install_handlers();
     process::pages::configure();
     // This may fork a child process that tries out a system call, so it must come before the first thread.
     priority::find_out();
@@ -185,15 +185,6 @@ fn run(
     first.append_only = append_only;
     prepared();
     run_cores(&Arc::new(setup), first, plan.map(|plan| (plan, folder)), wakers, core_threads)
-}
-
-/// Makes a panic on any thread end the process. If a core panics, the data of its slots are lost, and the node must not
-/// continue without them.
-fn end_with_the_first_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        process::log::panic::report(panic);
-        process::abort();
-    }));
 }
 
 /// Blocks signals and returns the descriptor from which core 0 reads SIGTERM and SIGINT. SIGPIPE is blocked too: a send

@@ -15,6 +15,8 @@ use std::sync::atomic::{Ordering, compiler_fence};
 use memmap2::MmapMut;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
+use crate::runtime::process::crash;
+
 /// No system has smaller pages.
 const PAGE_BYTES_MIN: usize = 4096;
 
@@ -34,7 +36,7 @@ impl FileMapping {
     /// The file is not open for reading and writing, or cannot be mapped.
     pub fn new(file: &File) -> io::Result<FileMapping> {
         let action = SigAction::new(SigHandler::SigAction(handle_bus_error), SaFlags::SA_ONSTACK, SigSet::empty());
-        // SAFETY: the handler makes only system calls, and uses a thread-local that needs no initialisation.
+        // SAFETY: unless the process ends, the handler makes only system calls, and uses a thread-local that needs no initialisation.
         unsafe { sigaction(Signal::SIGBUS, &action) }?;
         // SAFETY: only `touch` reads the memory, and decides nothing by it. So nothing depends on what other processes do to
         // the file.
@@ -71,7 +73,7 @@ impl FileMapping {
     }
 }
 
-extern "C" fn handle_bus_error(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+extern "C" fn handle_bus_error(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     const RIGHTS: c_int = libc::PROT_READ | libc::PROT_WRITE;
     const FLAGS: c_int = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: the kernel passes a valid `info`. Only the mapping that this thread has borrowed is replaced, at the same
@@ -83,8 +85,7 @@ extern "C" fn handle_bus_error(signal: c_int, info: *mut libc::siginfo_t, _: *mu
         {
             return;
         }
-        libc::signal(signal, libc::SIG_DFL);
-        libc::raise(signal);
+        crash::report_signal(&*info);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The process as others on this machine see it: its title in `ps`, its pidfile, and who may write to its files.
 
 pub mod allocator;
+pub mod crash;
 pub mod forbidden;
 pub mod foreign_blocks;
 pub mod log;
@@ -182,6 +183,7 @@ pub fn write_pidfile(config: &Config) {
 pub fn abort() -> ! {
     log::flush();
     remove_pidfile();
+    crash::expect_abort();
     std::process::abort()
 }
 

@@ -4,7 +4,6 @@
 
 mod file;
 mod line;
-pub mod panic;
 mod queue;
 mod syslog;
 mod time;
@@ -35,6 +34,8 @@ struct Settings {
     threshold: Option<Severity>,
     format: LogFormat,
     timestamp_format: LogTimestampFormat,
+    /// `crash-log-enabled`.
+    has_backtraces: bool,
 }
 
 /// `None` until the log is opened.
@@ -42,7 +43,7 @@ static SETTINGS: RwLock<Option<Settings>> = RwLock::new(None);
 static QUEUE: OnceLock<LineQueue<Box<dyn io::Write + Send>>> = OnceLock::new();
 static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 
-/// Applies `loglevel`, `log-format`, `log-timestamp-format` and `hide-user-data-from-log` to all threads.
+/// Applies `loglevel`, `log-format`, `log-timestamp-format`, `crash-log-enabled` and `hide-user-data-from-log` to all threads.
 pub fn configure(config: &Config) {
     let threshold = match config.loglevel {
         LogLevel::Debug => Some(Severity::Debug),
@@ -51,9 +52,19 @@ pub fn configure(config: &Config) {
         LogLevel::Warning => Some(Severity::Warning),
         LogLevel::Nothing => None,
     };
-    let settings = Settings { threshold, format: config.log_format, timestamp_format: config.log_timestamp_format };
+    let settings = Settings {
+        threshold,
+        format: config.log_format,
+        timestamp_format: config.log_timestamp_format,
+        has_backtraces: config.crash_log_enabled,
+    };
     *SETTINGS.write().unwrap_or_else(PoisonError::into_inner) = Some(settings);
     user_data::set_hidden(config.hide_user_data_from_log);
+}
+
+/// Whether the report of a crash has a backtrace.
+pub fn has_backtraces() -> bool {
+    settings().is_some_and(|settings| settings.has_backtraces)
 }
 
 /// Sets the role that the following lines show.

@@ -330,7 +330,7 @@ directives! {
     ]; "save", SaveKind, [MULTI], Now;
     dbfilename: String = "dump.rdb".to_owned(); "dbfilename", text_or_empty().checked(rdb_file_name), [PROTECTED], Now;
     rdb_dialect: RdbDialect = RdbDialect::Auto; "rdb-dialect", choice(), [], Now;
-    rdbcompression: bool = true; "rdbcompression", YesNo, [], Now;
+    rdbcompression: bool = true; "rdbcompression", Compressed, [], Now;
     rdbchecksum: bool = true; "rdbchecksum", YesNo, [IMMUTABLE], Now;
     rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict; "rdb-version-check", choice(), [], Now;
     rdb_del_sync_files: bool = false; "rdb-del-sync-files", YesNo, [], Now;
@@ -384,7 +384,7 @@ directives! {
     replication_mode: ReplicationMode = ReplicationMode::Async; "replication-mode", choice(), [], Now;
     replica_modules: ReplicaModules = ReplicaModules::Auto; "replica-modules", choice(), [], Now;
     repl_throttle_writes: bool = true; "repl-throttle-writes", YesNo, [], Now;
-    repl_compression: bool = false; "repl-compression", YesNo, [], Now;
+    repl_compression: bool = false; "repl-compression", Compressed, [], Now;
     repl_diskless_sync: bool = true; "repl-diskless-sync", YesNo, [DEBUG], Now;
     /// Seconds.
     repl_diskless_sync_delay: u32 = 5; "repl-diskless-sync-delay", integer(0, INT), [], Now;

@@ -94,6 +94,23 @@ impl Kind for YesNo {
     }
 }
 
+/// `yes` or `no` for compression. The names of Valkey's methods mean `yes`, and the node uses its own method.
+pub struct Compressed;
+
+impl Kind for Compressed {
+    type Value = bool;
+
+    fn parse(&self, words: &[Vec<u8>], old: &bool, origin: Origin) -> Result<bool, String> {
+        let word = single(words)?;
+        let is_method = ["lzf", "lz4", "zstd"].iter().any(|method| word.eq_ignore_ascii_case(method.as_bytes()));
+        if is_method { Ok(true) } else { YesNo.parse(words, old, origin) }
+    }
+
+    fn format(&self, value: &bool) -> Vec<u8> {
+        YesNo.format(value)
+    }
+}
+
 /// The notation of a number.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Notation {

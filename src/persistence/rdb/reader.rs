@@ -560,8 +560,9 @@ impl<'w> Batch<'_, 'w> {
             Err(stop) => return stop.into(),
         };
         let key = Cursor::new(&self.window[at + 1..]).string().unwrap_or_default();
+        const NEWER_TYPES: &str = "such as a compressed bitmap, a set with expiring members or a path hash";
         let what = unsupported::describe(kind, &self.window[key_end..]);
-        let what = what.unwrap_or_else(|| format!("a value of the unknown type {kind}"));
+        let what = what.unwrap_or_else(|| format!("a value of the unknown type {kind}, {NEWER_TYPES}"));
         Halt::Error(self.error(at, unsupported::refusal(&key, &what)))
     }
 
@@ -798,6 +799,7 @@ mod tests {
         );
         assert!(error(b"REDIS0012\x16\x01k").contains("the key 'k' is a value of the unknown type 22"));
         assert!(error(b"REDIS0012\xf0").contains("240 is no type of value and no opcode that is known"));
+        assert!(error(b"VCS\x01\x01\x00\x01\x04\x22\x4d\x18").contains("with LZ4"));
         assert!(error(b"VALKEY081\x1c\x01k").contains("the key 'k' is a value of the unknown type 28"));
         assert!(error(b"REDIS0014\x07\x01k\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x01").contains("vectorset in version 1"));
         assert!(error(b"REDIS0014\xf3").contains("metadata of a module"));

@@ -55,6 +55,11 @@ impl Format {
             Some(Format::Valkey(version)) => Err(format!(
                 "Valkey's RDB version {version} is not supported ({VALKEY_VERSION} and {VALKEY_READ_MAX} are)"
             )),
+            None if magic.starts_with(b"VCS") => {
+                Err("Valkey has compressed this whole file, with LZ4 or zstd, which is not supported; \
+                save it there with 'rdbcompression no'"
+                    .to_owned())
+            }
             None => Err("no RDB file: it does not begin with REDIS or VALKEY and a version".to_owned()),
         }
     }

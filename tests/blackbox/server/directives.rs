@@ -110,3 +110,11 @@ fn the_unix_socket_gets_its_group_or_the_node_does_not_start() {
     let output = Server::command(Kind::Slotcore, None, 0, &dir, &args).output().expect("the program starts");
     assert!(!output.status.success());
 }
+
+#[test]
+fn the_compression_methods_of_valkey_mean_yes() {
+    let server = Server::slotcore(&["--rdbcompression", "lz4", "--repl-compression", "LZ4"]);
+    for name in ["rdbcompression", "repl-compression"] {
+        assert_eq!(server.connect().must(&format!("CONFIG GET {name}")).items()[1].text(), "yes");
+    }
+}

@@ -39,6 +39,8 @@ fn the_log_warns_of_an_acl_file_that_leaves_the_node_open() {
 fn the_administrator_troubleshoots_a_node() {
     let mut site = Site::secured("");
     site.start_cluster_of_one("127.0.0.1:7000", "");
+    // Without a key, the search for big ones asks nothing.
+    site.connect("127.0.0.1:7000", "application").must("SET app:key value");
     let mut commands = Section::of("guides/troubleshooting.md", "Troubleshooting").commands();
     commands.extend(Section::of("reference/server-commands.md", "Hot keys").commands());
     site.run("administrator", &commands.join("\n"));

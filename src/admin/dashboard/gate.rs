@@ -99,7 +99,7 @@ mod tests {
             let name: Vec<&str> = path.split('/').filter(|part| *part != part.to_uppercase()).collect();
             let expected = match name[..] {
                 ["login"] => "default default default default default default",
-                ["state" | "slots" | "clients" | "slow-log" | "largest-keys" | "hottest-keys"] => {
+                ["state" | "slots" | "clients" | "slow-log" | "stalls" | "largest-keys" | "hottest-keys"] => {
                     "401 own own own own own"
                 }
                 ["plan" | "move-slots" | "rebalance" | "failover" | "remove-node"] => "401 403 own 403 reader default",

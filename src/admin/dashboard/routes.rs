@@ -37,6 +37,7 @@ pub enum Action {
     Clients,
     SlowLog,
     SlowLogWithArguments,
+    Stalls,
     LargestKeys,
     HottestKeys,
     /// Returns the plan for a `changes::Wish`, or for an even cluster of `WHO`.
@@ -72,6 +73,7 @@ pub const ROUTES: &[(&str, &str, Right, Action)] = &[
     ("GET", "clients/NODE", Right::Watch, Action::Clients),
     ("GET", "slow-log", Right::Watch, Action::SlowLog),
     ("GET", "slow-log/NODE", Right::Watch, Action::SlowLog),
+    ("GET", "stalls", Right::Watch, Action::Stalls),
     ("POST", "largest-keys", Right::Watch, Action::LargestKeys),
     ("POST", "largest-keys/NODE", Right::Watch, Action::LargestKeys),
     ("POST", "hottest-keys", Right::Watch, Action::HottestKeys),

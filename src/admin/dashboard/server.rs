@@ -129,8 +129,9 @@ impl Dashboard {
             Action::SlowLogWithArguments => {
                 self.ask(call, |_| true, |client| inspect::slow_log(client).map(json)).await
             }
+            Action::Stalls => self.ask(call, inspect::has_stalls, |client| inspect::stalls(client).map(json)).await,
             Action::LargestKeys => self.ask(call, is_primary, |client| sample::largest_keys(client).map(json)).await,
-            Action::HottestKeys => self.ask(call, is_primary, |client| sample::hottest_keys(client).map(json)).await,
+            Action::HottestKeys => self.ask(call, |_| true, |client| sample::hottest_keys(client).map(json)).await,
             Action::Plan => {
                 let (node, wish) = (self.working_node(call)?, call.wish()?);
                 on_other_thread(Box::new(move || changes::preview(&node, &wish).map(json))).await

@@ -106,6 +106,12 @@ impl Info {
         lines.filter_map(|(_, line)| address(item(line, "ip"), item(line, "port"))).collect()
     }
 
+    /// Whether a connected replica that announces this port waits for its snapshot to begin.
+    pub fn has_waiting_replica(&self, port: u64) -> bool {
+        let waits = |line: &str| item(line, "state") == "wait_bgsave" && item(line, "port").parse() == Ok(port);
+        self.numbered("slave").into_iter().any(|(_, line)| waits(line))
+    }
+
     /// Returns the databases that have keys, with the number of keys.
     pub fn databases(&self) -> Vec<(u64, u64)> {
         self.numbered("db").into_iter().map(|(number, line)| (number, count(line, "keys"))).collect()

@@ -1,4 +1,4 @@
-//! Details of one node that are too costly to ask for every second: its slots, its slow log and its clients.
+//! Details of one node that are too costly to ask for every second: its slots, its slow log, its stalls and its clients.
 //!
 //! These functions block. Callers run them on another thread, with a connection from [`super::Monitor::access`].
 
@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 use super::info::Info;
+use super::model::Node;
 use super::moves::count_keys;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
@@ -28,13 +29,13 @@ pub struct SlotHeat {
     pub cpu_us: Vec<Option<u64>>,
 }
 
-/// One entry of the slow log.
+/// One entry of the slow log, or of the log of stalls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SlowEntry {
     /// Unix time.
     pub time_s: u64,
     pub duration_us: u64,
-    /// The command and its arguments, as far as the node keeps them.
+    /// The command and its arguments, as far as the node keeps them. A stall has its cause, its core, and what was running.
     pub words: Vec<String>,
     pub client_address: String,
     pub client_name: String,
@@ -104,6 +105,23 @@ fn counted_heat(client: &mut Client) -> Result<SlotHeat, Trouble> {
 /// # Errors
 /// The node does not answer, or refuses.
 pub fn slow_log(client: &mut Client) -> Result<Vec<SlowEntry>, Trouble> {
+    Ok(entries_of(&client.ask(&["SLOWLOG", "GET", SLOW_ENTRIES_MAX])?))
+}
+
+/// Whether a node has a log of stalls. Redis and Valkey have none.
+pub fn has_stalls(node: &Node) -> bool {
+    node.stats.as_ref().is_none_or(|stats| stats.server.starts_with("slotcore"))
+}
+
+/// Returns the stalls of a slotcore node, the newest first. They have no values.
+///
+/// # Errors
+/// The node does not answer, or refuses.
+pub fn stalls(client: &mut Client) -> Result<Vec<SlowEntry>, Trouble> {
+    Ok(entries_of(&client.ask(&["COMMANDLOG", "GET", "-1", "STALL"])?))
+}
+
+fn entries_of(log: &Reply) -> Vec<SlowEntry> {
     let entry = |entry: &Reply| {
         let [_id, time_s, duration_us, words, client @ ..] = entry.items() else { return None };
         let text = |at: usize| client.get(at).map(|text| printable(text.bytes())).unwrap_or_default();
@@ -115,7 +133,7 @@ pub fn slow_log(client: &mut Client) -> Result<Vec<SlowEntry>, Trouble> {
             client_name: text(1),
         })
     };
-    Ok(client.ask(&["SLOWLOG", "GET", SLOW_ENTRIES_MAX])?.items().iter().filter_map(entry).collect())
+    log.items().iter().filter_map(entry).collect()
 }
 
 /// Like [`slow_log`], but keeps only the command, its subcommand and its first key. Other arguments may be values.

@@ -8,14 +8,15 @@
 //! |---|---|
 //! | `model` | The values that are shown |
 //! | `poller`, `info`, `moves`, `verdict` | What a node is asked each second, and how its replies are read |
-//! | `tracker`, `watched` | The state: last reports, totals, history |
+//! | `tracker`, `watched`, `takeovers` | The state: last reports, totals, history |
 //! | `cluster`, `standalone` | How reports become shards |
 //! | `findings` | What is wrong, and which command mends it |
 //! | `once` | The findings of one moment, for `slotcore cluster check` |
-//! | `inspect`, `sample` | What a node is asked on request |
+//! | `inspect`, `sample`, `first_keys` | What a node is asked on request |
 
 mod cluster;
 mod findings;
+mod first_keys;
 mod info;
 pub mod inspect;
 pub mod model;
@@ -24,6 +25,7 @@ pub mod once;
 mod poller;
 pub mod sample;
 mod standalone;
+mod takeovers;
 #[cfg(test)]
 mod tests;
 pub mod text;

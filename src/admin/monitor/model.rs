@@ -245,7 +245,7 @@ pub enum Status {
     Up,
     /// It reads its data, and refuses most commands.
     Loading,
-    /// It runs a slow script, and refuses nearly everything.
+    /// It runs a slow script and refuses nearly everything, or CLIENT PAUSE holds all requests.
     Busy,
     /// The monitor has just learned of it, and waits for the first reply.
     Connecting,

@@ -17,6 +17,8 @@ use crate::admin::topology::View;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 pub const REPLY_LIMIT: Duration = Duration::from_secs(2);
+/// For each step of finding out why a node is silent.
+const PROBE_LIMIT: Duration = Duration::from_millis(500);
 
 /// What a node has said in one second.
 #[derive(Clone, Debug, Default)]
@@ -118,6 +120,21 @@ impl Source {
     /// # Errors
     /// The node does not answer, or refuses the password, INFO or CLUSTER NODES.
     pub fn poll(&mut self) -> Outcome {
+        self.ask().map_err(|trouble| match trouble.is_silence().then(|| self.probe_pause()).flatten() {
+            Some(paused) => Problem {
+                text: format!("{} holds all requests, as under CLIENT PAUSE", self.address),
+                verdict: Some(paused),
+            },
+            None => trouble.into(),
+        })
+    }
+
+    fn probe_pause(&self) -> Option<Judgement> {
+        let anonymous = Credentials { tls: self.credentials.tls.clone(), ..Credentials::default() };
+        verdict::of_silence(&mut Client::connect_within(&self.address, &anonymous, PROBE_LIMIT, PROBE_LIMIT).ok()?)
+    }
+
+    fn ask(&mut self) -> Result<Report, Trouble> {
         let (mut client, mut session) = match self.connection.take() {
             Some(connection) => connection,
             None => {

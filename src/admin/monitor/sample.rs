@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use super::first_keys::FirstKeys;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
-use crate::admin::reply::Reply;
-use crate::admin::trees::CollectTree;
 use crate::base::sorting::CompactSort;
 use crate::base::words::split_words;
 
@@ -104,6 +103,11 @@ pub fn largest_keys(client: &mut Client) -> Result<LargestKeys, Trouble> {
     Ok(largest)
 }
 
+/// The request for a key's memory. With the default of five samples, a list or a stream with one large element looks small.
+pub fn memory_usage(key: &[u8]) -> Vec<&[u8]> {
+    vec![b"MEMORY", b"USAGE", key, b"SAMPLES", b"200"]
+}
+
 /// Returns the sizes of `draws` random keys, or without `draws` of all keys, as far as it gets by `deadline`.
 fn measure_database(
     client: &mut Client,
@@ -121,8 +125,7 @@ fn measure_database(
             cursor = next.text();
             keys.items().to_vec()
         };
-        let request = |key: &Reply| vec![b"MEMORY".to_vec(), b"USAGE".to_vec(), key.bytes().to_vec()];
-        let replies = client.pipeline(&keys.iter().map(request).collect::<Vec<_>>())?;
+        let replies = client.pipeline(&keys.iter().map(|key| memory_usage(key.bytes())).collect::<Vec<_>>())?;
         for (key, reply) in keys.iter().zip(replies) {
             // A key that has moved or expired meanwhile is left out.
             let is_elsewhere =
@@ -138,12 +141,13 @@ fn measure_database(
 }
 
 /// Watches the commands of the node with MONITOR, for one second or 20,000 commands. This works with every
-/// `maxmemory-policy`, while OBJECT FREQ needs LFU. The connection must not be used afterwards.
+/// `maxmemory-policy`, while OBJECT FREQ needs LFU. Writes count only on a primary. The connection must not be used afterwards.
 ///
 /// # Errors
-/// The node does not answer, or refuses COMMAND or MONITOR.
+/// The node does not answer, or refuses INFO, COMMAND or MONITOR.
 pub fn hottest_keys(client: &mut Client) -> Result<HottestKeys, Trouble> {
-    let positions = first_key_positions(&client.ask(&["COMMAND"])?);
+    let counts_writes = !client.info(&[])?.is_replica();
+    let positions = FirstKeys::new(&client.ask(&["COMMAND"])?, counts_writes);
     client.ask(&["MONITOR"])?;
     let (mut counts, begun) = (BTreeMap::new(), Instant::now());
     for _ in 0..WATCHED_COMMANDS_MAX {
@@ -160,28 +164,15 @@ pub fn hottest_keys(client: &mut Client) -> Result<HottestKeys, Trouble> {
     Ok(HottestKeys { commands: counts.values().sum(), seconds, keys: top(counts).map(hot).collect() })
 }
 
-/// Returns the place of the first key among the words of each command that has a fixed one, from the reply to COMMAND.
-/// Scripts have none, but MONITOR shows the commands that they call.
-fn first_key_positions(commands: &Reply) -> BTreeMap<Vec<u8>, usize> {
-    // Their first "key" is a channel.
-    let channels = [b"spublish".as_slice(), b"ssubscribe", b"sunsubscribe"];
-    let position = |command: &Reply| {
-        let [name, _arity, _flags, first_key, ..] = command.items() else { return None };
-        let position = usize::try_from(first_key.count()?).ok().filter(|position| *position > 0)?;
-        (!channels.contains(&name.bytes())).then(|| (name.bytes().to_ascii_lowercase(), position))
-    };
-    commands.items().iter().filter_map(position).collect_tree()
-}
-
 /// Returns the database and the first key in the start of a line such as `+1.5 [0 127.0.0.1:5] "get" "key"`.
-fn first_key(line: &[u8], positions: &BTreeMap<Vec<u8>, usize>) -> Option<(u64, Vec<u8>)> {
+fn first_key(line: &[u8], positions: &FirstKeys) -> Option<(u64, Vec<u8>)> {
     let after = |text: &[u8]| memchr::memmem::find(line, text).map(|at| at + text.len());
     let database = line[after(b" [")?..].split(|byte| *byte == b' ').next()?;
     let quoted = &line[after(b"] \"")? - 1..];
     // A line that was cut ends within a word. Quotes within words are escaped, so `" "` ends the last whole one.
     let whole = || split_words(&quoted[..=memchr::memmem::rfind(quoted, b"\" \"")?]);
     let mut words = split_words(quoted).or_else(whole)?;
-    let position = *positions.get(&words.first()?.to_ascii_lowercase())?;
+    let position = positions.find(&words)?;
     Some((std::str::from_utf8(database).ok()?.parse().ok()?, std::mem::take(words.get_mut(position)?)))
 }
 
@@ -195,10 +186,13 @@ fn top<K>(values: BTreeMap<K, u64>) -> impl Iterator<Item = (K, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::reply::Reply;
 
     #[test]
     fn the_first_key_is_found_in_a_line_of_monitor() {
-        let positions = BTreeMap::from([(b"set".to_vec(), 1), (b"bitop".to_vec(), 2)]);
+        let command =
+            |name: &str, at| Reply::Array(vec![Reply::Bulk(name.into()), Reply::Nil, Reply::Nil, Reply::Integer(at)]);
+        let positions = FirstKeys::new(&Reply::Array(vec![command("set", 1), command("bitop", 2)]), true);
         for (line, expected) in [
             (r#"+1.5 [0 127.0.0.1:5] "SET" "a \"b\"\xff" "v""#, Some((0, &b"a \"b\"\xff"[..]))),
             (r#"+1.5 [3 [::1]:5] "bitop" "and" "to" "from""#, Some((3, b"to"))),

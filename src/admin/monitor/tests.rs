@@ -606,3 +606,26 @@ fn a_node_that_does_not_answer_at_its_own_address_is_asked_at_that_for_clients()
         assert_eq!((node.address(), node.status), (outside.to_string(), Status::Up));
     }
 }
+
+#[test]
+fn a_takeover_is_named_for_five_minutes() {
+    let mut tracker = six_nodes();
+    let after = ["1 slave 4 7", SIX[1], SIX[2], "4 master - 7 0-5460", SIX[4], SIX[5]];
+    let note = "10.0.0.4:6379 has taken over from 10.0.0.1:6379";
+    for (second, is_named) in [(1, true), (HISTORY_S, true), (HISTORY_S + 1, false)] {
+        (1..=6).for_each(|node| tell(&mut tracker, node, second, "db0:keys=10", &after));
+        let notes = Vec::from_iter(titles(&tracker).into_iter().filter(|title| title.contains("taken over")));
+        assert_eq!(notes, Vec::from_iter(is_named.then_some(note)));
+    }
+}
+
+#[test]
+fn a_new_replica_that_waits_for_its_snapshot_has_no_warning() {
+    for (state, expected) in [("wait_bgsave", "is in a full synchronisation"), ("online", "has no link")] {
+        let mut tracker = Tracker::new(address(1), String::new());
+        tell(&mut tracker, 1, 0, &format!("role:master slave0:ip=10.0.0.2,port=6379,state={state}"), &[]);
+        tell(&mut tracker, 2, 0, "role:slave master_host:10.0.0.1 master_port:6379 master_link_status:down", &[]);
+        let about = Vec::from_iter(titles(&tracker).into_iter().filter(|title| title.starts_with("10.0.0.2")));
+        assert!(about.len() == 1 && about[0].contains(expected), "{about:?}");
+    }
+}

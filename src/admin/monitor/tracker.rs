@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::model::{Load, Move, Node, Point, Service, Snapshot, Stats};
 use super::poller::Outcome;
+use super::takeovers::Takeovers;
 use super::watched::{Addresses, Watched};
 use super::{HISTORY_S, cluster, findings, standalone};
 use crate::admin::client::HostPort;
@@ -21,6 +22,7 @@ pub struct Tracker {
     snapshot: Snapshot,
     /// The second in which `snapshot` was made.
     second: u64,
+    takeovers: Takeovers,
     total_history: VecDeque<Point>,
     /// By [`Node::id`].
     node_histories: BTreeMap<String, VecDeque<Point>>,
@@ -83,6 +85,8 @@ impl Tracker {
             step.idle_s = earlier.map_or(0, |earlier| earlier.idle_s + (second - self.second));
         }
         snapshot.findings = findings::find(&snapshot, &self.tls_options);
+        let notes = self.takeovers.follow(&snapshot, second, &self.tls_options);
+        snapshot.findings.extend(notes);
         (self.snapshot, self.second) = (snapshot, second);
         self.keep_polling(wanted);
     }

@@ -34,6 +34,17 @@ pub fn of_refusal(error: &str) -> Option<Judgement> {
     error.starts_with("BUSY ").then_some(Judgement { verdict, is_inferred: false })
 }
 
+/// The verdict of a node that has not answered. `None` unless CLIENT PAUSE holds all requests. Such a node still refuses a malformed
+/// request at once, unlike a frozen or overloaded one. `client` must not have logged in, since that would wait too.
+pub fn of_silence(client: &mut Client) -> Option<Judgement> {
+    // HELLO needs no login, and no other core.
+    let is_paused =
+        client.raw(&[b"ECHO"]).is_ok() && client.raw(&[b"HELLO"]).is_err_and(|trouble| trouble.is_silence());
+    let mut verdict = Verdict::default();
+    verdict.add_to_requests(Reason::Paused);
+    is_paused.then_some(Judgement { verdict, is_inferred: true })
+}
+
 /// Finds the verdicts of one node. It remembers which commands the node has refused, since each refusal is an entry in its
 /// ACL LOG.
 #[derive(Debug, Default)]

@@ -79,7 +79,9 @@ impl Watched {
             problem: self.problem.as_ref().map(|problem| problem.text.clone()),
             verdict,
             stats: current.map(|report| report.stats.clone()),
-            replication: current.filter(|report| report.info.is_replica()).map(|report| replication(report, primary)),
+            replication: current
+                .filter(|report| report.info.is_replica())
+                .map(|report| replication(report, address, primary)),
             sync: current.and_then(|report| report.info.sync_set()),
             compression: current.and_then(|report| report.info.compression()),
         }
@@ -95,7 +97,7 @@ impl Watched {
     }
 }
 
-fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
+fn replication(replica: &Report, address: &HostPort, primary: Option<&Watched>) -> Replication {
     let info = &replica.info;
     let is_link_up = info.text("master_link_status") == "up";
     // This is -1 until there has been a link.
@@ -109,10 +111,15 @@ fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
     if primary.and_then(|primary| primary.last.as_ref()).zip(down_s).is_some_and(has_outlasted_link) {
         data.condition = data.condition.min(Condition::Outdated);
     }
+    // Only the primary knows that, while it waits for further replicas.
+    let awaits_snapshot = !is_link_up
+        && primary
+            .and_then(Watched::current)
+            .is_some_and(|report| report.info.has_waiting_replica(address.port.into()));
     Replication {
         data: Some(data),
         is_link_up,
-        is_syncing: info.is_set("master_sync_in_progress"),
+        is_syncing: info.is_set("master_sync_in_progress") || awaits_snapshot,
         full_sync: info.full_sync(),
         offset,
         lag_bytes: lag.map(|(bytes, _)| bytes),

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use super::details::Detail;
 use super::keys::Key;
+use super::stalls::Stalls;
 use crate::admin::monitor::Monitor;
 use crate::admin::monitor::inspect::{self, Clients, SlotHeat, SlowEntry};
 use crate::admin::monitor::model::{Node, Shard, Snapshot, Stats, Status};
@@ -23,6 +24,7 @@ pub struct App {
 pub enum Page {
     Overview,
     Findings(Cursor),
+    Stalls(Stalls, Cursor),
     Node(Box<NodePage>),
 }
 
@@ -46,17 +48,18 @@ impl App {
             (Key::Character('q'), _) => return ControlFlow::Break(()),
             _ if self.shows_help => self.shows_help = false,
             (Key::Character('?'), _) => self.shows_help = true,
-            (Key::Character('f'), Page::Overview | Page::Node(_)) => self.page = Page::Findings(Cursor::default()),
-            (Key::Escape | Key::Backspace | Key::Character('f'), Page::Findings(_) | Page::Node(_)) => {
-                self.page = Page::Overview;
-            }
+            (Key::Escape | Key::Backspace, Page::Findings(_) | Page::Stalls(..) | Page::Node(_))
+            | (Key::Character('f'), Page::Findings(_))
+            | (Key::Character('t'), Page::Stalls(..)) => self.page = Page::Overview,
+            (Key::Character('f'), _) => self.page = Page::Findings(Cursor::default()),
+            (Key::Character('t'), _) => self.page = Page::Stalls(Stalls::default(), Cursor::default()),
             (Key::Enter, Page::Overview) => {
                 if let Some(id) = self.node_id(snapshot) {
                     self.page = Page::Node(Box::new(NodePage::new(id)));
                 }
             }
             (_, Page::Overview) => self.list.press(key, snapshot),
-            (_, Page::Findings(cursor)) => cursor.press(key),
+            (_, Page::Findings(cursor) | Page::Stalls(_, cursor)) => cursor.press(key),
             (_, Page::Node(page)) => page.press(key),
         }
         ControlFlow::Continue(())

@@ -8,12 +8,14 @@
 //! | `keys` | Input bytes as keys |
 //! | `app` | What the user has chosen, and what each key does |
 //! | `details` | What is asked of one node while its page is open |
+//! | `stalls` | What is asked of all nodes while the page of stalls is open |
 //! | `view` | Drawing. Pure: state in, cells out |
 
 mod app;
 mod details;
 mod keys;
 mod screen;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -73,9 +75,11 @@ fn show(mut monitor: Monitor, signals: Signals) -> io::Result<()> {
     let mut has_changed = true;
     loop {
         has_changed |= monitor.update();
-        if let Page::Node(page) = &mut app.page {
-            has_changed |= page.update(&monitor);
-        }
+        has_changed |= match &mut app.page {
+            Page::Node(page) => page.update(&monitor),
+            Page::Stalls(stalls, _) => stalls.update(&monitor),
+            Page::Overview | Page::Findings(_) => false,
+        };
         if has_changed {
             let history = |node_id| monitor.history(node_id).copied().collect::<Vec<Point>>();
             let node_id = app.node_id(monitor.snapshot());

@@ -318,3 +318,28 @@ fn every_page_can_be_drawn_at_any_size() {
         Session::new(Snapshot::default(), size).press("j\r").buffer();
     }
 }
+
+#[test]
+fn the_stalls_of_all_nodes_are_shown_and_a_missing_answer_is_named() {
+    use super::details::Detail;
+
+    let snapshot = cluster(3);
+    let ids: Vec<String> = snapshot.nodes().map(|node| node.id.clone()).collect();
+    let mut session = Session::new(snapshot, WIDE);
+    session.press("t").shows(&["Only slotcore nodes"]);
+    let stall = |duration_us, words: &str| {
+        let words = words.split(' ').map(str::to_owned).collect();
+        SlowEntry { time_s: 990, duration_us, words, client_address: String::new(), client_name: "worker".to_owned() }
+    };
+    let answers = [
+        Ok(vec![stall(12_000, "guard core-0 disk")]),
+        Ok(vec![stall(90_000, "command core-3 sort app:list")]),
+        Err("It refuses COMMANDLOG".to_owned()),
+    ];
+    let Page::Stalls(stalls, _) = &mut session.app.page else { panic!("the page is not open") };
+    for (id, answer) in ids.into_iter().zip(answers) {
+        stalls.0.entry(id).or_insert(Detail::on_request(|_| Ok(Vec::new()))).answer = Some(answer);
+    }
+    let text = session.shows(&["core-3 command worker sort app:list", "core-0 guard worker disk", "It refuses"]).text();
+    assert!(text.find("app:list") < text.find("disk"), "{text}");
+}

@@ -270,6 +270,7 @@ fn the_rights_that_the_manual_names_are_enough() {
     ["slots", "slow-log", "clients"]
         .into_iter()
         .for_each(|what| _ = dashboard.get(&format!("/api/{what}/{id}")).json());
+    assert!(dashboard.get("/api/stalls").json().items().iter().all(|part| part.at("problem").text() == "null"));
     ["largest-keys", "hottest-keys"]
         .into_iter()
         .for_each(|what| _ = dashboard.post(&format!("/api/{what}/{id}"), "").json());
@@ -287,4 +288,48 @@ fn a_start_that_cannot_work_says_why() {
     start(&node, &["--user", "reader"]).must(2, &["--user needs a password"]);
     start("127.0.0.1:1", &[]).must(1, &["127.0.0.1:1 does not answer"]);
     start("no-port", &[]).must(2, &["host:port"]);
+}
+
+#[test]
+fn a_pause_of_all_requests_is_named_while_it_lasts() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let server = Server::start(kind, &["--requirepass", "word"]);
+        let dashboard = Dashboard::start(&server, &["-a", "word"]);
+        server.connect().pipeline(&["AUTH word", "CLIENT PAUSE 600000"]);
+        let is_named = |state: &Json| state.at("snapshot.findings.0.title").text().contains("CLIENT PAUSE is in force");
+        assert_eq!(statuses(&dashboard.wait_for("the pause", is_named)), ["busy"]);
+    }
+}
+
+#[test]
+fn samples_find_a_list_with_one_large_element_keys_without_a_fixed_place_and_reads_on_replicas() {
+    let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
+    let replica = Server::slotcore(&["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+    let (mut client, mut reader) = (primary.connect(), replica.connect());
+    let small = "v".repeat(1000);
+    (0..100).for_each(|_| _ = client.cmd(&["RPUSH", "list", &small]));
+    client.cmd(&["RPUSH", "list", &"v".repeat(2 << 20)]);
+    client.pipeline(&["XGROUP CREATE jobs group $ MKSTREAM", "WAIT 1 0"]);
+    let dashboard = Dashboard::start(&primary, &[]);
+    dashboard.wait_for("both nodes", |state| statuses(state) == ["up"; 2]);
+    assert!(dashboard.post("/api/largest-keys", "").json().at("0.answer.keys.0.memory_bytes").number() > Some(2e6));
+
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = StopAtEnd(&stop);
+        scope.spawn(|| {
+            holds_within(LIMIT, || {
+                client.pipeline(&["XREADGROUP GROUP group me STREAMS jobs >", "LMPOP 1 queue LEFT", "SET written 1"]);
+                reader.must("OBJECT ENCODING list");
+                stop.load(Ordering::Relaxed)
+            })
+        });
+        let names = |part: &Json| {
+            let mut names = Vec::from_iter(part.at("answer.keys").items().iter().map(|key| key.at("name").text()));
+            names.sort();
+            names.join(" ")
+        };
+        let hottest = || Vec::from_iter(dashboard.post("/api/hottest-keys", "").json().items().iter().map(names));
+        assert!(holds_within(LIMIT, || hottest() == ["jobs queue written", "list"]), "{:?}", hottest());
+    });
 }

@@ -44,6 +44,7 @@ fn the_page_shows_six_nodes_a_failover_and_a_reshard_and_makes_changes() {
     browser.wait_for_text(&row("primary", "failed", &ids[0]), &servers[0].address());
     browser.wait_for_text(&row("primary", "up", &ids[successor]), &servers[successor].address());
     browser.wait_for_text("#findings", &format!("{} has no replica", servers[successor].address()));
+    browser.wait_for_text("#findings", &format!("has taken over from {}", servers[0].address()));
     servers[0].wait_for_exit();
     servers[0].restart();
     let entry = servers[1].address();
@@ -69,7 +70,11 @@ fn the_page_shows_six_nodes_a_failover_and_a_reshard_and_makes_changes() {
     browser.wait_for_text("#plan", &servers[2].address());
     browser.click("#confirm");
     browser.wait_for_text("#change-title", "Rebalancing: done");
-    browser.wait_for("all('.shard-head').every((it) => /5,46[12] slots/.test(it.textContent))");
+    browser.click("#change button");
+    browser.open("about:blank");
+    browser.open(&format!("http://{}/", dashboard.address));
+    browser.wait_for("all('.shard-head').filter((it) => /5,46[12] slots/.test(it.textContent)).length === 3");
+    assert_eq!(browser.evaluate("all('#change').length").number(), Some(0.0));
 
     browser
         .wait_for("all('.node[data-role=replica] .figures').filter((it) => it.textContent === 'in sync').length === 3");
@@ -247,4 +252,28 @@ fn a_user_queries_an_index_and_markup_in_it_stays_text() {
     browser.press(&format!(" @n:[{ENTER}"));
     browser.wait_for_text("#query-panel .problem", "Syntax error");
     assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+fn stalls_are_shown_an_unread_log_is_not_called_empty_and_enter_saves_a_score() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    client.pipeline(&["ZADD scores 1 member", "ACL SETUSER default -slowlog", "CLIENT PAUSE 200 WRITE", "DEL other"]);
+    let dashboard = Dashboard::start(&server, &["--allow-data", "--allow-changes"]);
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/#activity", dashboard.address));
+    browser.wait_for_text("#stalls td", "client_pause");
+    browser.wait_for_text("#slow-log", "NOPERM");
+    assert_eq!(browser.evaluate("all('#slow-log')[0].textContent.includes('No command')").text(), "false");
+    assert_fits_a_phone(&browser);
+
+    browser.evaluate("location.hash = 'keys?key=scores'");
+    browser.wait_for("document.activeElement.name === 'user'");
+    browser.press(ENTER);
+    browser.click("#value .edit");
+    browser.wait_for("document.activeElement.name === 'value'");
+    browser.evaluate("document.activeElement.select()");
+    browser.press(&format!("25{ENTER}"));
+    browser.wait_for_text("#value td", "25");
+    assert_eq!(client.must("ZSCORE scores member").text(), "25");
 }

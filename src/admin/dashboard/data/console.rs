@@ -4,11 +4,11 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use super::keys::memory_usage;
 use super::limits::{self, Facts, Permission, Spec};
 use super::{Error, Nodes, accepted};
 use crate::admin::ConsoleUse;
 use crate::admin::client::{Client, Trouble};
+use crate::admin::monitor::sample::memory_usage;
 use crate::admin::monitor::text::{escaped, plain, printable};
 use crate::admin::reply::Reply;
 use crate::base::slot::key_slot;

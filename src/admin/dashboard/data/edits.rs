@@ -39,7 +39,7 @@ pub struct Edit {
     action: Action,
     name: Option<Text>,
     value: Option<Text>,
-    /// The value or the score that the page shows.
+    /// The value, the score or the seconds that the page shows.
     old: Option<Text>,
     /// Leads to the part of a JSON document that is set.
     #[serde(default)]
@@ -65,6 +65,8 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
     }
     let words: &[&[u8]] = match (edit.action, edit.kind.as_str()) {
         (Action::DeleteKey, _) => &[b"UNLINK", key],
+        // The seconds have run on since they were shown.
+        (Action::Expire, _) if edit.old.is_some() && edit.old == edit.value => return Ok(()),
         (Action::Expire, _) if value.is_empty() => &[b"PERSIST", key],
         (Action::Expire, _) if value.iter().all(|byte| *byte == b'0') || value.starts_with(b"-") => {
             return Err("An expiry must be at least one second. To remove the key, delete it.".into());
@@ -74,6 +76,9 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
             return change_list(nodes, key, name, &bytes(&edit.old)?, (action == Action::Put).then_some(value));
         }
         (Action::Put, kind) if edit.old.is_some() && !still_has(nodes, key, kind, name, &bytes(&edit.old)?)? => {
+            return Err(CHANGED.into());
+        }
+        (Action::Remove, "hash") if !is_field_as_shown(nodes, key, name, edit.old.as_ref())? => {
             return Err(CHANGED.into());
         }
         (Action::Put, "hash") if edit.old.is_some() => return change_field(nodes, key, name, value),
@@ -130,6 +135,15 @@ fn still_has(nodes: &mut Nodes, key: &[u8], kind: &str, name: &[u8], old: &[u8])
         _ => nodes.ask(key, &[b"ZSCORE", key, name])?,
     };
     Ok(present == Reply::Bulk(old.to_vec()))
+}
+
+/// Whether a field still has the value that the page shows, if that shows one. Of a value that is cut, only the length is compared.
+fn is_field_as_shown(nodes: &mut Nodes, key: &[u8], name: &[u8], shown: Option<&Text>) -> Result<bool, Error> {
+    let Some(shown) = shown else { return Ok(true) };
+    match shown.cut_from() {
+        Some(length) => Ok(nodes.ask(key, &[b"HSTRLEN", key, name])?.count() == Some(length)),
+        None => still_has(nodes, key, "hash", name, &shown.bytes()?),
+    }
 }
 
 /// Sets a field that exists, and keeps its expiry.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Error, Nodes, accepted};
 use crate::admin::client::{Client, Trouble};
+use crate::admin::monitor::sample::memory_usage;
 use crate::admin::monitor::text::{escaped, unescaped, unescaped_glob};
 use crate::admin::reply::Reply;
 use crate::base::slot::{key_slot, slot_of_pattern};
@@ -76,11 +77,6 @@ pub struct KeyFacts {
 /// The requests whose replies [`KeyFacts::new`] takes. None counts as a use of the key for eviction.
 fn questions(key: &[u8]) -> [Vec<&[u8]>; 3] {
     [vec![b"TYPE", key], vec![b"PTTL", key], memory_usage(key)]
-}
-
-/// The request for a key's memory. With the default of five samples, a list or a stream with one large element looks small.
-pub(super) fn memory_usage(key: &[u8]) -> Vec<&[u8]> {
-    vec![b"MEMORY", b"USAGE", key, b"SAMPLES", b"200"]
 }
 
 impl KeyFacts {

@@ -49,6 +49,11 @@ impl Text {
         }
     }
 
+    /// The whole length in bytes, if the text has only a part.
+    pub(super) fn cut_from(&self) -> Option<u64> {
+        self.cut_from
+    }
+
     /// The bytes for which the text stands.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-// What all nodes do: their errors, one slow log, and on request the hottest and the largest keys.
+// What all nodes do: their errors, their stalls, one slow log, and on request the hottest and the largest keys.
 
 import { Query } from "./api.js";
 import { h } from "./dom.js";
@@ -8,6 +8,7 @@ import { SlowLog } from "./slow-log.js";
 
 const SLOW_LOG_INTERVAL_S = 5;
 const SLOW_ENTRIES_MAX = 200;
+const STALLS_SHOWN = 50;
 const KEYS_SHOWN = 20;
 
 /**
@@ -27,7 +28,20 @@ function merged(query, items, rank) {
 /** @param {Query<NodePart<unknown>[]>} query */
 const problems = ({ error, value }) => [error, ...(value ?? []).map((part) => part.problem ?? "")].map(problem);
 
+/**
+ * Says why a log of all nodes shows no entry. It is called empty only if every node has answered.
+ * @param {Query<NodePart<SlowEntry[]>[]>} query
+ * @param {string} empty
+ */
+function noEntries({ error, value }, empty) {
+  if (!value) return !error && hint("Loading…");
+  if (value.length === 0) return hint("These nodes keep no such log.");
+  return !error && value.every((part) => part.answer) && hint(empty);
+}
+
 export class ActivityPage {
+  /** @type {Query<NodePart<SlowEntry[]>[]>} */
+  #stalls = new Query("GET", "stalls");
   /** @type {SlowLog<NodePart<SlowEntry[]>[]>} */
   #slowLog = new SlowLog("slow-log");
   /** @type {Query<NodePart<HottestKeys>[]>} */
@@ -36,6 +50,7 @@ export class ActivityPage {
   #largest = new Query("POST", "largest-keys");
 
   refresh() {
+    this.#stalls.loadEvery(SLOW_LOG_INTERVAL_S);
     this.#slowLog.query.loadEvery(SLOW_LOG_INTERVAL_S);
   }
 
@@ -44,6 +59,7 @@ export class ActivityPage {
     return [
       h("div.title", { key: "activity" }, h("h1", {}, "Activity"), hint("Of all nodes")),
       h("div.pair", { key: "samples" }, this.#hottestKeys(state), this.#largestKeys(state)),
+      this.#stallEntries(state),
       this.#slowEntries(state),
       errors(state.snapshot),
     ];
@@ -59,7 +75,7 @@ export class ActivityPage {
     const rows = keys.map((key) => [keyName(key, allows_data), rate(key.perS), linkById(snapshot, key.node)]);
     const about = query.value
       ? "No command has named a key."
-      : "Runs MONITOR on each primary for up to one second, which slows it meanwhile.";
+      : "Runs MONITOR on each node for up to one second, which slows it meanwhile.";
     const content = rows.length > 0 ? table("Hottest keys", ["Key", ">Commands", "Node"], rows) : hint(about);
     return panel("hottest", "Hottest keys", loader("Sample", query), problems(query), content);
   }
@@ -88,6 +104,30 @@ export class ActivityPage {
   }
 
   /** @param {State} state */
+  #stallEntries({ snapshot }) {
+    const query = this.#stalls;
+    const entries = merged(
+      query,
+      (answer) => answer,
+      (entry) => entry.duration_us,
+    ).slice(0, STALLS_SHOWN);
+    const rows = entries.map(({ words: [cause, core, ...subject], ...entry }) => [
+      localTime(entry.time_s),
+      microseconds(entry.duration_us),
+      cause,
+      commandLine(subject),
+      entry.client_name || entry.client_address,
+      linkById(snapshot, entry.node),
+      core,
+    ]);
+    const content =
+      rows.length > 0
+        ? table("Stalls", ["Time", ">Duration", "Cause", "What", "Client", "Node", "Core"], rows)
+        : noEntries(query, "No core and no client was held for 10 ms.");
+    return panel("stalls", "Stalls", hint("The longest first"), problems(query), content);
+  }
+
+  /** @param {State} state */
   #slowEntries(state) {
     const { query } = this.#slowLog;
     const entries = merged(
@@ -105,7 +145,7 @@ export class ActivityPage {
     const content =
       rows.length > 0
         ? table("Slow log", ["Time", ">Duration", "Command", "Client", "Node"], rows)
-        : hint(query.value ? "No command has taken longer than slowlog-log-slower-than." : "Loading…");
+        : noEntries(query, "No command has taken longer than slowlog-log-slower-than.");
     return panel("slow-log", "Slow log", this.#slowLog.control(state), problems(query), content);
   }
 }

@@ -6,8 +6,8 @@ import { h, redraw } from "./dom.js";
 import { address } from "./format.js";
 import { bar, button, field, hint, options, panel, problem } from "./parts.js";
 
-/** The number of the last change that the user has put away. */
-let dismissed = 0;
+/** The browser keeps the number of the last change that the user has put away under this name, also over a reload. */
+const DISMISSED_KEY = "slotcore-dismissed-change";
 
 /**
  * @param {Server} replica
@@ -128,10 +128,11 @@ export function confirmSlots(snapshot) {
  * @param {Progress | null} change
  */
 export function progress(change) {
-  if (!change) dismissed = 0;
-  if (!change || change.number === dismissed) return null;
+  // A dashboard that has restarted counts from the beginning.
+  if (!change || change.is_running) sessionStorage.removeItem(DISMISSED_KEY);
+  if (!change || `${change.number}` === sessionStorage.getItem(DISMISSED_KEY)) return null;
   const dismiss = () => {
-    dismissed = change.number;
+    sessionStorage.setItem(DISMISSED_KEY, `${change.number}`);
     redraw();
   };
   const outcome = change.is_running ? "" : change.error ? ": failed" : ": done";

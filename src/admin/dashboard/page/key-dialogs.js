@@ -4,7 +4,7 @@ import { dataQuery } from "./account.js";
 import { confirm, isOpen } from "./dialog.js";
 import { h, redraw } from "./dom.js";
 import { count } from "./format.js";
-import { field, hint, kindName, options, problem } from "./parts.js";
+import { field, hint, kindName, options, problem, valueField } from "./parts.js";
 
 const EXAMPLES_MAX = 10;
 /** The preview stops counting here. */
@@ -49,7 +49,7 @@ export function confirmNewKey(database, onMade) {
       field("Name", { name: "key", required: true }),
       field("Type", { name: "kind", on: { change } }, "select", options(kinds, kind)),
       name && h("div", { key: "name" }, field(name, { name: "name" })),
-      value && h("div", { key: "value" }, field(value, { name: "value", rows: kind === "zset" ? 1 : 6 }, "textarea")),
+      value && h("div", { key: "value" }, valueField(kind, value)),
     ];
     return { title: "New key", body, label: "Save", start, request, done: () => onMade(key) };
   });

@@ -119,6 +119,17 @@ export function field(label, props, tag = "input", ...content) {
 }
 
 /**
+ * The field for the value of an element. That for a score has one line, so that Enter saves it.
+ * @param {string} kind The type of the key.
+ * @param {string} label
+ * @param {string} [text]
+ */
+export function valueField(kind, label, text) {
+  if (kind === "zset") return field(label, { name: "value", value: text });
+  return field(label, { name: "value", rows: 8 }, "textarea", text);
+}
+
+/**
  * The options of a select element.
  * @param {[value: string, label: string][]} all
  * @param {string} [chosen]

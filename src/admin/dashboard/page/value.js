@@ -5,7 +5,7 @@ import { detailsView, shown } from "./details.js";
 import { confirm } from "./dialog.js";
 import { h, redraw } from "./dom.js";
 import { bytes, count, dateOf, decimal, duration, exact, grouped, indentedJson } from "./format.js";
-import { button, field, hint, kindBadge, linkById, panel, problem, table } from "./parts.js";
+import { button, field, hint, kindBadge, linkById, panel, problem, table, valueField } from "./parts.js";
 import { seriesPlot } from "./plot.js";
 
 /** A filter cannot list its items, so it shows its properties. */
@@ -277,7 +277,7 @@ export class ValueView {
     const old = row?.values[0];
     const body = [
       row ? name && h("p", {}, `${name} `, shown(row.name)) : kind !== "list" && field(name ?? "", { name: "name" }),
-      value && field(value, { name: "value", rows: kind === "zset" ? 1 : 8 }, "textarea", old?.text),
+      value && valueField(kind, value, old?.text),
       old?.is_escaped && hint("The value is not plain text: \\xNN is a byte, and a backslash is doubled."),
     ];
     this.#change(`${row ? "Edit the" : "Add a new"} ${noun}`, body, "Save", (text) => ({
@@ -294,8 +294,8 @@ export class ValueView {
    * @param {ValueRow} row
    */
   #remove(kind, row) {
-    const old = kind === "list" ? row.values[0] : undefined;
-    const body = h("p", {}, shown(old ?? row.name));
+    const old = kind === "list" || kind === "hash" ? row.values[0] : undefined;
+    const body = h("p", {}, shown((kind === "list" && old) || row.name));
     this.#change(`Remove this ${ELEMENTS[kind]?.noun}?`, body, "Remove", () => ({
       kind,
       action: "remove",
@@ -311,7 +311,12 @@ export class ValueView {
   #expire(kind, ttlMs) {
     const value = ttlMs === null ? "" : `${Math.ceil(ttlMs / 1000)}`;
     const body = field("Seconds from now. Empty for no expiry", { name: "seconds", type: "number", min: 1, value });
-    this.#change("Set the expiry", body, "Save", (text) => ({ kind, action: "expire", value: typed(text("seconds")) }));
+    this.#change("Set the expiry", body, "Save", (text) => ({
+      kind,
+      action: "expire",
+      value: typed(text("seconds")),
+      old: typed(value),
+    }));
   }
 
   /** @param {string} kind */

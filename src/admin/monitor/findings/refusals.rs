@@ -48,7 +48,10 @@ fn remedy(reason: Reason) -> Option<(&'static str, &'static str)> {
             ("Its log says why: often the primary is down, or masterauth is wrong.", "info replication")
         }
         Reason::TooFewReplicas => ("Start its replicas again, or find out why they lag.", "info replication"),
-        Reason::Paused => ("If no failover or tool needs the pause, end it.", "client unpause"),
+        Reason::Paused => (
+            "If no failover or tool needs the pause, end it. A pause of reads ends only by its time.",
+            "client unpause",
+        ),
         Reason::Handover => {
             ("This should end within seconds. If it does not, a replica is not catching up.", "info replication")
         }

@@ -8,6 +8,7 @@ mod format;
 mod node;
 mod overview;
 mod slots;
+mod stalls;
 mod table;
 
 use ratatui::Frame;
@@ -33,6 +34,7 @@ const HELP: &[(&str, &str)] = &[
     ("s", "Sort by shard, requests, CPU, memory or keys"),
     ("/", "Filter by address, role, status or id"),
     ("f", "Show all findings, with their commands"),
+    ("t", "Show the stalls of all nodes"),
     ("Tab  ← →  1-6", "Node: choose a panel"),
     ("Enter  r", "Node: sample the keys, or refresh the panel"),
     ("c", "Node: show keys or CPU time in the heat map"),
@@ -63,6 +65,7 @@ pub fn draw(frame: &mut Frame<'_>, app: &mut App, scene: &Scene<'_>) {
     match &mut app.page {
         Page::Overview => overview::draw(&mut app.list, scene, body, buffer),
         Page::Findings(cursor) => findings::draw_page(&scene.snapshot.findings, cursor, body, buffer),
+        Page::Stalls(all, cursor) => stalls::draw(all, cursor, scene, body, buffer),
         Page::Node(page) => node::draw(page, scene, body, buffer),
     }
     key_line(app, bottom.width).render(bottom, buffer);
@@ -111,10 +114,15 @@ fn key_line(app: &App, width: u16) -> Line<'static> {
             parts.push(vec![" /".cyan().bold(), app.list.filter.clone().into(), " ".reversed()]);
             keys = vec![("Enter", "keep"), ("Esc", "clear")];
         }
-        Page::Overview => {
-            keys.extend([("↑↓", "select"), ("Enter", "open"), ("f", "findings"), ("s", "sort"), ("/", "filter")])
-        }
-        Page::Findings(_) => keys.extend([("Esc", "back"), ("↑↓", "scroll")]),
+        Page::Overview => keys.extend([
+            ("↑↓", "select"),
+            ("Enter", "open"),
+            ("f", "findings"),
+            ("s", "sort"),
+            ("/", "filter"),
+            ("t", "stalls"),
+        ]),
+        Page::Findings(_) | Page::Stalls(..) => keys.extend([("Esc", "back"), ("↑↓", "scroll")]),
         Page::Node(page) => {
             keys.extend([("Esc", "back"), ("Tab", "panel")]);
             keys.extend_from_slice(match page.focus {

@@ -3,7 +3,8 @@
 //! Core 0 measures what is available from time to time, so the memory of other processes counts. That and the node's own
 //! memory are its *capacity*. Between two measurements, the room follows from what the node allocates.
 
-use super::brake::{Braked, Gauge};
+use super::brake::{AFTER_WAIT_MS, Braked, Gauge};
+use super::forecast::LongScripts;
 use super::limit_cut::Container;
 use super::state::CoreMemory;
 use crate::base::clock::Clock;
@@ -119,14 +120,21 @@ impl CoreMemory {
 
     /// Measures the resident size for the `brake`. `excess_bytes` is what eviction has still to free, and `None` if the node
     /// may not evict.
+    /// `has_waiters` says that scripts or other large requests of this core wait for room.
     pub fn follow_brake(
         &mut self,
         view: &NodeView,
         clock: &Clock,
         excess_bytes: Option<usize>,
+        has_waiters: bool,
         anonymous_bytes: impl FnOnce() -> Option<u64>,
     ) {
         let now_ms = clock.monotonic_us() / 1000;
+        // Scripts that the brake holds cannot show their need again, so it must not be forgotten meanwhile.
+        if has_waiters && self.brake.braked() != Braked::Nobody && self.has_long_scripts(clock) {
+            let known = LongScripts::recent(&*self.ledger, clock);
+            self.ledger.enter_long_scripts(LongScripts { end_ms: known.end_ms.max(now_ms + AFTER_WAIT_MS), ..known });
+        }
         match self.measure_waste(view, anonymous_bytes) {
             None => self.brake.rest(now_ms + BRAKE_REST_MS),
             Some(resident_bytes) => {
@@ -137,6 +145,7 @@ impl CoreMemory {
                     free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
                     needed_bytes: self.forecast_bytes(clock),
                     has_long_scripts: self.has_long_scripts(clock),
+                    has_waiters,
                     has_snapshot_copies: self.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0,
                     returnable_bytes: self.returnable_bytes(view) + excess_bytes.unwrap_or(0),
                 });

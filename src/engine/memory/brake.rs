@@ -15,6 +15,8 @@ const PATIENCE_MS: u64 = 500;
 const GROWTH_BYTES_PER_MS: usize = 2 << 20;
 /// The largest step of the resident size is remembered for so long. Measurements that are further apart show no step.
 const STEP_KEPT_MS: u64 = 2000;
+/// What scripts take is remembered for at least so long after they have waited. Longer would let waits keep each other going.
+pub(super) const AFTER_WAIT_MS: u64 = 250;
 /// What a fruitless wait has left is tolerated for at least so long, even if it seems to be gone for a moment.
 const STUCK_KEPT_MS: u64 = 10_000;
 
@@ -29,6 +31,8 @@ pub(super) struct Gauge {
     pub needed_bytes: usize,
     /// Long scripts run. The next one may take as much as the last.
     pub has_long_scripts: bool,
+    /// Scripts or other large requests of this core wait.
+    pub has_waiters: bool,
     /// Waste, keys that are being evicted, and buffers that empty without any further request.
     pub returnable_bytes: usize,
     /// A snapshot keeps old values. The waste among them cannot return before it has saved them.
@@ -147,6 +151,10 @@ impl Brake {
     fn note_step(&mut self, gauge: Gauge) {
         let last = self.last.replace(gauge).filter(|last| gauge.now_ms < last.now_ms + STEP_KEPT_MS).unwrap_or(gauge);
         let bytes = gauge.resident_bytes.saturating_sub(last.resident_bytes);
+        // No script runs during a wait, so it does not show that the next one is smaller.
+        if self.braked != Braked::Nobody && gauge.has_waiters {
+            self.step.at_ms = self.step.at_ms.max((gauge.now_ms + AFTER_WAIT_MS).saturating_sub(STEP_KEPT_MS));
+        }
         if bytes >= self.step.bytes || gauge.now_ms >= self.step.at_ms + STEP_KEPT_MS {
             self.step = Finding { bytes, at_ms: gauge.now_ms };
         }
@@ -213,6 +221,19 @@ mod tests {
     fn waste_that_stays_holds_writes_once() {
         let gauges = [(0, 100, 20), (499, 100, 20), (500, 100, 20), (600, 100, 0), (9000, 101, 21), (9001, 102, 22)];
         assert_eq!(states(gauges), [true, true, false, false, false, true]);
+    }
+
+    #[test]
+    fn the_step_of_a_script_is_kept_while_scripts_wait_and_no_longer() {
+        // The container needs eight seconds to get room for 30 MiB again.
+        for (has_waiters, released_at) in [(true, 69), (false, 85)] {
+            let mut brake = Brake::default();
+            brake.follow(Gauge { has_long_scripts: true, ..gauge(0, 60, 0) });
+            for (now_ms, resident) in (1..).step_by(400).zip((released_at..=90).rev()) {
+                brake.follow(Gauge { has_long_scripts: true, has_waiters, ..gauge(now_ms, resident, resident - 60) });
+                assert_eq!(brake.braked() == Braked::Nobody, resident == released_at, "{resident}");
+            }
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub struct LongScripts {
 }
 
 impl LongScripts {
-    fn recent(ledger: &dyn Ledger, clock: &Clock) -> LongScripts {
+    pub(super) fn recent(ledger: &dyn Ledger, clock: &Clock) -> LongScripts {
         let known = ledger.long_scripts();
         if clock.monotonic_us() / 1000 < known.end_ms { known } else { LongScripts::default() }
     }

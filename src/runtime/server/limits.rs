@@ -249,7 +249,8 @@ impl CoreServer {
         let level = |core: &Core| (core.memory.braked() != Braked::Nobody, core.memory.is_container_nearly_full());
         let level_before = level(core);
         let excess_bytes = memory_limit::unevicted_bytes(core);
-        core.memory.follow_brake(&core.view, &core.time.clock, excess_bytes, anonymous_bytes);
+        let has_waiters = self.waits.first(Until::WorkHasRoom).is_some();
+        core.memory.follow_brake(&core.view, &core.time.clock, excess_bytes, has_waiters, anonymous_bytes);
         if core.memory.is_container_nearly_full() {
             core.log.journal.free_spare_chunks();
         }

@@ -1,6 +1,7 @@
 //! Commands about the server: INFO, COMMAND, CONFIG, SLOWLOG, LATENCY, MONITOR, MEMORY, SHUTDOWN.
 
 mod clients;
+mod crash_report;
 mod directives;
 mod migration_tasks;
 mod observing;

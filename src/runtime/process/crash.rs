@@ -10,6 +10,7 @@ use std::backtrace::Backtrace;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::panic::PanicHookInfo;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use corosensei::stack::DefaultStack;
@@ -17,8 +18,8 @@ use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, raise, si
 use nix::unistd::{alarm, pause};
 
 use super::log;
-use crate::base::user_data;
 use crate::base::version::{COMMIT, VERSION};
+use crate::base::{simulated, user_data};
 use crate::engine::running::last_command;
 
 const FATAL_SIGNALS: [Signal; 5] = [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGABRT];
@@ -30,6 +31,8 @@ const BACKTRACE_LINES_MAX: usize = 150;
 
 /// The signal by which the process is about to end. 0 without a crash.
 static ENDING_SIGNAL: AtomicI32 = AtomicI32::new(0);
+/// Made at the start, since a crash may come from a lack of memory.
+static REPORT_STACK: Mutex<Option<DefaultStack>> = Mutex::new(None);
 
 thread_local! {
     static IS_REPORTING: Cell<bool> = const { Cell::new(false) };
@@ -38,11 +41,23 @@ thread_local! {
 /// Makes a panic on any thread end the process, and reports each crash. If a core panics, the data of its slots are lost, and the node
 /// must not continue without them.
 pub fn install_handlers() {
+    if let Ok(mut stack) = REPORT_STACK.lock() {
+        *stack = DefaultStack::new(REPORT_STACK_BYTES).ok();
+    }
     std::panic::set_hook(Box::new(report_panic));
     let action = SigAction::new(SigHandler::SigAction(handle_signal), SaFlags::SA_ONSTACK, SigSet::empty());
     for fatal in FATAL_SIGNALS {
         // SAFETY: the process ends after the handler, so no interrupted code sees what that has done.
         unsafe { sigaction(fatal, &action) }.expect("these signals can be handled");
+    }
+}
+
+/// Never returns once another thread has crashed. Each core asks before a turn: what it acknowledged during the report would reach
+/// no replica.
+#[inline]
+pub fn stop_after_crash() {
+    while ENDING_SIGNAL.load(Ordering::Relaxed) != 0 {
+        pause();
     }
 }
 
@@ -53,8 +68,11 @@ pub(super) fn expect_abort() {
 
 fn report_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
-    let is_debugged = std::env::var_os("RUST_BACKTRACE").is_some();
-    report(Signal::SIGABRT, || format!("panicked at {place}: {}", reason(panic.payload(), is_debugged)));
+    let is_debugged = simulated::must_repeat()
+        || std::env::var_os("RUST_BACKTRACE").is_some_and(|value| value != "0" && !value.is_empty());
+    if begin_report(Signal::SIGABRT) {
+        report(&format!("panicked at {place}: {}", reason(panic.payload(), is_debugged)));
+    }
     super::abort()
 }
 
@@ -79,11 +97,13 @@ pub fn report_signal(info: &libc::siginfo_t) {
     // SAFETY: with a code of 0 or less, `info` has the id of the sender.
     let sender = (info.si_code <= 0).then(|| unsafe { info.si_pid() });
     let sender = sender.filter(|id| id.cast_unsigned() != std::process::id());
-    restore_default(fatal);
-    let origin = || sender.map_or_else(String::new, |id| format!(" from process {id}"));
-    if let Ok(stack) = DefaultStack::new(REPORT_STACK_BYTES) {
-        corosensei::on_stack(stack, || report(fatal, || format!("got {fatal}{}", origin())));
+    if begin_report(fatal)
+        && let Some(stack) = REPORT_STACK.lock().ok().and_then(|mut stack| stack.take())
+    {
+        let origin = || sender.map_or_else(String::new, |id| format!(" from process {id}"));
+        corosensei::on_stack(stack, || report(&format!("got {fatal}{}", origin())));
     }
+    restore_default(fatal);
     if sender.is_some() {
         end_by(fatal);
     }
@@ -91,18 +111,24 @@ pub fn report_signal(info: &libc::siginfo_t) {
     _ = raise(fatal);
 }
 
-/// Logs a crash that ends with `fatal`. `what` completes a sentence about the thread. On a second thread that crashes, this never returns.
-fn report(fatal: Signal, what: impl FnOnce() -> String) {
+/// Stops the cores, and limits the time until the process ends with `fatal`. Returns false if the report itself has crashed. On a
+/// second thread that crashes, this never returns.
+fn begin_report(fatal: Signal) -> bool {
     if IS_REPORTING.replace(true) {
-        return;
+        return false;
     }
-    while ENDING_SIGNAL.compare_exchange(0, fatal as i32, Ordering::SeqCst, Ordering::SeqCst).is_err() {
-        pause();
+    if ENDING_SIGNAL.compare_exchange(0, fatal as i32, Ordering::SeqCst, Ordering::SeqCst).is_err() {
+        stop_after_crash();
     }
     // SAFETY: the handler makes only system calls.
     _ = unsafe { signal(Signal::SIGALRM, SigHandler::Handler(end_overdue_report)) };
     alarm::set(REPORT_S_MAX);
-    let message = format!("thread '{}' {}", std::thread::current().name().unwrap_or("unnamed"), what());
+    true
+}
+
+/// Logs a crash. `what` completes a sentence about the thread.
+fn report(what: &str) {
+    let message = format!("thread '{}' {what}", std::thread::current().name().unwrap_or("unnamed"));
     let command = last_command().map_or("none", |command| command.spec().name);
     tracing::error!("=== BUG: {message}");
     tracing::error!("=== slotcore {VERSION} ({COMMIT}); the last command that this thread has begun: {command}");

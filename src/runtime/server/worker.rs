@@ -43,7 +43,7 @@ use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::ReadBudgets;
 use crate::runtime::net::starved::Starved;
 use crate::runtime::net::stream_share::StreamShare;
-use crate::runtime::process::pages;
+use crate::runtime::process::{crash, pages};
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
@@ -160,6 +160,7 @@ impl<B: Backend> Worker<B> {
     /// As [`Worker::step`].
     pub fn run(&mut self) -> io::Result<Option<ShutdownOptions>> {
         loop {
+            crash::stop_after_crash();
             if let Step::Stopped(options) = self.step()? {
                 return Ok(options);
             }

@@ -5,7 +5,7 @@
 //! with a [`WriteBudget`].
 //!
 //! At first a slow replica and a frozen one look alike. So a replica sets a limit only once it has shown that it reads, or while
-//! half of its output limit is used. After [`STALL_MS`] without progress it sets none. Then `client-output-buffer-limit` closes its
+//! its output limit is in danger. After [`STALL_MS`] without progress it sets none. Then `client-output-buffer-limit` closes its
 //! link, as in Redis.
 
 use std::ops::RangeInclusive;
@@ -20,6 +20,8 @@ const TARGET_BYTES: u64 = 4 << 20;
 /// A replica that has read nothing for this long has stalled. Its acknowledgements come once a second, and count longer.
 const STALL_MS: i64 = 1000;
 const ACKED_STALL_MS: i64 = 1500;
+/// Within so many seconds, a replica has stalled or its rate is known.
+const PROOF_S_MAX: u64 = 5;
 /// The shortest time over which a rate is measured.
 const WINDOW_MS: i64 = 100;
 /// A replica that reads the stream leaves writers this many bytes a second. One that reads less loses its link in the end.
@@ -56,7 +58,7 @@ struct Drain {
     window: Option<Progress>,
     acked_offset: Option<u64>,
     /// The offset from which on the replica itself must have read: the host of a frozen one still takes a few bytes. 0 once the replica
-    /// has acknowledged more.
+    /// has acknowledged more, or if its output limit has no room to wait for that.
     proving_offset: u64,
     /// From then on the replica counts as stalled, unless it gets on.
     stalls_at: MonotonicMillis,
@@ -83,16 +85,22 @@ impl DrainMeter {
             return None;
         }
         let (now, acked_offset) = (Progress { at, offset: (reading.received_offset)() }, reading.acked_offset);
-        let default = OutputLimits::DEFAULT.replica;
-        let highest_bytes = limits().max().unwrap_or(default.hard_bytes);
-        // Until the replica has stalled or its rate is known, writers do not fill the other half of its limit at this rate.
-        let cautious_rate = limits().fold(highest_bytes / 4, u64::min);
+        // Until the replica has stalled or its rate is known, writers get half of its lower limit in a second.
+        let default_bytes = OutputLimits::DEFAULT.replica.soft_bytes;
+        let first_rate = limits().min().unwrap_or(default_bytes);
+        let cautious_rate = first_rate.min(default_bytes);
+        // One that may be frozen slows nobody while the hard limit has room for that, and the soft one leaves time.
+        let spare_bytes = match limit.hard_bytes {
+            _ if limit.soft_bytes > 0 && limit.soft_seconds < PROOF_S_MAX => 0,
+            0 => u64::MAX,
+            hard_bytes => (hard_bytes - cautious_rate) / 3 * 2,
+        };
         let drain = self.0.get_or_insert(Drain {
-            rate: cautious_rate,
+            rate: first_rate,
             last: now,
             window: None,
             acked_offset,
-            proving_offset: now.offset + target_bytes / 2,
+            proving_offset: if spare_bytes == 0 { 0 } else { now.offset + target_bytes / 2 },
             stalls_at: at.plus(STALL_MS),
         });
         if now.offset > drain.last.offset {
@@ -105,7 +113,7 @@ impl DrainMeter {
         let base_rate = match () {
             () if at > drain.stalls_at => return None,
             () if drain.is_reading() => drain.rate,
-            () if reading.waiting_bytes > highest_bytes / 2 => cautious_rate,
+            () if reading.waiting_bytes > spare_bytes => cautious_rate,
             () => return None,
         };
         // From twice the replica's rate at half of the target, to half of its rate at twice the target.
@@ -275,6 +283,7 @@ mod tests {
         wanted_mb: Option<u64>,
         /// The replica's host reads, but the replica acknowledges nothing.
         is_frozen: bool,
+        output_limit: Option<OutputLimit>,
         meter: DrainMeter,
         limit: WriteLimit,
         budget: Option<WriteBudget>,
@@ -301,7 +310,10 @@ mod tests {
                 }
                 let reading =
                     Reading { waiting_bytes: self.written - offset, received_offset: || offset, acked_offset };
-                let limit = Limits { lag: self.meter.update(now, reading, LIMIT), full_sync: None };
+                let limit = Limits {
+                    lag: self.meter.update(now, reading, self.output_limit.unwrap_or(LIMIT)),
+                    full_sync: None,
+                };
                 if self.limit.update(now, limit) {
                     self.budget = self.limit.current.lag.map(|rate| {
                         let mut budget = self.budget.unwrap_or(WriteBudget::new(rate, now_us, self.written));
@@ -349,13 +361,23 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_replica_stays_below_a_soft_limit_without_seconds() {
+        let limit = OutputLimit { soft_bytes: 32 * MB, soft_seconds: 0, ..LIMIT };
+        let mut model = Model { output_limit: Some(limit), ..Model::default() };
+        model.run(10_000, 3 * MB);
+        assert!(model.waiting_max < limit.soft_bytes, "{}", model.waiting_max);
+    }
+
+    #[test]
     fn a_frozen_replica_slows_no_writer_although_its_host_still_takes_some_bytes() {
-        let mut model = Model { wanted_mb: Some(80), ..Model::default() };
-        model.run(1001, 400 * MB);
-        model.is_frozen = true;
-        model.run(500, MB);
-        model.run(5000, 0);
-        assert_eq!(model.limit.limited_ms, 0);
+        for limit in [LIMIT, OutputLimit { soft_bytes: 0, soft_seconds: 0, ..LIMIT }] {
+            let mut model = Model { wanted_mb: Some(80), output_limit: Some(limit), ..Model::default() };
+            model.run(1001, 400 * MB);
+            model.is_frozen = true;
+            model.run(500, MB);
+            model.run(5000, 0);
+            assert_eq!(model.limit.limited_ms, 0);
+        }
     }
 
     #[test]

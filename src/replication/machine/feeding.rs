@@ -241,7 +241,7 @@ mod tests {
         replica.sync.throttle = Some(Default::default());
         books.replicas.add(Replica { state: ReplicaState::Receives, ..replica });
         feed(books, config, MonotonicMillis(0), &mut Sent::default());
-        books.log.append(&vec![0; 80 << 20]);
+        books.log.append(&vec![0; 160 << 20]);
         [5000, 5001].into_iter().for_each(|now| _ = feed(books, config, MonotonicMillis(now), &mut Sent::default()));
         let limits = books.replicas.write_limit.current;
         assert!(limits.full_sync.is_some() && limits.full_sync < limits.lag, "{limits:?}");

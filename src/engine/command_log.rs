@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use super::redact::redacted;
+use super::redact::{self, redacted};
 use super::spec::{CommandSpec, Flags};
 use super::stall_watch::{Cause, Stall};
 use super::view::NodeView;
@@ -131,14 +131,9 @@ impl LogEntry {
 }
 
 fn shortened(config: &Config, args: &Args<'_>) -> Vec<Vec<u8>> {
-    let count_max = config.slowlog_entry_max_argc as usize;
-    let bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(usize::MAX);
-    let shorten = |argument: &[u8]| match argument.split_at_checked(bytes_max) {
-        Some((kept, rest @ [_, ..])) => [kept, format!("... ({} more bytes)", rest.len()).as_bytes()].concat(),
-        _ => argument.to_vec(),
-    };
-    let kept_count = if args.len() > count_max { count_max - 1 } else { args.len() };
-    let mut kept: Vec<Vec<u8>> = args.iter().take(kept_count).map(shorten).collect();
+    let kept_count = redact::shown_count(config, args);
+    let mut kept: Vec<Vec<u8>> =
+        args.iter().take(kept_count).map(|argument| redact::shortened(config, argument)).collect();
     if args.len() > kept_count {
         kept.push(format!("... ({} more arguments)", args.len() - kept_count).into_bytes());
     }

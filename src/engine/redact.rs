@@ -3,7 +3,7 @@
 //! Called by `monitor` and `execute` with a request that they are about to show; it changes nothing else.
 
 use super::spec::{CommandSpec, Trait};
-use crate::config;
+use crate::config::{self, Config};
 use crate::resp::{Args, ArgsBuf};
 
 /// What stands in place of a secret.
@@ -26,6 +26,20 @@ pub fn redacted(spec: &CommandSpec, args: &Args<'_>) -> Option<ArgsBuf> {
         .enumerate()
         .map(|(at, argument)| if secrets.binary_search(&at).is_ok() { REDACTED } else { argument });
     Some(covered.collect())
+}
+
+/// How many arguments of a request the logs show, by `slowlog-entry-max-argc`.
+pub fn shown_count(config: &Config, args: &Args<'_>) -> usize {
+    let count_max = config.slowlog_entry_max_argc as usize;
+    if args.len() > count_max { count_max - 1 } else { args.len() }
+}
+
+/// What the logs show of one argument, by `slowlog-entry-max-string-len`.
+pub fn shortened(config: &Config, argument: &[u8]) -> Vec<u8> {
+    match argument.split_at_checked(usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(usize::MAX)) {
+        Some((kept, rest @ [_, ..])) => [kept, format!("... ({} more bytes)", rest.len()).as_bytes()].concat(),
+        _ => argument.to_vec(),
+    }
 }
 
 /// The two arguments behind each AUTH, from `first` on: a user and a password.

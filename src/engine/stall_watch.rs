@@ -5,6 +5,7 @@
 
 use super::call::Call;
 use super::keys;
+use super::redact::{shortened, shown_count};
 use super::spec::{Flags, Trait};
 use super::table::CommandId;
 use crate::base::client_ref::ClientRef;
@@ -80,9 +81,10 @@ pub struct SampledCall {
 impl SampledCall {
     fn new(call: &Call<'_>, duration_ns: u64, config: &Config) -> SampledCall {
         let spec = call.command.spec();
-        let bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(usize::MAX);
-        let key = keys::named(spec, &call.args).next().filter(|_| !spec.flags.has(Flags::SKIP_SLOWLOG));
-        SampledCall { command: call.command, key: key.map(|key| key[..key.len().min(bytes_max)].to_vec()), duration_ns }
+        let key_at = keys::indexes(spec, &call.args).ok().and_then(|mut indexes| indexes.next());
+        let is_shown = |at: &usize| *at < shown_count(config, &call.args) && !spec.flags.has(Flags::SKIP_SLOWLOG);
+        let key = key_at.filter(is_shown).and_then(|at| call.args.get(at));
+        SampledCall { command: call.command, key: key.map(|key| shortened(config, key)), duration_ns }
     }
 }
 

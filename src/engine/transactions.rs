@@ -25,9 +25,10 @@ use super::scripting::attempt;
 use super::span;
 use super::spec::footprint::Links;
 use super::spec::{CommandSpec, Flags, Group, Keys, RunKind, Trait};
-use super::table::CommandId;
+use super::table::{CommandId, table};
 use super::transaction_queue::{Objection, Queued, Transaction};
 use super::write_log::KeyScope;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer};
@@ -219,8 +220,8 @@ pub struct Exec {
     pub may_be_undone: bool,
     /// The commands that have run so far have changed data.
     pub has_written: bool,
-    /// How long they have taken.
-    pub spent_ns: u64,
+    /// When the first one has begun, by the `NanoClock` of the core that runs the transaction.
+    pub begun_ns: Option<u64>,
 }
 
 impl Exec {
@@ -237,7 +238,7 @@ impl Exec {
             watch_cores: CoreSet::default(),
             may_be_undone: false,
             has_written: false,
-            spent_ns: 0,
+            begun_ns: None,
         }
     }
 
@@ -320,17 +321,33 @@ pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
 /// Counts EXEC itself with the time of its transaction, and shows it to the monitors after the commands of that.
 #[inline]
 pub fn report_end(core: &mut Core, exec: &Exec) {
-    core.stats.called_around(exec.command, exec.spent_ns, core.view.config.latency_tracking);
-    core.observed.stall_watch.note_transaction(exec.caller.client, exec.spent_ns);
-    if exec.spent_ns >= core.observed.thresholds().slow_threshold_ns {
-        core.note_latency("command", exec.spent_ns);
-    }
+    let spent_ns = exec.begun_ns.map_or(0, |begun_ns| core.stats.last_instant_ns.saturating_sub(begun_ns));
+    core.stats.called_around(exec.command, spent_ns, core.view.config.latency_tracking);
+    note_time(core, exec.caller.client, spent_ns);
     if !core.clients.monitors().is_empty() {
         let args: ArgsBuf = [&exec.spelling[..]].into_iter().collect();
         // A SELECT of the transaction has changed the copy of the client.
         let caller = Caller { db: exec.guest.as_ref().map_or(exec.caller.db, |guest| guest.db), ..exec.caller };
         let call = Call { command: exec.command, caller, slot: None, args: args.as_args() };
         monitor::feed(core, &call, exec.guest.as_ref().map(|guest| &guest.peer));
+    }
+}
+
+/// Adds the time of this core's parts of a split transaction to that of EXEC. They have begun at `begun_ns`, and have just ended.
+pub fn report_parts(core: &mut Core, client: ClientRef, begun_ns: u64) {
+    let spent_ns = core.stats.last_instant_ns.saturating_sub(begun_ns);
+    if let Some(exec) = table().find_by_own_name(b"exec") {
+        core.stats.of(exec).duration_ns += spent_ns;
+    }
+    note_time(core, client, spent_ns);
+}
+
+/// Tells the log of stalls and the latency monitor how long a transaction has held this core.
+#[inline]
+fn note_time(core: &mut Core, client: ClientRef, spent_ns: u64) {
+    core.observed.stall_watch.note_transaction(client, spent_ns);
+    if spent_ns >= core.observed.thresholds().slow_threshold_ns {
+        core.note_latency("command", spent_ns);
     }
 }
 
@@ -384,7 +401,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     core.running.guest = exec.guest.take();
     core.log.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
-    let begun_ns = core.stats.last_instant_ns;
+    exec.begun_ns.get_or_insert(core.stats.last_instant_ns);
     let mut queue = std::mem::take(&mut exec.queue);
     let stands_at = queue.iter_mut().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
@@ -405,7 +422,6 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
         is_aborted || core.scripting.parked.has_parked_script() || core.scripting.attempt.has_failed()
     });
     exec.queue = queue;
-    exec.spent_ns += core.stats.last_instant_ns.saturating_sub(begun_ns);
     core.scripting.follows_writes = false;
     if core.scripting.attempt.is_on() {
         attempt::end(core);
@@ -414,6 +430,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     core.log.journal.end_transaction();
     exec.guest = core.running.guest.take();
     if core.scripting.attempt.take_undone() {
+        exec.begun_ns = None;
         return Ran::Undone;
     }
     if is_aborted {

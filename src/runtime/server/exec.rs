@@ -49,8 +49,6 @@ pub struct Pieces {
     unit: Option<(CoreId, ReplyTarget, Box<ReplyBuffer>)>,
     /// The unit has keys of several cores, and their files must get their parts before it ends.
     must_divide: bool,
-    /// When the first piece was sent, in monotonic nanoseconds.
-    begun_ns: u64,
 }
 
 impl Pieces {
@@ -117,8 +115,8 @@ impl CoreServer {
                 };
                 let queue = std::mem::take(&mut exec.queue).into_iter();
                 let must_divide = unit.is_some() && spans_files(&self.core, &exec);
-                let begun_ns = self.core.stats.last_instant_ns;
-                return self.send_pieces(Pieces { exec, queue, sequence, unit, must_divide, begun_ns });
+                exec.begun_ns = Some(self.core.stats.last_instant_ns);
+                return self.send_pieces(Pieces { exec, queue, sequence, unit, must_divide });
             }
         }
         self.departures().unwatch(target.client.id, watch_cores);
@@ -268,7 +266,6 @@ impl CoreServer {
         if let Some((core, target, reply)) = pieces.unit {
             self.end_unit(core, target, reply);
         }
-        pieces.exec.spent_ns = self.core.stats.last_instant_ns.saturating_sub(pieces.begun_ns);
         transactions::report_end(&mut self.core, &pieces.exec);
         self.core.clients[client.index as usize].end_caching();
         self.carry_out_effects();

@@ -271,6 +271,7 @@ impl CoreServer {
         // A request that the gate has found ordinary cannot change this, except by its effects.
         let (mut is_clear, mut output) = (self.is_clear_for_ordinary(checked_version), Output::default());
         let mut reader = batch.reader(indexes.start);
+        let mut transaction_begun_ns = None;
         for index in indexes {
             if index % LOOKAHEAD_MAX == 0 && batch.len() - index >= PREFETCH_MIN {
                 prefetch_from(&self.core, batch, index);
@@ -280,6 +281,9 @@ impl CoreServer {
             let timestamp = Timestamp { ns: stamp + u64::from(position.place), step: position.step };
             let part_of = if let Admission::Split(part_of) = position.admission { Some(part_of) } else { None };
             self.enter(timestamp, part_of);
+            if part_of == Some(PartOf::Transaction) {
+                transaction_begun_ns.get_or_insert(self.core.stats.last_instant_ns);
+            }
             if is_clear
                 && (position.admission == Admission::FastPath
                     || part_of.is_some() && !self.listeners.contains(target.client))
@@ -297,6 +301,9 @@ impl CoreServer {
                 is_clear = !output.is_overrun && self.is_clear_for_ordinary(checked_version);
             }
             if part_of.is_some() && batch.ends_request(index) {
+                if let Some(begun_ns) = transaction_begun_ns.take() {
+                    transactions::report_parts(&mut self.core, target.client, begun_ns);
+                }
                 self.end_parts(timestamp.ns);
             }
         }

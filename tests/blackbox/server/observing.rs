@@ -193,3 +193,18 @@ fn a_monitor_sees_no_write_that_is_refused_for_memory() {
         assert!(lines[0].contains("EVAL") && lines[1].contains("ECHO"), "{lines:?}");
     });
 }
+
+#[test]
+fn exec_has_the_time_of_a_transaction_that_is_split_over_cores() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.pipeline(&["SETBIT a 8000000 1", "SETBIT b 8000000 1", "SETBIT c 8000000 1", "MULTI"]);
+    client.pipeline(&["BITCOUNT a", "BITCOUNT b", "BITCOUNT c"].repeat(10));
+    client.must("EXEC");
+    let info = client.must("INFO commandstats").text();
+    let usec = |name: &str| -> u64 {
+        let line = info.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:"))).unwrap();
+        line.split([',', '=']).nth(3).unwrap().parse().unwrap()
+    };
+    assert!(usec("bitcount") > 0 && usec("exec") >= usec("bitcount"), "{info}");
+}

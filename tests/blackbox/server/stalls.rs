@@ -85,3 +85,9 @@ fn without_the_slow_log_no_stall_is_logged() {
     client.cmd(&["EVAL", SPIN, "1", "a", "30000"]);
     assert_eq!(stalls(client), [""; 0]);
 }
+
+#[test]
+fn a_key_that_the_slow_log_leaves_out_is_not_logged() {
+    let server = Server::slotcore(&["--slowlog-entry-max-argc", "2"]);
+    assert_logged(&server, "command eval culprit", |client| _ = client.cmd(&["EVAL", SPIN, "1", "secret", "100000"]));
+}

@@ -106,10 +106,10 @@ impl Info {
         lines.filter_map(|(_, line)| address(item(line, "ip"), item(line, "port"))).collect()
     }
 
-    /// Whether a connected replica that announces this port waits for its snapshot to begin.
-    pub fn has_waiting_replica(&self, port: u64) -> bool {
-        let waits = |line: &str| item(line, "state") == "wait_bgsave" && item(line, "port").parse() == Ok(port);
-        self.numbered("slave").into_iter().any(|(_, line)| waits(line))
+    /// Whether the replica that announces this address waits for its snapshot.
+    pub fn has_waiting_replica(&self, replica: &HostPort) -> bool {
+        let is_it = |line: &str| address(item(line, "ip"), item(line, "port")).as_ref() == Some(replica);
+        self.numbered("slave").into_iter().any(|(_, line)| item(line, "state") == "wait_bgsave" && is_it(line))
     }
 
     /// Returns the databases that have keys, with the number of keys.

@@ -131,7 +131,7 @@ impl Source {
 
     fn probe_pause(&self) -> Option<Judgement> {
         let anonymous = Credentials { tls: self.credentials.tls.clone(), ..Credentials::default() };
-        verdict::of_silence(&mut Client::connect_within(&self.address, &anonymous, PROBE_LIMIT, PROBE_LIMIT).ok()?)
+        verdict::of_silence(|| Client::connect_within(&self.address, &anonymous, PROBE_LIMIT, PROBE_LIMIT).ok())
     }
 
     fn ask(&mut self) -> Result<Report, Trouble> {

@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::HISTORY_S;
-use super::model::{Finding, Node, Severity, Snapshot};
+use super::model::{Finding, Node, Severity, Shard, Snapshot, Status};
 use crate::admin::output::duration;
+
+/// The pictures of all nodes show a takeover within so many seconds.
+const TAKEOVER_S_MAX: u64 = 30;
 
 /// What a replica has followed.
 #[derive(Debug)]
 struct Followed {
     address: String,
-    /// The first slot of its shard, in a cluster.
-    slot: Option<u16>,
+    id: String,
+    /// The last second in which the replica was seen to follow.
+    seen_s: u64,
     /// The second in which the replica was first seen as the primary of that shard.
     taken_over_s: Option<u64>,
 }
@@ -25,19 +29,22 @@ impl Takeovers {
     /// options for TLS that their commands need.
     pub fn follow(&mut self, snapshot: &Snapshot, second: u64, tls: &str) -> Vec<Finding> {
         self.0.retain(|id, followed| {
-            snapshot.node(id).is_some() && followed.taken_over_s.is_none_or(|then_s| second < then_s + HISTORY_S)
+            let end_s = followed.taken_over_s.map_or(followed.seen_s + TAKEOVER_S_MAX, |then_s| then_s + HISTORY_S);
+            snapshot.node(id).is_some() && second < end_s
         });
         let mut notes = Vec::new();
-        for shard in snapshot.shards.iter().filter(|shard| !shard.primary.is_replica) {
-            let (primary, slot) = (&shard.primary, shard.slots.first().map(|range| range.first));
-            if snapshot.is_cluster && slot.is_none() {
-                continue;
+        let leads = |shard: &&Shard| !shard.primary.is_replica && (!snapshot.is_cluster || !shard.slots.is_empty());
+        let leading = || snapshot.shards.iter().filter(leads);
+        for Shard { primary, replicas, .. } in leading() {
+            for replica in replicas {
+                let followed =
+                    Followed { address: primary.address(), id: primary.id.clone(), seen_s: second, taken_over_s: None };
+                self.0.insert(replica.id.clone(), followed);
             }
-            for replica in &shard.replicas {
-                self.0.insert(replica.id.clone(), Followed { address: primary.address(), slot, taken_over_s: None });
-            }
-            let serves = |slot: u16| shard.slots.iter().any(|range| (range.first..=range.last).contains(&slot));
-            if let Some(followed) = self.0.get_mut(&primary.id).filter(|followed| followed.slot.is_none_or(serves)) {
+            // A replica that has only left its primary has not taken over.
+            let is_replaced =
+                |id: &str| !leading().any(|shard| shard.primary.id == id && shard.primary.status == Status::Up);
+            if let Some(followed) = self.0.get_mut(&primary.id).filter(|followed| is_replaced(&followed.id)) {
                 let age_s = second - *followed.taken_over_s.get_or_insert(second);
                 notes.push(note(primary, &followed.address, age_s, tls));
             }

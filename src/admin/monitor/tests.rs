@@ -131,7 +131,8 @@ fn a_failover_shows_with_the_first_report_of_the_successor_though_the_entry_is_g
     // A newer report of a node that has not heard of it does not take it back.
     tell(&mut tracker, 3, 3, "", &SIX);
     assert_eq!(shards(tracker.snapshot()), ["4:5461", "2,5:5462", "3,6:5461", "1:0"]);
-    assert_eq!(titles(&tracker), ["10.0.0.1:6379 has failed", "10.0.0.4:6379 has no replica"]);
+    let takeover = "10.0.0.4:6379 has taken over from 10.0.0.1:6379";
+    assert_eq!(titles(&tracker), ["10.0.0.1:6379 has failed", "10.0.0.4:6379 has no replica", takeover]);
 }
 
 #[test]
@@ -623,9 +624,19 @@ fn a_takeover_is_named_for_five_minutes() {
 fn a_new_replica_that_waits_for_its_snapshot_has_no_warning() {
     for (state, expected) in [("wait_bgsave", "is in a full synchronisation"), ("online", "has no link")] {
         let mut tracker = Tracker::new(address(1), String::new());
-        tell(&mut tracker, 1, 0, &format!("role:master slave0:ip=10.0.0.2,port=6379,state={state}"), &[]);
+        let other = "slave1:ip=10.0.0.3,port=6379,state=wait_bgsave";
+        tell(&mut tracker, 1, 0, &format!("role:master slave0:ip=10.0.0.2,port=6379,state={state} {other}"), &[]);
         tell(&mut tracker, 2, 0, "role:slave master_host:10.0.0.1 master_port:6379 master_link_status:down", &[]);
         let about = Vec::from_iter(titles(&tracker).into_iter().filter(|title| title.starts_with("10.0.0.2")));
         assert!(about.len() == 1 && about[0].contains(expected), "{about:?}");
     }
+}
+
+#[test]
+fn a_replica_that_leaves_a_working_primary_has_not_taken_over() {
+    let mut tracker = Tracker::new(address(1), String::new());
+    tell(&mut tracker, 1, 0, "role:master slave0:ip=10.0.0.2,port=6379", &[]);
+    tell(&mut tracker, 2, 0, "role:slave master_host:10.0.0.1 master_port:6379 master_link_status:up", &[]);
+    tell(&mut tracker, 2, 1, "role:master", &[]);
+    assert!(titles(&tracker).iter().all(|title| !title.contains("taken over")), "{:?}", titles(&tracker));
 }

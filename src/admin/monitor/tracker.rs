@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::model::{Load, Move, Node, Point, Service, Snapshot, Stats};
+use super::model::{Load, Move, Node, Point, Service, Severity, Snapshot, Stats};
 use super::poller::Outcome;
 use super::takeovers::Takeovers;
 use super::watched::{Addresses, Watched};
@@ -86,7 +86,9 @@ impl Tracker {
         }
         snapshot.findings = findings::find(&snapshot, &self.tls_options);
         let notes = self.takeovers.follow(&snapshot, second, &self.tls_options);
-        snapshot.findings.extend(notes);
+        // A takeover explains the warnings, so it is the first note.
+        let warnings_count = snapshot.findings.partition_point(|finding| finding.severity != Severity::Note);
+        snapshot.findings.splice(warnings_count..warnings_count, notes);
         (self.snapshot, self.second) = (snapshot, second);
         self.keep_polling(wanted);
     }

@@ -1,6 +1,8 @@
 //! A node's verdict, as the tools get it. slotcore states it in INFO. For Redis and Valkey it is
 //! inferred from what they show, which misses some states, such as CLIENT PAUSE in Redis.
 
+use std::time::Duration;
+
 use super::info::Info;
 use super::model::Judgement;
 use crate::admin::client::{Client, Trouble, TroubleKind};
@@ -34,12 +36,15 @@ pub fn of_refusal(error: &str) -> Option<Judgement> {
     error.starts_with("BUSY ").then_some(Judgement { verdict, is_inferred: false })
 }
 
-/// The verdict of a node that has not answered. `None` unless CLIENT PAUSE holds all requests. Such a node still refuses a malformed
-/// request at once, unlike a frozen or overloaded one. `client` must not have logged in, since that would wait too.
-pub fn of_silence(client: &mut Client) -> Option<Judgement> {
+/// The verdict of a node that has not answered. `None` unless CLIENT PAUSE holds all requests. Such a node lets a request wait while it
+/// refuses malformed ones at once, unlike a frozen or busy node. `connect` must not log in, since that would wait too.
+pub fn of_silence(connect: impl Fn() -> Option<Client>) -> Option<Judgement> {
+    const WAIT: Duration = Duration::from_millis(250);
+    let (mut held, mut malformed) = (connect()?, connect()?);
     // HELLO needs no login, and no other core.
-    let is_paused =
-        client.raw(&[b"ECHO"]).is_ok() && client.raw(&[b"HELLO"]).is_err_and(|trouble| trouble.is_silence());
+    held.raw(&[b"ECHO"]).ok()?;
+    held.send_words(&[b"HELLO"]).ok()?;
+    let is_paused = (0..2).all(|_| malformed.raw(&[b"ECHO"]).is_ok() && !held.hears_within(WAIT));
     let mut verdict = Verdict::default();
     verdict.add_to_requests(Reason::Paused);
     is_paused.then_some(Judgement { verdict, is_inferred: true })

@@ -113,9 +113,7 @@ fn replication(replica: &Report, address: &HostPort, primary: Option<&Watched>) 
     }
     // Only the primary knows that, while it waits for further replicas.
     let awaits_snapshot = !is_link_up
-        && primary
-            .and_then(Watched::current)
-            .is_some_and(|report| report.info.has_waiting_replica(address.port.into()));
+        && primary.and_then(Watched::current).is_some_and(|report| report.info.has_waiting_replica(address));
     Replication {
         data: Some(data),
         is_link_up,

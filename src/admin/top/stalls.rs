@@ -18,8 +18,9 @@ impl Stalls {
     pub fn update(&mut self, monitor: &Monitor) -> bool {
         let mut has_changed = false;
         for node in monitor.snapshot().nodes().filter(|node| inspect::has_stalls(node)) {
+            let Some(access) = monitor.access(&node.id) else { continue };
             let detail = self.0.entry(node.id.clone()).or_insert_with(|| Detail::repeated(inspect::stalls));
-            has_changed |= monitor.access(&node.id).is_some_and(|access| detail.update(&access));
+            has_changed |= detail.update(&access);
         }
         has_changed
     }
@@ -37,7 +38,11 @@ impl Stalls {
 
     /// Why the stalls of a node are missing, if any are.
     pub fn problem(&self, snapshot: &Snapshot) -> Option<&str> {
-        let mut asked = snapshot.nodes().filter_map(|node| self.0.get(&node.id)).peekable();
+        let mut asked = snapshot
+            .nodes()
+            .filter(|node| inspect::has_stalls(node))
+            .filter_map(|node| self.0.get(&node.id))
+            .peekable();
         if asked.peek().is_none() {
             return Some("Only slotcore nodes record their stalls.");
         }

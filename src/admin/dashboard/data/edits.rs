@@ -66,7 +66,11 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
     let words: &[&[u8]] = match (edit.action, edit.kind.as_str()) {
         (Action::DeleteKey, _) => &[b"UNLINK", key],
         // The seconds have run on since they were shown.
-        (Action::Expire, _) if edit.old.is_some() && edit.old == edit.value => return Ok(()),
+        (Action::Expire, _) if !value.is_empty() && edit.old == edit.value => {
+            return Err(
+                "These are the seconds that were shown, so the expiry stays. Type another number to change it.".into(),
+            );
+        }
         (Action::Expire, _) if value.is_empty() => &[b"PERSIST", key],
         (Action::Expire, _) if value.iter().all(|byte| *byte == b'0') || value.starts_with(b"-") => {
             return Err("An expiry must be at least one second. To remove the key, delete it.".into());
@@ -137,11 +141,15 @@ fn still_has(nodes: &mut Nodes, key: &[u8], kind: &str, name: &[u8], old: &[u8])
     Ok(present == Reply::Bulk(old.to_vec()))
 }
 
-/// Whether a field still has the value that the page shows, if that shows one. Of a value that is cut, only the length is compared.
+/// Whether a field still has the value that the page shows, if that shows one. Of a value that is cut, that is its length and the part
+/// that is shown.
 fn is_field_as_shown(nodes: &mut Nodes, key: &[u8], name: &[u8], shown: Option<&Text>) -> Result<bool, Error> {
     let Some(shown) = shown else { return Ok(true) };
     match shown.cut_from() {
-        Some(length) => Ok(nodes.ask(key, &[b"HSTRLEN", key, name])?.count() == Some(length)),
+        Some(length) if nodes.ask(key, &[b"HSTRLEN", key, name])?.count() != Some(length) => Ok(false),
+        // The page has not fetched it either.
+        Some(length) if *shown == Text::omitted(length) => Ok(true),
+        Some(_) => Ok(Text::of(&nodes.ask(key, &[b"HGET", key, name])?) == *shown),
         None => still_has(nodes, key, "hash", name, &shown.bytes()?),
     }
 }

@@ -74,7 +74,7 @@ export class ActivityPage {
     const keys = merged(query, withRates, (key) => key.perS).slice(0, KEYS_SHOWN);
     const rows = keys.map((key) => [keyName(key, allows_data), rate(key.perS), linkById(snapshot, key.node)]);
     const about = query.value
-      ? "No command has named a key."
+      ? "The nodes that have answered saw no command with a key."
       : "Runs MONITOR on each node for up to one second, which slows it meanwhile.";
     const content = rows.length > 0 ? table("Hottest keys", ["Key", ">Commands", "Node"], rows) : hint(about);
     return panel("hottest", "Hottest keys", loader("Sample", query), problems(query), content);
@@ -123,7 +123,7 @@ export class ActivityPage {
     const content =
       rows.length > 0
         ? table("Stalls", ["Time", ">Duration", "Cause", "What", "Client", "Node", "Core"], rows)
-        : noEntries(query, "No core and no client was held for 10 ms.");
+        : noEntries(query, "No stall is recorded.");
     return panel("stalls", "Stalls", hint("The longest first"), problems(query), content);
   }
 

@@ -15,7 +15,7 @@ type Row<'a> = (String, &'a SlowEntry);
 pub fn draw(stalls: &Stalls, cursor: &mut Cursor, scene: &Scene<'_>, area: Rect, buffer: &mut Buffer) {
     let (rows, problem) = (stalls.rows(scene.snapshot), stalls.problem(scene.snapshot));
     if rows.is_empty() {
-        let notice = problem.map_or("No core and no client was held for 10 ms.".dim(), Stylize::yellow);
+        let notice = problem.map_or("No stall is recorded.".dim(), Stylize::yellow);
         return draw_notice(notice, panel("Stalls"), area, buffer);
     }
     let word = |entry: &SlowEntry, at: usize| entry.words.get(at).cloned().unwrap_or_default();

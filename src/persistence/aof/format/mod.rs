@@ -22,9 +22,10 @@ pub use values::{Piece, ValueWriter};
 /// The RDB file of a node without keys, marked as the base of append-only files, with its checksum.
 pub const EMPTY_BASE: &[u8] = b"REDIS0010\xfa\x08aof-base\xc0\x01\xff\xfd\xbd\xc2\x76\x36\x10\x52\x05";
 
-/// Whether a file that begins with these bytes is an RDB file, or has one before its commands.
+/// Whether a file that begins with these bytes is an RDB file, or has one before its commands. `VCS` begins one that Valkey has
+/// compressed, which the reader names in its error.
 pub fn begins_with_snapshot(start: &[u8]) -> bool {
-    start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")
+    start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") || start.starts_with(b"VCS")
 }
 
 /// The manifest's name: `appendonly.aof.manifest`.

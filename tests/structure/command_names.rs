@@ -46,7 +46,12 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("engine/search.rs", "del UNLINK PING", "an event, and records that it writes"),
     ("engine/spec.rs", "set readonly module pubsub asking cluster", "flags and groups"),
     ("engine/table.rs", "PING ft._define", "how a definition of indexes is recorded"),
-    ("engine/transactions.rs", "exec", "a request that it shows to monitors"),
+    ("engine/stall_watch.rs", "command", "a cause of stalls"),
+    (
+        "engine/transactions.rs",
+        "exec command",
+        "what it shows to monitors and counts, and an event of the latency monitor",
+    ),
     ("runtime/features/aof/check_aof.rs", "incr", "a kind of file"),
     ("runtime/features/aof/folder.rs", "sync", "a part of a file's name"),
     ("runtime/features/bus/credentials.rs", "psync", "a request that it makes up, to ask for a user's rights"),

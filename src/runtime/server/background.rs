@@ -51,8 +51,8 @@ jobs! {
     "expiry", InTurn: maintenance::expiry_urgency => maintenance::expire,
     "dropped-keys", InTurn: maintenance::dropped_keys_urgency => maintenance::report_dropped_keys,
     "tracking", InTurn: maintenance::tracking_urgency => maintenance::trim_tracking,
-    "migrate", InTurn: key_moves::dump_urgency => key_moves::dump,
-    "restore", InTurn: key_moves::restore_urgency => key_moves::restore,
+    "key-export", InTurn: key_moves::dump_urgency => key_moves::dump,
+    "key-import", InTurn: key_moves::restore_urgency => key_moves::restore,
     "scaling", InTurn: scaling::survey_urgency => scaling::continue_survey,
 }
 

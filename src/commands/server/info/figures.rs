@@ -320,7 +320,11 @@ impl Share {
         };
         share.calls = match last.and_then(|last| last.calls.clone()) {
             Some(calls) if calls.iter().all(is_current) => Some(calls),
-            _ => Some(commands.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0).collect()),
+            _ => Some(
+                commands
+                    .filter(|(_, stats)| stats.calls + stats.rejected + stats.failed + stats.duration_ns > 0)
+                    .collect(),
+            ),
         };
         share
     }

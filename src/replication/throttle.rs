@@ -20,6 +20,8 @@ const TARGET_BYTES: u64 = 4 << 20;
 /// A replica that has read nothing for this long has stalled. Its acknowledgements come once a second, and count longer.
 const STALL_MS: i64 = 1000;
 const ACKED_STALL_MS: i64 = 1500;
+/// The host of a frozen replica takes less, until its receive buffer is full.
+const PROOF_BYTES: u64 = 16 << 20;
 /// Within so many seconds, a replica has stalled or its rate is known.
 const PROOF_S_MAX: u64 = 5;
 /// The shortest time over which a rate is measured.
@@ -57,7 +59,7 @@ struct Drain {
     /// Where the next measurement begins. `None` until the host has received something.
     window: Option<Progress>,
     acked_offset: Option<u64>,
-    /// The offset from which on the replica itself must have read: the host of a frozen one still takes a few bytes. 0 once the replica
+    /// The offset from which on the replica itself must have read: the host of a frozen one still takes some bytes. 0 once the replica
     /// has acknowledged more, or if its output limit has no room to wait for that.
     proving_offset: u64,
     /// From then on the replica counts as stalled, unless it gets on.
@@ -100,7 +102,7 @@ impl DrainMeter {
             last: now,
             window: None,
             acked_offset,
-            proving_offset: if spare_bytes == 0 { 0 } else { now.offset + target_bytes / 2 },
+            proving_offset: if spare_bytes == 0 { 0 } else { now.offset + PROOF_BYTES },
             stalls_at: at.plus(STALL_MS),
         });
         if now.offset > drain.last.offset {
@@ -341,10 +343,10 @@ mod tests {
 
     #[test]
     fn writers_go_at_the_speed_of_a_slow_replica_which_stays_within_its_limits() {
-        // The first two look frozen for so long that only the hard limit can hold. The soft one spares them while they catch up.
+        // The first three look frozen for so long that only the hard limit can hold. The soft one spares them while they catch up.
         let (hard, soft) = (LIMIT.hard_bytes, LIMIT.soft_bytes);
         for (rate, settling_s, limit_bytes) in
-            [(MB / 2, 700, hard), (3 * MB, 120, hard), (20 * MB, 8, soft), (150 * MB, 5, soft)]
+            [(MB / 2, 700, hard), (3 * MB, 120, hard), (20 * MB, 20, hard), (150 * MB, 5, soft)]
         {
             let mut model = Model::default();
             model.run(3000, rate);
@@ -374,7 +376,8 @@ mod tests {
             let mut model = Model { wanted_mb: Some(80), output_limit: Some(limit), ..Model::default() };
             model.run(1001, 400 * MB);
             model.is_frozen = true;
-            model.run(500, MB);
+            model.run(200, 40 * MB);
+            model.run(300, MB);
             model.run(5000, 0);
             assert_eq!(model.limit.limited_ms, 0);
         }

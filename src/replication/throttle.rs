@@ -4,9 +4,9 @@
 //! replica reads, and gives the rate at which the node may write. Each core keeps to its share of the lowest such rate
 //! with a [`WriteBudget`].
 //!
-//! At first a slow replica and a frozen one look alike. So a replica sets a limit only once it has shown that it reads, or while
-//! its output limit is in danger. After [`STALL_MS`] without progress it sets none. Then `client-output-buffer-limit` closes its
-//! link, as in Redis.
+//! At first a slow replica and a frozen one look alike: the host of a frozen one still takes up to 32 MB. So a replica sets a
+//! limit only once it has acknowledged more of the stream, or while its output limit is in danger. After [`STALL_MS`] without
+//! progress it sets none. Then `client-output-buffer-limit` closes its link, as in Redis.
 
 use std::ops::RangeInclusive;
 
@@ -17,11 +17,9 @@ use crate::config::{OutputLimit, OutputLimits};
 /// The bytes that wait for a slow replica while writers go at its speed. It is more than a full socket frees in one
 /// step, so the replica always has something to read.
 const TARGET_BYTES: u64 = 4 << 20;
-/// A replica that has read nothing for this long has stalled. Its acknowledgements come once a second, and count longer.
+/// A replica that has read nothing for this long has stalled. Acknowledgements may be a second apart, and count longer.
 const STALL_MS: i64 = 1000;
 const ACKED_STALL_MS: i64 = 1500;
-/// The host of a frozen replica takes less, until its receive buffer is full.
-const PROOF_BYTES: u64 = 16 << 20;
 /// Within so many seconds, a replica has stalled or its rate is known.
 const PROOF_S_MAX: u64 = 5;
 /// The shortest time over which a rate is measured.
@@ -59,9 +57,8 @@ struct Drain {
     /// Where the next measurement begins. `None` until the host has received something.
     window: Option<Progress>,
     acked_offset: Option<u64>,
-    /// The offset from which on the replica itself must have read: the host of a frozen one still takes some bytes. 0 once the replica
-    /// has acknowledged more, or if its output limit has no room to wait for that.
-    proving_offset: u64,
+    /// The replica has shown that it is not frozen, or that cannot be waited for.
+    is_reading: bool,
     /// From then on the replica counts as stalled, unless it gets on.
     stalls_at: MonotonicMillis,
 }
@@ -102,19 +99,24 @@ impl DrainMeter {
             last: now,
             window: None,
             acked_offset,
-            proving_offset: if spare_bytes == 0 { 0 } else { now.offset + PROOF_BYTES },
+            // A client of SYNC never acknowledges.
+            is_reading: spare_bytes == 0 || acked_offset.is_none(),
             stalls_at: at.plus(STALL_MS),
         });
+        // The last bytes that the host of a stalled replica has taken do not show how fast the replica reads afterwards.
+        if at > drain.stalls_at && !drain.is_reading {
+            (drain.rate, drain.window) = (first_rate, None);
+        }
         if now.offset > drain.last.offset {
             drain.advance(now);
         }
         // A host with a large receive buffer opens its window seldom. Acknowledgements show that the replica still reads.
         if acked_offset > std::mem::replace(&mut drain.acked_offset, acked_offset) {
-            (drain.stalls_at, drain.proving_offset) = (at.plus(ACKED_STALL_MS), 0);
+            (drain.stalls_at, drain.is_reading) = (at.plus(ACKED_STALL_MS), true);
         }
         let base_rate = match () {
             () if at > drain.stalls_at => return None,
-            () if drain.is_reading() => drain.rate,
+            () if drain.is_reading => drain.rate,
             () if reading.waiting_bytes > spare_bytes => cautious_rate,
             () => return None,
         };
@@ -125,17 +127,12 @@ impl DrainMeter {
 
     /// Whether the replica is behind, and is known to read faster than the limit lets the node write.
     pub fn is_catching_up(&self, now: MonotonicMillis) -> bool {
-        let is_faster = |drain: &Drain| drain.is_reading() && drain.window.is_some() && drain.rate > RATE_MIN;
+        let is_faster = |drain: &Drain| drain.is_reading && drain.window.is_some() && drain.rate > RATE_MIN;
         self.0.is_some_and(|drain| is_faster(&drain) && now <= drain.stalls_at)
     }
 }
 
 impl Drain {
-    /// Whether the replica has shown that it is not frozen.
-    fn is_reading(&self) -> bool {
-        self.last.offset >= self.proving_offset
-    }
-
     fn advance(&mut self, now: Progress) {
         let has_stalled = now.at > self.stalls_at;
         self.last = now;
@@ -285,6 +282,8 @@ mod tests {
         wanted_mb: Option<u64>,
         /// The replica's host reads, but the replica acknowledges nothing.
         is_frozen: bool,
+        /// The replica acknowledges once a second like Redis, and not with each tick.
+        is_redis: bool,
         output_limit: Option<OutputLimit>,
         meter: DrainMeter,
         limit: WriteLimit,
@@ -307,7 +306,7 @@ mod tests {
                 let offset = self.read / STEP_BYTES * STEP_BYTES;
                 self.waiting_max = self.waiting_max.max(self.written - offset);
                 let acked_offset = Some(self.acked);
-                if rate > 0 && !self.is_frozen && self.now_ms.is_multiple_of(1000) {
+                if rate > 0 && !self.is_frozen && self.now_ms.is_multiple_of(if self.is_redis { 1000 } else { 100 }) {
                     self.acked = self.read;
                 }
                 let reading =
@@ -343,12 +342,11 @@ mod tests {
 
     #[test]
     fn writers_go_at_the_speed_of_a_slow_replica_which_stays_within_its_limits() {
-        // The first three look frozen for so long that only the hard limit can hold. The soft one spares them while they catch up.
+        // Redis looks frozen for so long that only the hard limit can hold. The soft one spares it while it catches up.
         let (hard, soft) = (LIMIT.hard_bytes, LIMIT.soft_bytes);
-        for (rate, settling_s, limit_bytes) in
-            [(MB / 2, 700, hard), (3 * MB, 120, hard), (20 * MB, 20, hard), (150 * MB, 5, soft)]
-        {
-            let mut model = Model::default();
+        let speeds = [(MB / 2, 700), (3 * MB, 120), (20 * MB, 20), (150 * MB, 5)];
+        for ((rate, settling_s), is_redis) in speeds.into_iter().flat_map(|speed| [(speed, false), (speed, true)]) {
+            let (mut model, limit_bytes) = (Model { is_redis, ..Model::default() }, if is_redis { hard } else { soft });
             model.run(3000, rate);
             for _ in 0..settling_s {
                 let is_spared = model.meter.is_catching_up(MonotonicMillis(model.now_ms.cast_signed()));
@@ -376,10 +374,12 @@ mod tests {
             let mut model = Model { wanted_mb: Some(80), output_limit: Some(limit), ..Model::default() };
             model.run(1001, 400 * MB);
             model.is_frozen = true;
-            model.run(200, 40 * MB);
+            model.run(500, 64 * MB);
             model.run(300, MB);
-            model.run(5000, 0);
+            model.run(1200, 0);
             assert_eq!(model.limit.limited_ms, 0);
+            model.is_frozen = false;
+            assert!((0..10).all(|_| model.run(100, 400 * MB) > 3 * MB));
         }
     }
 

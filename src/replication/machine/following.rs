@@ -33,6 +33,8 @@ const OVERFLOWS_BEFORE_PAUSE: u32 = 2;
 const RETRY_AFTER_MAX_MS: u64 = 30_000;
 /// The primary hears at least so often how far this node is.
 const ACKNOWLEDGE_AFTER_MS: u64 = 1000;
+/// It also hears of so many applied bytes at the next tick. So it can soon tell a slow replica from a frozen one (`throttle`).
+const ACKNOWLEDGE_AFTER_BYTES: u64 = 32 << 10;
 
 /// The data of a full synchronisation stand at this place of this history.
 #[derive(Clone, Copy, Debug)]
@@ -62,8 +64,9 @@ enum Stage {
 struct Acks {
     /// The primary wants to know when everything up to here is applied.
     wanted: Option<u64>,
-    /// When it was last told, in monotonic milliseconds.
+    /// When the next periodic acknowledgement counts from, in monotonic milliseconds, and the place that was last told.
     told_ms: u64,
+    told_place: u64,
     /// Up to where the append-only files have the stream on the disk, and up to where the cores were asked about that.
     durable: Option<u64>,
     asked: Option<u64>,
@@ -410,9 +413,13 @@ impl Following {
                     tracing::warn!("MASTER timeout: no data nor PING received...");
                     cx.actions.push(Action::Close(client, Closing::Silent));
                 }
+                // The answer to an open question follows, and must not name less.
+                let up_to = self.acks.wanted.unwrap_or(u64::MAX);
+                let untold_bytes = self.applying.place(cx.books.place_of_all()).abs_diff(self.acks.told_place);
                 if cx.now_ms().saturating_sub(self.acks.told_ms) >= ACKNOWLEDGE_AFTER_MS {
-                    // The answer to an open question follows, and must not name less.
-                    self.acknowledge(cx, self.acks.wanted.unwrap_or(u64::MAX));
+                    self.acknowledge(cx, up_to);
+                } else if untold_bytes >= ACKNOWLEDGE_AFTER_BYTES {
+                    self.send_extra_ack(cx, up_to);
                 }
             }
             Stage::Due(_) | Stage::Attempting | Stage::HasData | Stage::Halted => {}
@@ -473,11 +480,15 @@ impl Following {
     pub fn is_safe(&mut self, cx: &mut Context<'_>) {
         if let Some(asked) = self.acks.asked_safe.take() {
             self.acks.safe = Some(asked);
-            // The periodic acknowledgement also asks what is on the disk, so this one must not put it off.
-            let told_ms = self.acks.told_ms;
-            self.send_ack(cx, u64::MAX);
-            self.acks.told_ms = told_ms;
+            self.send_extra_ack(cx, u64::MAX);
         }
+    }
+
+    /// Sends an acknowledgement that does not put the periodic one off, because only that asks what is on the disk.
+    fn send_extra_ack(&mut self, cx: &mut Context<'_>, up_to: u64) {
+        let told_ms = self.acks.told_ms;
+        self.send_ack(cx, up_to);
+        self.acks.told_ms = told_ms;
     }
 
     /// Tells the primary what this node has up to a place, and asks the cores what is on the disk.
@@ -496,8 +507,8 @@ impl Following {
 
     fn send_ack(&mut self, cx: &mut Context<'_>, up_to: u64) {
         let Some(client) = self.client().filter(|_| !cx.holds_acks) else { return };
-        self.acks.told_ms = cx.now_ms();
         let place = self.applying.place(cx.books.place_of_all()).min(up_to);
+        (self.acks.told_ms, self.acks.told_place) = (cx.now_ms(), place);
         let (durable, place) = (self.acks.durable.map(|durable| durable.min(place).to_string()), place.to_string());
         let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", place.as_bytes()];
         words.extend(durable.iter().flat_map(|durable| [&b"FACK"[..], durable.as_bytes()]));

@@ -5,7 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::random::Random;
 
@@ -37,6 +37,8 @@ pub struct Scheduler {
 }
 
 static IS_SYSTEM_SIMULATED: AtomicBool = AtomicBool::new(false);
+/// [`waste_bytes`] for all threads of a simulated system. 0 means unknown.
+static SYSTEM_WASTE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Declares that this process runs on simulated system calls. From now on, nothing depends on what those cannot replace:
 /// new clocks do not read the processor's time stamp counter, and new hash tables have fixed keys.
@@ -125,12 +127,15 @@ pub fn scheduler() -> Option<Scheduler> {
 
 /// The bytes that the simulated process has resident although they are not allocated. `None` if its size is unknown.
 pub fn waste_bytes() -> Option<usize> {
-    WASTE_BYTES.get()
+    WASTE_BYTES.get().or_else(|| Some(SYSTEM_WASTE_BYTES.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0))
 }
 
-/// Sets [`waste_bytes`] until the simulation ends.
+/// Sets [`waste_bytes`] until the simulation ends. On a simulated system that holds for each node.
 pub fn set_waste_bytes(bytes: usize) {
-    WASTE_BYTES.set(Some(bytes));
+    match IS_SYSTEM_SIMULATED.load(Ordering::Relaxed) {
+        true => SYSTEM_WASTE_BYTES.store(bytes, Ordering::Relaxed),
+        false => WASTE_BYTES.set(Some(bytes)),
+    }
 }
 
 /// Lets virtual time pass, and returns the new time.

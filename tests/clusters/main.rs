@@ -17,6 +17,7 @@ mod failing_disks;
 mod failovers;
 mod file_switches;
 mod files;
+mod full_replicas;
 mod full_syncs;
 mod group_users;
 mod groups;

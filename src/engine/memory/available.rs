@@ -91,7 +91,7 @@ impl CoreMemory {
     /// Whether the `brake` needs a measurement at this monotonic millisecond.
     #[inline]
     pub fn is_brake_due(&self, now_ms: u64) -> bool {
-        self.brake.is_due(now_ms)
+        self.brake.is_due(now_ms, self.work.forecast.has_incoming())
     }
 
     /// Whom the `brake` of this core holds.

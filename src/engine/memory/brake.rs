@@ -3,6 +3,7 @@
 //! A cache whose values change their size leaves waste much faster than defragmentation returns it. So can the copies of
 //! large writes. The brake holds writes only while that helps. If the resident size stops falling, it lets them go on, and
 //! tolerates that much returnable memory from then on. So a node that is simply too large for its container is not slowed down.
+//! A large write that is expected not to fit would end the node, so it waits longer for progress.
 
 /// Less returnable memory is not worth a wait.
 const RETURNABLE_BYTES_MIN: usize = 4 << 20;
@@ -11,6 +12,8 @@ const TOLERANCE_BYTES: usize = 2 << 20;
 /// The resident size must fall by so much within this time. That is several ticks, at which defragmentation begins.
 const PROGRESS_BYTES: usize = 512 << 10;
 const PATIENCE_MS: u64 = 500;
+/// The same for large writes that do not fit. A busy machine or disk can hold all progress up for a second or two.
+const LONG_PATIENCE_MS: u64 = 3000;
 /// Writes can make so many bytes resident in a millisecond.
 const GROWTH_BYTES_PER_MS: usize = 2 << 20;
 /// The largest step of the resident size is remembered for so long. Measurements that are further apart show no step.
@@ -57,6 +60,13 @@ struct Finding {
     at_ms: u64,
 }
 
+impl Finding {
+    /// Whether a wait can return more than a fruitless one, which has left these bytes.
+    fn is_exceeded_by(self, returnable_bytes: usize) -> bool {
+        returnable_bytes >= RETURNABLE_BYTES_MIN.max(self.bytes + TOLERANCE_BYTES)
+    }
+}
+
 /// One core's brake.
 #[derive(Debug, Default)]
 pub(super) struct Brake {
@@ -64,8 +74,11 @@ pub(super) struct Brake {
     last: Option<Gauge>,
     /// While somebody waits: the resident size at the last progress.
     progress: Finding,
-    /// The returnable bytes that a wait has not returned.
+    /// A write that was admitted before this wait has made the process grow, and `progress` has begun again from there.
+    has_restarted: bool,
+    /// The returnable bytes that a wait has not returned, and those that a long wait has not.
     stuck: Finding,
+    long_stuck: Finding,
     /// The largest recent growth between two measurements. The next long script may take as much.
     step: Finding,
     due_ms: u64,
@@ -108,10 +121,11 @@ impl Brake {
         if gauge.has_long_scripts { self.step.bytes } else { 0 }
     }
 
-    /// Whether writes could have filled the container since the last measurement.
+    /// Whether writes could have filled the container since the last measurement. `has_incoming` says that a large write is
+    /// arriving: with its copies it needs several times the bytes that come.
     #[inline]
-    pub fn is_due(&self, now_ms: u64) -> bool {
-        now_ms >= self.due_ms
+    pub fn is_due(&self, now_ms: u64, has_incoming: bool) -> bool {
+        now_ms >= self.due_ms || has_incoming && self.last.is_some_and(|last| now_ms > last.now_ms)
     }
 
     /// Turns the brake off for a node that has ample room. `due_ms` is when to look again.
@@ -121,30 +135,41 @@ impl Brake {
 
     /// Takes a measurement.
     pub fn follow(&mut self, gauge: Gauge) {
-        let Gauge { now_ms, resident_bytes, returnable_bytes, .. } = gauge;
         if self.last.is_some_and(|last| last.has_snapshot_copies) && !gauge.has_snapshot_copies {
-            (self.stuck, self.progress.at_ms) = (Finding::default(), now_ms);
+            self.stuck = Finding::default();
+            self.long_stuck = Finding::default();
+            self.progress.at_ms = gauge.now_ms;
         }
         self.note_step(gauge);
+        self.note_progress(gauge);
         let spare_bytes = gauge.free_bytes.saturating_sub(gauge.needed_bytes + self.script_bytes(gauge));
-        self.due_ms = now_ms + (spare_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
-        if now_ms >= self.stuck.at_ms + STUCK_KEPT_MS {
-            self.stuck.bytes = self.stuck.bytes.min(returnable_bytes);
-        }
-        if self.braked == Braked::Nobody || resident_bytes + PROGRESS_BYTES <= self.progress.bytes {
-            self.progress = Finding { bytes: resident_bytes, at_ms: now_ms };
-        } else if now_ms >= self.progress.at_ms + PATIENCE_MS {
-            self.stuck = Finding { bytes: returnable_bytes, at_ms: now_ms };
-        }
+        self.due_ms = gauge.now_ms + (spare_bytes / GROWTH_BYTES_PER_MS).max(1) as u64;
+        let may_help = |stuck: Finding| stuck.is_exceeded_by(gauge.returnable_bytes);
         self.braked = match () {
-            () if spare_bytes > 0
-                || returnable_bytes < RETURNABLE_BYTES_MIN.max(self.stuck.bytes + TOLERANCE_BYTES) =>
-            {
-                Braked::Nobody
-            }
-            () if gauge.free_bytes > 0 => Braked::LargeWrites,
-            () => Braked::Writes,
+            () if spare_bytes > 0 => Braked::Nobody,
+            () if may_help(self.stuck) && gauge.free_bytes == 0 => Braked::Writes,
+            () if may_help(self.stuck) => Braked::LargeWrites,
+            () if may_help(self.long_stuck) && gauge.free_bytes < gauge.needed_bytes => Braked::LargeWrites,
+            () => Braked::Nobody,
         };
+    }
+
+    /// Notes whether the resident size has fallen during a wait, and what a wait without that has left.
+    fn note_progress(&mut self, Gauge { now_ms, resident_bytes, returnable_bytes, .. }: Gauge) {
+        let is_waiting = self.braked != Braked::Nobody;
+        // Only once in a wait, or a size that rises and falls by turns would never let it end.
+        let restarts = !self.has_restarted && resident_bytes >= self.progress.bytes + RETURNABLE_BYTES_MIN;
+        self.has_restarted = is_waiting && (self.has_restarted || restarts);
+        if !is_waiting || restarts || resident_bytes + PROGRESS_BYTES <= self.progress.bytes {
+            self.progress = Finding { bytes: resident_bytes, at_ms: now_ms };
+        }
+        for (stuck, patience_ms) in [(&mut self.stuck, PATIENCE_MS), (&mut self.long_stuck, LONG_PATIENCE_MS)] {
+            if now_ms >= self.progress.at_ms + patience_ms {
+                *stuck = Finding { bytes: returnable_bytes, at_ms: now_ms };
+            } else if now_ms >= stuck.at_ms + STUCK_KEPT_MS {
+                stuck.bytes = stuck.bytes.min(returnable_bytes);
+            }
+        }
     }
 
     /// Notes how much the process has grown since the last measurement.
@@ -221,6 +246,22 @@ mod tests {
     fn waste_that_stays_holds_writes_once() {
         let gauges = [(0, 100, 20), (499, 100, 20), (500, 100, 20), (600, 100, 0), (9000, 101, 21), (9001, 102, 22)];
         assert_eq!(states(gauges), [true, true, false, false, false, true]);
+    }
+
+    #[test]
+    fn a_large_write_that_does_not_fit_waits_longer_and_alone() {
+        let mut brake = Brake::default();
+        let braked = [0, 500, 2999, 3000, 3100].map(|now_ms| {
+            brake.follow(Gauge { needed_bytes: 10 << 20, ..gauge(now_ms, 100, 20) });
+            brake.braked()
+        });
+        assert_eq!(braked, [Braked::Writes, Braked::LargeWrites, Braked::LargeWrites, Braked::Nobody, Braked::Nobody]);
+    }
+
+    #[test]
+    fn progress_counts_from_the_peak_of_a_write_that_was_admitted_before_the_wait_but_only_once() {
+        let gauges = [(0, 100, 20), (600, 110, 30), (1000, 108, 28), (1400, 115, 35), (1500, 113, 33)];
+        assert_eq!(states(gauges), [true, true, true, true, false]);
     }
 
     #[test]

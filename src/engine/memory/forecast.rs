@@ -35,7 +35,7 @@ impl LongScripts {
 /// What one core expects.
 #[derive(Default)]
 pub(super) struct Forecast {
-    /// What its clients have sent of large writes and transactions, and these will copy when they run.
+    /// What its clients or the primary have sent of large writes and transactions, and these will copy when they run.
     pub incoming_bytes: usize,
     /// How often the journal, its readers and a snapshot need those bytes again.
     recorded_copies_count: usize,

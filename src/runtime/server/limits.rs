@@ -17,7 +17,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::memory::{self, Braked, Charge, LARGE_WORK_BYTES, Transit};
 use crate::engine::memory_limit;
 use crate::resp::SHARED_BYTES_MIN;
-use crate::runtime::features::defragmentation;
+use crate::runtime::features::{defragmentation, replication};
 use crate::runtime::process::pages::{self, EagerRelease};
 
 /// The available memory is measured so often, and at each tick while the work takes much of it.
@@ -395,6 +395,7 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
 
 /// Counts what this core has in transit, and brings its view of the budget for work up to date.
 pub fn measure_work(server: &mut CoreServer) {
+    let stream_bytes = replication::stream::incoming_bytes(server);
     let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
     let mut has_waiting_uploads = false;
     let mut uploaded_bytes = 0;
@@ -412,7 +413,7 @@ pub fn measure_work(server: &mut CoreServer) {
             || !limits.uploaders.is_empty();
         core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
-        let incoming_bytes = uploaded_bytes + limits.charged.stored_bytes.unsigned_abs() as usize;
+        let incoming_bytes = stream_bytes + uploaded_bytes + limits.charged.stored_bytes.unsigned_abs() as usize;
         core.memory.work.set_transit(transit, incoming_bytes, has_waiting_uploads);
         memory_limit::update_budget(core);
     }

@@ -521,10 +521,13 @@ fn is_input_held(host: &impl Host) -> bool {
     following(host).applying.is_paused() || state(host).dealer.buffered.holds_input
 }
 
-/// Whether nothing more must be received, because a core keeps so much for its append-only file or for a snapshot.
+/// Whether nothing more must be received, because a core keeps so much for its append-only file or for a snapshot, or
+/// because the container is full.
 #[inline]
 pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
-    host.node().persistence.append_only.has_full_buffer() || stream::is_full_for_snapshot(host)
+    host.node().persistence.append_only.has_full_buffer()
+        || stream::is_full_for_snapshot(host)
+        || stream::is_braked(host)
 }
 
 /// Receives nothing from the primary for now.

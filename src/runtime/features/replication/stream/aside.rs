@@ -1,11 +1,12 @@
-//! The bytes of the primary's stream that must wait: for a slow script, a pause, a snapshot, the barrier or a loan.
+//! The bytes of the primary's stream that must wait: for a slow script, a pause, a snapshot, a full container, the barrier
+//! or a loan.
 //!
 //! They outlast their link, because the primary may have failed. They are applied when their wait ends or before this node
 //! leads, unless a new link or a full synchronisation replaces them first.
 
 use super::dealing::deal;
 use super::{buffered, dealer, is_dealing};
-use crate::engine::memory::SnapshotRoom;
+use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, SnapshotRoom};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host, snapshots};
 
@@ -115,7 +116,8 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
-    let is_paused = (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted(host);
+    let is_paused =
+        (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted(host) || is_braked(host);
     !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused) && snapshot_window_bytes(host) > 0
 }
 
@@ -141,7 +143,23 @@ pub fn is_full_for_snapshot(host: &impl Host) -> bool {
     snapshots::lacks_room(host, aside_bytes) && !is_wanted(host) && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
 }
 
-/// Whether a promotion waits for the bytes, which a pause or a snapshot must not hold then.
+/// The bytes that have come of a large command or transaction. The node copies them when it applies them.
+#[inline]
+pub fn incoming_bytes(host: &impl Host) -> usize {
+    Some(state(host).dealer.stream.pending_bytes()).filter(|bytes| *bytes >= LARGE_REQUEST_BYTES).unwrap_or(0)
+}
+
+/// Whether the stream waits until a full container has room again, as the writes of clients do (`engine::memory::brake`).
+#[inline]
+pub fn is_braked(host: &impl Host) -> bool {
+    match host.core().memory.braked() {
+        Braked::Nobody => false,
+        Braked::LargeWrites => incoming_bytes(host) > 0 && !is_wanted(host),
+        Braked::Writes => !is_wanted(host),
+    }
+}
+
+/// Whether a promotion waits for the bytes, which a pause, a snapshot or the brake must not hold then.
 pub(super) fn is_wanted(host: &impl Host) -> bool {
     state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms())
 }

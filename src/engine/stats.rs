@@ -347,6 +347,16 @@ impl CoreStats {
         self.commands_ns -= duration_ns;
     }
 
+    /// Adds this core's part of a call that another core counts. `commands_ns` has its time already. In the percentiles each part
+    /// is a sample of its own, because no core knows the sum.
+    pub fn add_part(&mut self, command: CommandId, duration_ns: u64, track: bool) {
+        let stats = self.of(command);
+        stats.duration_ns += duration_ns;
+        if track {
+            stats.latency.get_or_insert_with(Durations::new).record(duration_ns);
+        }
+    }
+
     /// Adds to the time of a call that has been counted.
     pub fn add_time(&mut self, command: CommandId, duration_ns: u64) {
         self.commands_ns += duration_ns;

@@ -337,7 +337,7 @@ pub fn report_end(core: &mut Core, exec: &Exec) {
 pub fn report_parts(core: &mut Core, client: ClientRef, begun_ns: u64) {
     let spent_ns = core.stats.last_instant_ns.saturating_sub(begun_ns);
     if let Some(exec) = table().find_by_own_name(b"exec") {
-        core.stats.of(exec).duration_ns += spent_ns;
+        core.stats.add_part(exec, spent_ns, core.view.config.latency_tracking);
     }
     note_time(core, client, spent_ns);
 }

@@ -207,4 +207,9 @@ fn exec_has_the_time_of_a_transaction_that_is_split_over_cores() {
         line.split([',', '=']).nth(3).unwrap().parse().unwrap()
     };
     assert!(usec("bitcount") > 0 && usec("exec") >= usec("bitcount"), "{info}");
+    // One of the three keys' cores has taken at least a third of the time. A percentile is rounded.
+    let percentiles = client.must("INFO latencystats").text();
+    let line = percentiles.lines().find(|line| line.starts_with("latency_percentiles_usec_exec:")).unwrap();
+    let highest: f64 = line.rsplit('=').next().unwrap().parse().unwrap();
+    assert!(highest >= usec("bitcount") as f64 / 4.0, "{line} {info}");
 }

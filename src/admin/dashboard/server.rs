@@ -21,7 +21,7 @@ use super::routes::{self, Action, Parameters, Right};
 use crate::admin::client::{Client, Credentials, Trouble};
 use crate::admin::monitor::model::{Node, Point, Snapshot, Status};
 use crate::admin::monitor::text::printable;
-use crate::admin::monitor::{Access, Monitor, UPDATE_INTERVAL, inspect, sample};
+use crate::admin::monitor::{Access, Monitor, UPDATE_INTERVAL, hottest, inspect, sample};
 use crate::admin::output::Output;
 use crate::admin::{ConsoleUse, Failure, membership};
 use crate::config::password_in;
@@ -131,7 +131,7 @@ impl Dashboard {
             }
             Action::Stalls => self.ask(call, inspect::has_stalls, |client| inspect::stalls(client).map(json)).await,
             Action::LargestKeys => self.ask(call, is_primary, |client| sample::largest_keys(client).map(json)).await,
-            Action::HottestKeys => self.ask(call, |_| true, |client| sample::hottest_keys(client).map(json)).await,
+            Action::HottestKeys => self.ask(call, |_| true, |client| hottest::hottest_keys(client).map(json)).await,
             Action::Plan => {
                 let (node, wish) = (self.working_node(call)?, call.wish()?);
                 on_other_thread(Box::new(move || changes::preview(&node, &wish).map(json))).await

@@ -12,11 +12,12 @@
 //! | `cluster`, `standalone` | How reports become shards |
 //! | `findings` | What is wrong, and which command mends it |
 //! | `once` | The findings of one moment, for `slotcore cluster check` |
-//! | `inspect`, `sample`, `first_keys` | What a node is asked on request |
+//! | `inspect`, `sample`, `hottest`, `first_keys` | What a node is asked on request |
 
 mod cluster;
 mod findings;
 mod first_keys;
+pub mod hottest;
 mod info;
 pub mod inspect;
 pub mod model;
@@ -143,7 +144,7 @@ impl Monitor {
     }
 }
 
-/// The way to one node, for [`inspect`] and [`sample`].
+/// The way to one node, for [`inspect`], [`sample`] and [`hottest`].
 #[derive(Clone, Debug)]
 pub struct Access {
     pub address: HostPort,

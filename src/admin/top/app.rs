@@ -6,9 +6,10 @@ use super::details::Detail;
 use super::keys::Key;
 use super::stalls::Stalls;
 use crate::admin::monitor::Monitor;
+use crate::admin::monitor::hottest::{HottestKeys, hottest_keys};
 use crate::admin::monitor::inspect::{self, Clients, SlotHeat, SlowEntry};
 use crate::admin::monitor::model::{Node, Shard, Snapshot, Stats, Status};
-use crate::admin::monitor::sample::{self, HottestKeys, LargestKeys};
+use crate::admin::monitor::sample::{self, LargestKeys};
 use crate::base::sorting::CompactSort;
 
 const FILTER_CHARACTERS_MAX: usize = 64;
@@ -266,7 +267,7 @@ impl NodePage {
             slow_log: Detail::repeated(inspect::slow_log),
             clients: Detail::repeated(inspect::clients),
             largest_keys: Detail::on_request(sample::largest_keys),
-            hottest_keys: Detail::on_request(sample::hottest_keys),
+            hottest_keys: Detail::on_request(hottest_keys),
         }
     }
 

@@ -8,9 +8,10 @@ use ratatui::style::{Color, Modifier};
 use super::app::{App, Page};
 use super::keys;
 use super::view::{self, Scene};
+use crate::admin::monitor::hottest::{HeatUnit, HotKey, HottestKeys};
 use crate::admin::monitor::inspect::{ClientEntry, Clients, SlotHeat, SlowEntry};
 use crate::admin::monitor::model::*;
-use crate::admin::monitor::sample::{HotKey, HottestKeys, LargeKey, LargestKeys};
+use crate::admin::monitor::sample::{LargeKey, LargestKeys};
 use crate::base::slot::SLOTS_COUNT;
 
 const NARROW: (u16, u16) = (80, 24);
@@ -162,8 +163,8 @@ impl Session {
         page.clients.answer = Some(Ok(Clients { count: 500, largest: vec![client; 100] }));
         let keys = vec![LargeKey { name: text(), database: 3, kind: "hash".to_owned(), memory_bytes: 1 << 30 }];
         page.largest_keys.answer = Some(Ok(LargestKeys { sampled: 5, total: 9, keys }));
-        let keys = vec![HotKey { name: text(), database: 0, commands: 30 }];
-        page.hottest_keys.answer = Some(Ok(HottestKeys { commands: 40, seconds: 1.0, keys }));
+        let keys = vec![HotKey { name: text(), database: 0, amount: 30 }];
+        page.hottest_keys.answer = Some(Ok(HottestKeys { unit: HeatUnit::CpuUs, total: 40, seconds: 1.0, keys }));
         self
     }
 }
@@ -249,7 +250,11 @@ fn a_node_has_six_panels_which_a_wide_terminal_shows_together() {
         "hash db3 app",
         "75.0% ■■■■■■■■·· 30 app",
     ];
-    Session::new(cluster(3), WIDE).press("\r").shows(&["Asking the node", "with MONITOR"]).answer("app").shows(&panels);
+    Session::new(cluster(3), WIDE)
+        .press("\r")
+        .shows(&["Asking the node", "find the hottest keys"])
+        .answer("app")
+        .shows(&panels);
     let mut narrow = Session::new(cluster(3), NARROW);
     narrow.press("\r").answer("app");
     for part in panels {

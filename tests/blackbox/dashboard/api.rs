@@ -261,7 +261,8 @@ fn a_node_joins_gets_chosen_slots_and_leaves() {
 fn the_rights_that_the_manual_names_are_enough() {
     let servers = form_cluster(&[Kind::Slotcore; 3], "0");
     let section = Section::of("guides/dashboard.md", "Access");
-    let rules = format!("{} {}", section.block("+ping").replace('\n', " "), section.quote("+cluster|slot-stats"));
+    let [stats, hot_keys] = ["+cluster|slot-stats", "+hotkeys"].map(|start| section.quote(start));
+    let rules = format!("{} {stats} {hot_keys}", section.block("+ping").replace('\n', " "));
     servers.iter().for_each(|server| _ = server.connect().must(&format!("ACL SETUSER watcher on >word {rules}")));
     servers[0].connect().must("SET b 1");
     let dashboard = Dashboard::start(&servers[0], &["--user", "watcher", "-a", "word"]);
@@ -330,6 +331,20 @@ fn samples_find_a_list_with_one_large_element_keys_without_a_fixed_place_and_rea
             names.join(" ")
         };
         let hottest = || Vec::from_iter(dashboard.post("/api/hottest-keys", "").json().items().iter().map(names));
+        let units = || {
+            Vec::from_iter(
+                dashboard.post("/api/hottest-keys", "").json().items().iter().map(|part| part.at("answer.unit").text()),
+            )
+        };
+        let has_all = |keys: Vec<String>| keys[0] == "jobs queue written" && keys[1].contains("list");
+        assert!(holds_within(LIMIT, || has_all(hottest())), "{:?}", hottest());
+        assert_eq!(units(), ["cpu_us"; 2]);
+        // The results of an operator's session must stay, so MONITOR is used.
+        for node in [&primary, &replica] {
+            node.connect().pipeline(&["HOTKEYS START METRICS 1 NET", "HOTKEYS STOP"]);
+        }
         assert!(holds_within(LIMIT, || hottest() == ["jobs queue written", "list"]), "{:?}", hottest());
+        assert_eq!(units(), ["commands"; 2]);
+        assert_eq!(primary.connect().must("HOTKEYS GET").items().len(), 1);
     });
 }

@@ -2,7 +2,7 @@
 
 import { Query } from "./api.js";
 import { h } from "./dom.js";
-import { address, bytes, count, exact, localTime, microseconds, rate } from "./format.js";
+import { address, bytes, count, exact, localTime, microseconds } from "./format.js";
 import { commandLine, hint, keyName, kindBadge, linkById, loader, nodesOf, panel, problem, table } from "./parts.js";
 import { SlowLog } from "./slow-log.js";
 
@@ -68,15 +68,19 @@ export class ActivityPage {
   /** @param {State} state */
   #hottestKeys({ snapshot, allows_data }) {
     const query = this.#hottest;
-    // A busy node ends its sample early, so only rates can be compared.
-    const withRates = (/** @type {HottestKeys} */ { keys, seconds }) =>
-      keys.map((key) => ({ ...key, perS: key.commands / seconds }));
+    // A busy node ends its sample early, so only rates can be compared. A command takes about a microsecond.
+    const withRates = (/** @type {HottestKeys} */ { keys, seconds, unit }) =>
+      keys.map((key) => ({ ...key, unit, perS: key.amount / seconds }));
     const keys = merged(query, withRates, (key) => key.perS).slice(0, KEYS_SHOWN);
-    const rows = keys.map((key) => [keyName(key, allows_data), rate(key.perS), linkById(snapshot, key.node)]);
+    const rows = keys.map((key) => [
+      keyName(key, allows_data),
+      key.unit === "cpu_us" ? `${microseconds(Math.round(key.perS))} of CPU` : count(Math.round(key.perS), "command"),
+      linkById(snapshot, key.node),
+    ]);
     const about = query.value
       ? "The nodes that have answered saw no command with a key."
-      : "Runs MONITOR on each node for up to one second, which slows it meanwhile.";
-    const content = rows.length > 0 ? table("Hottest keys", ["Key", ">Commands", "Node"], rows) : hint(about);
+      : "Watches each node for up to one second, which slows it meanwhile.";
+    const content = rows.length > 0 ? table("Hottest keys", ["Key", ">Per second", "Node"], rows) : hint(about);
     return panel("hottest", "Hottest keys", loader("Sample", query), problems(query), content);
   }
 

@@ -229,20 +229,18 @@ function largestKeys(query, canOpen) {
  */
 function hottestKeys(query, canOpen) {
   const { value } = query;
+  const [title, text] = value?.unit === "cpu_us" ? [">CPU time", microseconds] : [">Commands", exact];
   const rows =
-    value?.keys.map((key) => [keyName(key, canOpen), exact(key.commands), percent(key.commands / value.commands)]) ??
-    [];
+    value?.keys.map((key) => [keyName(key, canOpen), text(key.amount), percent(key.amount / value.total)]) ?? [];
+  const seen = value?.unit === "cpu_us" ? "Measured with HOTKEYS." : "Counted with MONITOR.";
   return panel(
     "hottest",
     "Hottest keys",
     loader("Sample", query),
     problem(query.error),
-    hint(
-      value
-        ? `Saw ${count(value.commands, "command")} with a key.`
-        : "Runs MONITOR for up to one second, which slows the node meanwhile.",
-    ),
-    rows.length > 0 && table("Hottest keys", ["Key", ">Commands", ">Share"], rows),
+    hint(value ? seen : "Watches the node for up to one second, which slows it meanwhile."),
+    value && rows.length === 0 && hint("No command has named a key."),
+    rows.length > 0 && table("Hottest keys", ["Key", title, ">Share"], rows),
   );
 }
 

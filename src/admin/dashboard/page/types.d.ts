@@ -218,9 +218,10 @@ interface LargestKeys {
 }
 
 interface HottestKeys {
-  commands: number;
+  unit: "cpu_us" | "commands";
+  total: number;
   seconds: number;
-  keys: { name: string; database: number; commands: number }[];
+  keys: { name: string; database: number; amount: number }[];
 }
 
 interface NodePart<T> {

@@ -13,9 +13,10 @@ use super::{
     SELECTED, Scene, bar, charts, draw_notice, fitting, focused, format, frame, gauge, panel, slots, status,
     with_remark,
 };
+use crate::admin::monitor::hottest::{HeatUnit, HotKey, HottestKeys};
 use crate::admin::monitor::inspect::{ClientEntry, Clients, SlowEntry};
 use crate::admin::monitor::model::{Core, GuardActions, Node, Shard, Stats};
-use crate::admin::monitor::sample::{HotKey, HottestKeys, LargeKey, LargestKeys};
+use crate::admin::monitor::sample::{LargeKey, LargestKeys};
 use crate::admin::output::count;
 use crate::admin::top::app::{NodePage, Panel, role_name};
 use crate::admin::top::details::Detail;
@@ -29,7 +30,7 @@ const ASKING: &str = "Asking the node…";
 const LARGEST_KEYS_HINT: &str =
     "Press Enter in this panel to measure a sample of the keys. The node works on it for up to 3 seconds.";
 const HOTTEST_KEYS_HINT: &str =
-    "Press Enter in this panel to watch the commands with MONITOR. That slows the node down for a second.";
+    "Press Enter in this panel to find the hottest keys. That slows the node down for a second.";
 
 pub fn draw(page: &mut NodePage, scene: &Scene<'_>, area: Rect, buffer: &mut Buffer) {
     let mut nodes = scene.snapshot.shards.iter().flat_map(|shard| shard.nodes().map(move |node| (shard, node)));
@@ -291,14 +292,19 @@ fn draw_hottest_keys(hottest: &HottestKeys, place: Place<'_>, buffer: &mut Buffe
     if hottest.keys.is_empty() {
         return notice("No command has named a key during the sample.".dim(), place, buffer);
     }
-    let share = |key: &HotKey| key.commands as f64 / hottest.commands as f64;
+    let share = |key: &HotKey| key.amount as f64 / hottest.total as f64;
+    let (title, text, remark): (_, fn(u64) -> String, _) = match hottest.unit {
+        HeatUnit::CpuUs => ("CPU time", |us| format::microseconds(us as f64), "by HOTKEYS".to_owned()),
+        HeatUnit::Commands => {
+            ("Commands", |count| count.to_string(), format!("{} watched", count(hottest.total as usize, "command")))
+        }
+    };
     let columns = [
         Column::figure("Share", 1, 6, |key: &HotKey| format::percent(share(key))),
         Column::text("", 3, |key: &HotKey| bar(share(key), BAR_WIDTH, Color::Magenta)),
-        Column::figure("Commands", 2, 8, |key: &HotKey| key.commands.to_string()),
+        Column::figure(title, 2, 8, |key: &HotKey| text(key.amount)),
         Column::rest("Key", 0, 16, |key: &HotKey| key_name(&key.name, key.database)),
     ];
-    let remark = format!("{} watched", count(hottest.commands as usize, "command"));
     table::draw(&columns, &hottest.keys, remarked(place, &remark), buffer);
 }
 

@@ -19,11 +19,18 @@ SCRAPE = [
 ]
 
 # Commands that nobody may run. `|` stands between a command and its subcommand.
-NO_JOB = ["flushall", "keys *", "monitor", "acl|setuser default on nopass", "function|flush", "script|flush"]
+NO_JOB = ["flushall", "keys *", "monitor", "acl|setuser default on nopass", "function|flush"]
 READ, WRITE, SCRIPT = "get app:a", "set app:a b", "eval return 0"
 COPY, DEMOTE, SECRET = "psync ? -1", "replicaof no one", "config|get masterauth"
 # Only for the administrator.
-ADMINISTER = ["config|set maxmemory 1", "cluster|failover", "cluster|delslots 0", "acl|log reset", "scan 0"]
+ADMINISTER = [
+    "config|set maxmemory 1",
+    "cluster|failover",
+    "cluster|delslots 0",
+    "acl|log reset",
+    "scan 0",
+    "script|flush",
+]
 NOT_ITS_JOB = {
     "application": [COPY, DEMOTE, SECRET, *ADMINISTER, "client|kill id 0", "slowlog|get", "cluster|getkeysinslot 0 1"],
     "replica": [READ, SCRIPT, DEMOTE, SECRET, *ADMINISTER, "publish app:a b"],

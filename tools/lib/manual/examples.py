@@ -7,6 +7,7 @@ import pathlib
 import re
 
 from lib.manual.pages import Block, Failure, blocks_of
+from lib.manual.rights import check_named_commands
 from lib.manual.site import PATIENCE_S, Site
 
 
@@ -25,6 +26,12 @@ def run_page(page: str, program: pathlib.Path, has_users: bool = True) -> tuple[
             except Failure as failure:
                 raise Failure(f"line {block.line_number}: {failure}") from None
     return len(chosen), len(blocks) - len(chosen)
+
+
+def check_rights(page: str, program: pathlib.Path) -> None:
+    """Raises `Failure` if the text of a guide names a command that no shipped user may run."""
+    with contextlib.ExitStack() as stack:
+        check_named_commands(Site(stack, program, True), page)
 
 
 def run_block(site: Site, block: Block, logs_in: bool) -> None:

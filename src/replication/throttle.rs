@@ -5,8 +5,9 @@
 //! with a [`WriteBudget`].
 //!
 //! At first a slow replica and a frozen one look alike: the host of a frozen one still takes up to 32 MB. So a replica sets a
-//! limit only once it has acknowledged more of the stream, or while its output limit is in danger. After [`STALL_MS`] without
-//! progress it sets none. Then `client-output-buffer-limit` closes its link, as in Redis.
+//! limit only once it has acknowledged more of the stream, once its host has taken bytes for [`STEADY_MS`], or while its output
+//! limit is in danger. After [`STALL_MS`] without progress it sets none. Then `client-output-buffer-limit` closes its
+//! link, as in Redis.
 
 use std::ops::RangeInclusive;
 
@@ -20,6 +21,8 @@ const TARGET_BYTES: u64 = 4 << 20;
 /// A replica that has read nothing for this long has stalled. Acknowledgements may be a second apart, and count longer.
 const STALL_MS: i64 = 1000;
 const ACKED_STALL_MS: i64 = 1500;
+/// The host of a frozen replica does not take bytes steadily for so long. A replica acknowledges nothing within one large value.
+const STEADY_MS: i64 = 2000;
 /// Within so many seconds, a replica has stalled or its rate is known.
 const PROOF_S_MAX: u64 = 5;
 /// The shortest time over which a rate is measured.
@@ -59,6 +62,8 @@ struct Drain {
     acked_offset: Option<u64>,
     /// The replica has shown that it is not frozen, or that cannot be waited for.
     is_reading: bool,
+    /// Since when its host has taken bytes without a stall.
+    steady_since: MonotonicMillis,
     /// From then on the replica counts as stalled, unless it gets on.
     stalls_at: MonotonicMillis,
 }
@@ -101,11 +106,12 @@ impl DrainMeter {
             acked_offset,
             // A client of SYNC never acknowledges.
             is_reading: spare_bytes == 0 || acked_offset.is_none(),
+            steady_since: at,
             stalls_at: at.plus(STALL_MS),
         });
         // The last bytes that the host of a stalled replica has taken do not show how fast the replica reads afterwards.
         if at > drain.stalls_at && !drain.is_reading {
-            (drain.rate, drain.window) = (first_rate, None);
+            (drain.rate, drain.window, drain.steady_since) = (first_rate, None, at);
         }
         if now.offset > drain.last.offset {
             drain.advance(now);
@@ -143,6 +149,7 @@ impl Drain {
             None => {}
         }
         self.window = Some(now);
+        self.is_reading |= self.rate > RATE_MIN && now.at.since(self.steady_since) >= STEADY_MS;
     }
 }
 
@@ -281,7 +288,7 @@ mod tests {
         /// The MB that the writers want to write in a second. The default is 300.
         wanted_mb: Option<u64>,
         /// The replica's host reads, but the replica acknowledges nothing.
-        is_frozen: bool,
+        is_silent: bool,
         /// The replica acknowledges once a second like Redis, and not with each tick.
         is_redis: bool,
         output_limit: Option<OutputLimit>,
@@ -306,7 +313,7 @@ mod tests {
                 let offset = self.read / STEP_BYTES * STEP_BYTES;
                 self.waiting_max = self.waiting_max.max(self.written - offset);
                 let acked_offset = Some(self.acked);
-                if rate > 0 && !self.is_frozen && self.now_ms.is_multiple_of(if self.is_redis { 1000 } else { 100 }) {
+                if rate > 0 && !self.is_silent && self.now_ms.is_multiple_of(if self.is_redis { 1000 } else { 100 }) {
                     self.acked = self.read;
                 }
                 let reading =
@@ -361,6 +368,13 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_replica_stays_within_its_limit_while_a_large_value_keeps_it_from_acknowledging() {
+        let mut model = Model { wanted_mb: Some(25), written: 150 * MB, is_silent: true, ..Model::default() };
+        model.run(18_000, 8 * MB);
+        assert!(model.waiting_max < 200 * MB, "{}", model.waiting_max);
+    }
+
+    #[test]
     fn a_slow_replica_stays_below_a_soft_limit_without_seconds() {
         let limit = OutputLimit { soft_bytes: 32 * MB, soft_seconds: 0, ..LIMIT };
         let mut model = Model { output_limit: Some(limit), ..Model::default() };
@@ -373,12 +387,12 @@ mod tests {
         for limit in [LIMIT, OutputLimit { soft_bytes: 0, soft_seconds: 0, ..LIMIT }] {
             let mut model = Model { wanted_mb: Some(80), output_limit: Some(limit), ..Model::default() };
             model.run(1001, 400 * MB);
-            model.is_frozen = true;
+            model.is_silent = true;
             model.run(500, 64 * MB);
             model.run(300, MB);
             model.run(1200, 0);
             assert_eq!(model.limit.limited_ms, 0);
-            model.is_frozen = false;
+            model.is_silent = false;
             assert!((0..10).all(|_| model.run(100, 400 * MB) > 3 * MB));
         }
     }

@@ -26,6 +26,11 @@ fn leave_free(replica: &Node, free_bytes: usize) {
     sleep_ms(120);
 }
 
+fn fill_container(replica: &Node) {
+    set_waste_bytes(usable_bytes().unwrap() as usize);
+    wait_until("the brake is on", || replica.info("write_stalls") != "none");
+}
+
 #[test]
 fn a_large_transaction_of_the_primary_waits_only_if_the_container_lacks_room_for_its_copies() {
     simulate(6, |seed| {
@@ -45,15 +50,30 @@ fn a_large_transaction_of_the_primary_waits_only_if_the_container_lacks_room_for
 }
 
 #[test]
-fn waste_that_never_returns_holds_the_stream_for_half_a_second() {
+fn waste_that_never_returns_holds_many_small_writes_for_half_a_second() {
     simulate(3, |seed| {
         let [primary, replica] = primary_and_replica(seed);
-        set_waste_bytes(usable_bytes().unwrap() as usize);
-        wait_until("the brake is on", || replica.info("write_stalls") != "none");
-        primary.must("SET small 1");
+        fill_container(&replica);
+        primary.client().ask_all(&vec![format!("SET small {}", "x".repeat(2000)); 1000]);
         sleep_ms(200);
         assert_eq!(replica.ask("DBSIZE"), ":1");
         sleep_ms(600);
         assert_eq!(replica.ask("DBSIZE"), ":2");
+    });
+}
+
+#[test]
+fn a_promotion_keeps_the_writes_that_have_waited_for_room() {
+    simulate(3, |seed| {
+        let [primary, replica] = primary_and_replica(seed);
+        fill_container(&replica);
+        for _ in 0..20 {
+            primary.must("INCR count");
+            sleep_ms(2);
+        }
+        assert_eq!(replica.ask("EXISTS count"), ":0");
+        primary.kill();
+        replica.must("REPLICAOF NO ONE");
+        assert_eq!(replica.ask("GET count").text(), "20");
     });
 }

@@ -525,9 +525,7 @@ fn is_input_held(host: &impl Host) -> bool {
 /// because the container is full.
 #[inline]
 pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
-    host.node().persistence.append_only.has_full_buffer()
-        || stream::is_full_for_snapshot(host)
-        || stream::is_braked(host)
+    host.node().persistence.append_only.has_full_buffer() || stream::lacks_room(host)
 }
 
 /// Receives nothing from the primary for now.

@@ -10,6 +10,9 @@ use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, SnapshotRoom};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host, snapshots};
 
+/// A stream that waits for memory is still received up to so many bytes, because those are then there if the primary fails.
+const ASIDE_BYTES_MIN: usize = 1 << 20;
+
 /// Applies what was put aside, if it need not wait any more. Returns true then. This must precede the requests of
 /// clients, so that a promotion keeps all that has been received.
 #[inline]
@@ -134,24 +137,26 @@ pub(super) fn snapshot_window_bytes(host: &impl Host) -> u64 {
     SnapshotRoom::stream_bytes_max(&core.memory, &core.view).saturating_sub(unapplied_bytes)
 }
 
-/// Whether a snapshot lacks room for more of the stream. Where the stream is put aside anyway, some is still received, because
-/// it is then there if the primary fails.
+/// Whether a snapshot or the container lacks room to receive more of the stream.
 #[inline]
-pub fn is_full_for_snapshot(host: &impl Host) -> bool {
-    const ASIDE_BYTES_MIN: usize = 1 << 20;
+pub fn lacks_room(host: &impl Host) -> bool {
     let aside_bytes = state(host).dealer.aside_bytes;
-    snapshots::lacks_room(host, aside_bytes) && !is_wanted(host) && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
+    (snapshots::lacks_room(host, aside_bytes) && !is_wanted(host) || is_braked(host))
+        && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
 }
 
-/// The bytes that have come of a large command or transaction. The node copies them when it applies them.
+/// The bytes that have come of a large command or transaction. The node copies them when it applies them. Bytes that were put aside
+/// do not count, because they may be many small commands.
 #[inline]
 pub fn incoming_bytes(host: &impl Host) -> usize {
-    Some(state(host).dealer.stream.pending_bytes()).filter(|bytes| *bytes >= LARGE_REQUEST_BYTES).unwrap_or(0)
+    let dealer = &state(host).dealer;
+    let bytes = dealer.stream.pending_bytes().saturating_sub(dealer.aside_bytes);
+    if bytes >= LARGE_REQUEST_BYTES { bytes } else { 0 }
 }
 
 /// Whether the stream waits until a full container has room again, as the writes of clients do (`engine::memory::brake`).
 #[inline]
-pub fn is_braked(host: &impl Host) -> bool {
+fn is_braked(host: &impl Host) -> bool {
     match host.core().memory.braked() {
         Braked::Nobody => false,
         Braked::LargeWrites => incoming_bytes(host) > 0 && !is_wanted(host),

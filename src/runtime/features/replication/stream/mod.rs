@@ -18,7 +18,7 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, incoming_bytes, outlasts_link, wants_barrier,
     wants_loan,
 };
-pub(super) use aside::{is_braked, is_full_for_snapshot, is_paused_by_client, try_apply_before_leading};
+pub(super) use aside::{is_paused_by_client, lacks_room, try_apply_before_leading};
 pub(super) use buffered::{begin_with, has_buffered_work, promotion_waits};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};

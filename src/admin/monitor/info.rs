@@ -117,6 +117,12 @@ impl Info {
         self.numbered("db").into_iter().map(|(number, line)| (number, count(line, "keys"))).collect()
     }
 
+    /// Returns the mean CPU time of a command, from the section `commandstats`. `None` if no time is known.
+    pub fn mean_call_us(&self, command: &str) -> Option<f64> {
+        let line = self.fields.get(&format!("cmdstat_{command}"))?;
+        Some(real(item(line, "usec_per_call"))).filter(|us| *us > 0.0)
+    }
+
     /// Returns the commands that have run since the statistics were reset, each with its number of calls.
     pub fn called_commands(&self) -> impl Iterator<Item = (&str, u64)> {
         self.starting_with("cmdstat_").map(|(name, line)| (name, count(line, "calls"))).filter(|(_, calls)| *calls > 0)

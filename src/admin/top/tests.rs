@@ -8,7 +8,7 @@ use ratatui::style::{Color, Modifier};
 use super::app::{App, Page};
 use super::keys;
 use super::view::{self, Scene};
-use crate::admin::monitor::hottest::{HeatUnit, HotKey, HottestKeys};
+use crate::admin::monitor::hottest::{HotKey, HottestKeys};
 use crate::admin::monitor::inspect::{ClientEntry, Clients, SlotHeat, SlowEntry};
 use crate::admin::monitor::model::*;
 use crate::admin::monitor::sample::{LargeKey, LargestKeys};
@@ -163,8 +163,8 @@ impl Session {
         page.clients.answer = Some(Ok(Clients { count: 500, largest: vec![client; 100] }));
         let keys = vec![LargeKey { name: text(), database: 3, kind: "hash".to_owned(), memory_bytes: 1 << 30 }];
         page.largest_keys.answer = Some(Ok(LargestKeys { sampled: 5, total: 9, keys }));
-        let keys = vec![HotKey { name: text(), database: 0, amount: 30 }];
-        page.hottest_keys.answer = Some(Ok(HottestKeys { unit: HeatUnit::CpuUs, total: 40, seconds: 1.0, keys }));
+        let keys = vec![HotKey { name: text(), database: 0, cpu_us: 30.0 }];
+        page.hottest_keys.answer = Some(Ok(HottestKeys { is_estimate: false, total_us: 40.0, seconds: 1.0, keys }));
         self
     }
 }

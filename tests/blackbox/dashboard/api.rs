@@ -331,20 +331,16 @@ fn samples_find_a_list_with_one_large_element_keys_without_a_fixed_place_and_rea
             names.join(" ")
         };
         let hottest = || Vec::from_iter(dashboard.post("/api/hottest-keys", "").json().items().iter().map(names));
-        let units = || {
-            Vec::from_iter(
-                dashboard.post("/api/hottest-keys", "").json().items().iter().map(|part| part.at("answer.unit").text()),
-            )
+        let estimates = || {
+            let parts = dashboard.post("/api/hottest-keys", "").json().items();
+            Vec::from_iter(parts.iter().map(|part| part.at("answer.is_estimate").text()))
         };
-        let has_all = |keys: Vec<String>| keys[0] == "jobs queue written" && keys[1].contains("list");
-        assert!(holds_within(LIMIT, || has_all(hottest())), "{:?}", hottest());
-        assert_eq!(units(), ["cpu_us"; 2]);
-        // The results of an operator's session must stay, so MONITOR is used.
-        for node in [&primary, &replica] {
-            node.connect().pipeline(&["HOTKEYS START METRICS 1 NET", "HOTKEYS STOP"]);
+        for is_estimate in ["false", "true"] {
+            assert!(holds_within(LIMIT, || hottest() == ["jobs queue written", "list"]), "{:?}", hottest());
+            assert_eq!(estimates(), [is_estimate, "true"]);
+            // The results of an operator's session must stay, so MONITOR is used from now on.
+            primary.connect().pipeline(&["HOTKEYS START METRICS 1 NET", "HOTKEYS STOP"]);
         }
-        assert!(holds_within(LIMIT, || hottest() == ["jobs queue written", "list"]), "{:?}", hottest());
-        assert_eq!(units(), ["commands"; 2]);
         assert_eq!(primary.connect().must("HOTKEYS GET").items().len(), 1);
     });
 }

@@ -68,19 +68,19 @@ export class ActivityPage {
   /** @param {State} state */
   #hottestKeys({ snapshot, allows_data }) {
     const query = this.#hottest;
-    // A busy node ends its sample early, so only rates can be compared. A command takes about a microsecond.
-    const withRates = (/** @type {HottestKeys} */ { keys, seconds, unit }) =>
-      keys.map((key) => ({ ...key, unit, perS: key.amount / seconds }));
+    // A busy node ends its sample early, so only rates can be compared.
+    const withRates = (/** @type {HottestKeys} */ { keys, seconds }) =>
+      keys.map((key) => ({ ...key, perS: key.cpu_us / seconds }));
     const keys = merged(query, withRates, (key) => key.perS).slice(0, KEYS_SHOWN);
     const rows = keys.map((key) => [
       keyName(key, allows_data),
-      key.unit === "cpu_us" ? `${microseconds(Math.round(key.perS))} of CPU` : count(Math.round(key.perS), "command"),
+      `${microseconds(Math.ceil(key.perS))}/s`,
       linkById(snapshot, key.node),
     ]);
     const about = query.value
       ? "The nodes that have answered saw no command with a key."
       : "Watches each node for up to one second, which slows it meanwhile.";
-    const content = rows.length > 0 ? table("Hottest keys", ["Key", ">Per second", "Node"], rows) : hint(about);
+    const content = rows.length > 0 ? table("Hottest keys", ["Key", ">CPU time", "Node"], rows) : hint(about);
     return panel("hottest", "Hottest keys", loader("Sample", query), problems(query), content);
   }
 

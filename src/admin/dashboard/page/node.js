@@ -229,10 +229,13 @@ function largestKeys(query, canOpen) {
  */
 function hottestKeys(query, canOpen) {
   const { value } = query;
-  const [title, text] = value?.unit === "cpu_us" ? [">CPU time", microseconds] : [">Commands", exact];
   const rows =
-    value?.keys.map((key) => [keyName(key, canOpen), text(key.amount), percent(key.amount / value.total)]) ?? [];
-  const seen = value?.unit === "cpu_us" ? "Measured with HOTKEYS." : "Counted with MONITOR.";
+    value?.keys.map((key) => [
+      keyName(key, canOpen),
+      microseconds(Math.ceil(key.cpu_us)),
+      percent(key.cpu_us / value.total_us),
+    ]) ?? [];
+  const seen = value?.is_estimate ? "Estimated from MONITOR." : "Measured by HOTKEYS.";
   return panel(
     "hottest",
     "Hottest keys",
@@ -240,7 +243,7 @@ function hottestKeys(query, canOpen) {
     problem(query.error),
     hint(value ? seen : "Watches the node for up to one second, which slows it meanwhile."),
     value && rows.length === 0 && hint("No command has named a key."),
-    rows.length > 0 && table("Hottest keys", ["Key", title, ">Share"], rows),
+    rows.length > 0 && table("Hottest keys", ["Key", ">CPU time", ">Share"], rows),
   );
 }
 

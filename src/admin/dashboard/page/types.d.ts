@@ -218,10 +218,10 @@ interface LargestKeys {
 }
 
 interface HottestKeys {
-  unit: "cpu_us" | "commands";
-  total: number;
+  is_estimate: boolean;
+  total_us: number;
   seconds: number;
-  keys: { name: string; database: number; amount: number }[];
+  keys: { name: string; database: number; cpu_us: number }[];
 }
 
 interface NodePart<T> {

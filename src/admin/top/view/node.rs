@@ -13,7 +13,7 @@ use super::{
     SELECTED, Scene, bar, charts, draw_notice, fitting, focused, format, frame, gauge, panel, slots, status,
     with_remark,
 };
-use crate::admin::monitor::hottest::{HeatUnit, HotKey, HottestKeys};
+use crate::admin::monitor::hottest::{HotKey, HottestKeys};
 use crate::admin::monitor::inspect::{ClientEntry, Clients, SlowEntry};
 use crate::admin::monitor::model::{Core, GuardActions, Node, Shard, Stats};
 use crate::admin::monitor::sample::{LargeKey, LargestKeys};
@@ -292,20 +292,15 @@ fn draw_hottest_keys(hottest: &HottestKeys, place: Place<'_>, buffer: &mut Buffe
     if hottest.keys.is_empty() {
         return notice("No command has named a key during the sample.".dim(), place, buffer);
     }
-    let share = |key: &HotKey| key.amount as f64 / hottest.total as f64;
-    let (title, text, remark): (_, fn(u64) -> String, _) = match hottest.unit {
-        HeatUnit::CpuUs => ("CPU time", |us| format::microseconds(us as f64), "by HOTKEYS".to_owned()),
-        HeatUnit::Commands => {
-            ("Commands", |count| count.to_string(), format!("{} watched", count(hottest.total as usize, "command")))
-        }
-    };
+    let share = |key: &HotKey| key.cpu_us / hottest.total_us;
+    let remark = if hottest.is_estimate { "estimated from MONITOR" } else { "measured by HOTKEYS" };
     let columns = [
         Column::figure("Share", 1, 6, |key: &HotKey| format::percent(share(key))),
         Column::text("", 3, |key: &HotKey| bar(share(key), BAR_WIDTH, Color::Magenta)),
-        Column::figure(title, 2, 8, |key: &HotKey| text(key.amount)),
+        Column::figure("CPU time", 2, 8, |key: &HotKey| format::microseconds(key.cpu_us)),
         Column::rest("Key", 0, 16, |key: &HotKey| key_name(&key.name, key.database)),
     ];
-    table::draw(&columns, &hottest.keys, remarked(place, &remark), buffer);
+    table::draw(&columns, &hottest.keys, remarked(place, remark), buffer);
 }
 
 fn key_name(name: &str, database: u64) -> Line<'static> {

@@ -33,12 +33,16 @@ fn fill_container(replica: &Node) {
 
 #[test]
 fn a_large_transaction_of_the_primary_waits_only_if_the_container_lacks_room_for_its_copies() {
-    simulate(6, |seed| {
-        let ([primary, replica], lacks_room) = (primary_and_replica(seed), seed < 3);
+    simulate(12, |seed| {
+        let ([primary, replica], lacks_room) = (primary_and_replica(seed), seed % 6 < 3);
         leave_free(&replica, if lacks_room { 12 << 20 } else { 60 << 20 });
         primary.must("SET small 1");
         sleep_ms(50);
         assert_eq!(replica.ask("DBSIZE"), ":2");
+        if seed >= 6 {
+            // The transaction arrives whole while the stream is put aside.
+            replica.must("CLIENT PAUSE 100 WRITE");
+        }
         let script = "for n = 1, 2000 do redis.call('SET', n, string.rep('x', 4000)) end";
         primary.must(&format!("EVAL \"{script}\" 0"));
         sleep_ms(300);

@@ -145,13 +145,15 @@ pub fn lacks_room(host: &impl Host) -> bool {
         && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
 }
 
-/// The bytes that have come of a large command or transaction. The node copies them when it applies them. Bytes that were put aside
-/// do not count, because they may be many small commands.
+/// The bytes that the node will apply, and copy, at one time: a large command or transaction, or much that was put aside. 0 if they
+/// are few.
 #[inline]
 pub fn incoming_bytes(host: &impl Host) -> usize {
     let dealer = &state(host).dealer;
-    let bytes = dealer.stream.pending_bytes().saturating_sub(dealer.aside_bytes);
-    if bytes >= LARGE_REQUEST_BYTES { bytes } else { 0 }
+    let bytes = dealer.stream.pending_bytes();
+    // What the brake itself lets gather must not pass for a large write, which would wait longer.
+    let gathered_bytes = dealer.aside_bytes.min(3 * ASIDE_BYTES_MIN);
+    if bytes >= gathered_bytes + LARGE_REQUEST_BYTES { bytes } else { 0 }
 }
 
 /// Whether the stream waits until a full container has room again, as the writes of clients do (`engine::memory::brake`).

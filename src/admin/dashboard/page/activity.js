@@ -69,12 +69,12 @@ export class ActivityPage {
   #hottestKeys({ snapshot, allows_data }) {
     const query = this.#hottest;
     // A busy node ends its sample early, so only rates can be compared.
-    const withRates = (/** @type {HottestKeys} */ { keys, seconds }) =>
-      keys.map((key) => ({ ...key, perS: key.cpu_us / seconds }));
+    const withRates = (/** @type {HottestKeys} */ { keys, seconds, is_estimate }) =>
+      keys.map((key) => ({ ...key, is_estimate, perS: key.cpu_us / seconds }));
     const keys = merged(query, withRates, (key) => key.perS).slice(0, KEYS_SHOWN);
     const rows = keys.map((key) => [
       keyName(key, allows_data),
-      `${microseconds(Math.ceil(key.perS))}/s`,
+      `${key.is_estimate ? "about " : ""}${microseconds(Math.ceil(key.perS))}/s`,
       linkById(snapshot, key.node),
     ]);
     const about = query.value

@@ -35,5 +35,5 @@ def is_allowed(site: Site, cli: str, name: str) -> bool:
     words = name.split("|")
     request = " ".join(words + ["app:key"] * (arity - len(words)))
     replies = site.run("; ".join(f"{cli} --raw acl dryrun {user} {request}" for user in USERS))
-    # `Site.run` fails at any other error. A refusal of the made-up key or channel means that the command itself is allowed.
+    # `Site.run` fails at any other error. If only the made-up key is refused, the command itself is allowed.
     return replies.count("no permissions to run") < len(USERS)

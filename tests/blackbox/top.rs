@@ -115,7 +115,7 @@ fn a_cluster_is_shown_at_80_and_200_columns_also_while_a_node_is_silent() {
     terminal.press(&["Enter"]).shows(&["Core Busy"]).press(&["3"]).shows(&[&format!("SET {key}")]);
 
     terminal.tmux(&["resize-window", "-x", "200", "-y", "50"]);
-    terminal.shows(&["Core Busy", "slot 0: 1", key, "by memory", "with MONITOR"]);
+    terminal.shows(&["Core Busy", "slot 0: 1", key, "by memory", "the hottest keys"]);
     terminal.press(&["5", "Enter"]).shows(&[&format!("string {key}"), "1 of 1 keys measured"]);
     assert!(!terminal.tmux(&["display-message", "-p", "#{pane_title}"]).contains("injected"));
 

@@ -125,6 +125,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("admin/", "mpsc", "the threads of the dashboard and of top report to the one that shows the model"),
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("base/simulated.rs", "AtomicBool", "a simulation of whole clusters replaces the clocks of all threads"),
+    ("base/simulated.rs", "AtomicUsize", "such a simulation also replaces the resident size that all threads see"),
     ("engine/running.rs", "thread_local", "the signal handler that reports a crash cannot reach the core"),
     ("base/account/mod.rs", "thread_local", "the allocator takes no argument that could name an account"),
     ("base/account/blocks.rs", "AtomicBool", "any thread may free a block, and must find its account"),

@@ -248,7 +248,7 @@ fn a_node_has_six_panels_which_a_wide_terminal_shows_together() {
         "10s 12.5 ms app KEYS app",
         "the 100 of 500",
         "hash db3 app",
-        "75.0% ■■■■■■■■·· 30 app",
+        "75.0% ■■■■■■■■·· 30 µs app",
     ];
     Session::new(cluster(3), WIDE)
         .press("\r")

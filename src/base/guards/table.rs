@@ -97,7 +97,7 @@ guards! {
         "Large requests or transactions do not fit together, and wait for the largest one.",
         "Add memory, raise a `maxmemory-work` that you have set, or send fewer at a time.";
     FullContainer: "full_container", Delays, "maxmemory-work", [],
-        "Writes wait because the container is full, until defragmentation or the disk has returned memory.",
+        "Writes, also those from a primary, wait because the container is full, until defragmentation or the disk has returned memory.",
         "Add memory, or lower `maxmemory`.";
     UnreadOutput: "unread_output", Delays, "maxmemory-work", [],
         "A client waits until it has read its replies, which take much of the memory for work.",

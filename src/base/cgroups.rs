@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub(super) type Reader<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 pub(super) fn read_text(path: &Path) -> Option<String> {
-    fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    fs::read(path).ok().map(String::from_utf8_lossy_owned)
 }
 
 /// The version of a hierarchy of cgroups, which decides the names of its files.

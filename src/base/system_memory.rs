@@ -89,7 +89,8 @@ pub struct Measurement {
 }
 
 impl AvailableMemory {
-    /// `None` without /proc.
+    /// `None` without /proc. Its cost depends on the machine, so the tests that count instructions leave it out, by its name.
+    #[inline(never)]
     pub fn measure(&mut self) -> Option<Measurement> {
         self.measure_with(&read_text)
     }
@@ -142,6 +143,8 @@ const V2_NAMES: CgroupNames = CgroupNames {
 struct Cgroup {
     folder: PathBuf,
     names: &'static CgroupNames,
+    /// Whether the process itself is in it.
+    is_own: bool,
 }
 
 impl Cgroup {
@@ -150,7 +153,8 @@ impl Cgroup {
     }
 
     fn limit_bytes(&self, read: Reader<'_>) -> Option<u64> {
-        let inherited = self.names.inherited_limit.and_then(|name| {
+        // The own cgroup inherits from all others. For the memory.stat of a parent, the kernel sums up all cgroups below it.
+        let inherited = self.names.inherited_limit.filter(|_| self.is_own).and_then(|name| {
             read(&self.folder.join("memory.stat"))?.lines().find_map(|line| line.strip_prefix(name)?.parse().ok())
         });
         self.names.limits.iter().filter_map(|file| self.number(read, file)).chain(inherited).min()
@@ -171,11 +175,16 @@ fn lowest_limit(read: Reader<'_>) -> Option<u64> {
 }
 
 fn cgroups(read: Reader<'_>) -> Option<Vec<Cgroup>> {
-    let cgroup = |(folder, version)| match version {
-        Version::V1 => Cgroup { folder, names: &V1_NAMES },
-        Version::V2 => Cgroup { folder, names: &V2_NAMES },
+    let folders = cgroups::folders(read, "memory")?;
+    let cgroup = |(folder, version): &(PathBuf, Version)| Cgroup {
+        folder: folder.clone(),
+        names: match version {
+            Version::V1 => &V1_NAMES,
+            Version::V2 => &V2_NAMES,
+        },
+        is_own: !folders.iter().any(|(other, _)| other.parent() == Some(folder)),
     };
-    Some(cgroups::folders(read, "memory")?.into_iter().map(cgroup).collect())
+    Some(folders.iter().map(cgroup).collect())
 }
 
 #[cfg(test)]
@@ -224,6 +233,21 @@ mod tests {
         assert_eq!(limit("5:cpu,cpuacct:/y\n4:memory:/docker/x\n0::/", mounts, &files), Some(300));
         let below_pod = [files[0], ("/cg/memory/memory.stat", "rss 1\nhierarchical_memory_limit 200")];
         assert_eq!(limit("4:memory:/docker/x", mounts, &below_pod), Some(200));
+    }
+
+    #[test]
+    fn the_statistics_of_a_parent_without_a_limit_are_not_read() {
+        let files = [
+            ("/proc/self/cgroup", "4:memory:/system.slice/node"),
+            ("/proc/self/mountinfo", "32 24 0:28 / /cg ro - cgroup cgroup rw,memory"),
+            ("/cg/system.slice/node/memory.stat", "hierarchical_memory_limit 200"),
+        ];
+        let read = |path: &Path| {
+            let text = files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned());
+            assert!(text.is_some() || !path.ends_with("memory.stat"), "{path:?} is read");
+            text
+        };
+        assert_eq!(lowest_limit(&read), Some(200));
     }
 
     fn available(gauge: &mut AvailableMemory, groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {

@@ -7,7 +7,7 @@ use slotcore::base::slot::key_slot;
 use slotcore::cluster::view::SlotOwners;
 
 use super::requests::{assert_fit, has_figures};
-use super::{FILE, LIMIT, all, skip};
+use super::{CALLGRIND, FILE, LIMIT, all, skip};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server};
 
@@ -56,16 +56,7 @@ impl Hops {
             return None;
         }
         let file = format!("--callgrind-out-file={FILE}");
-        let tool = [
-            "valgrind",
-            "-q",
-            "--tool=callgrind",
-            "--vgdb=no",
-            "--fair-sched=yes",
-            "--compress-strings=no",
-            MARK,
-            &file,
-        ];
+        let tool = [&CALLGRIND[..], &["--compress-strings=no", MARK, &file]].concat();
         // With `hz 1`, the ticks count for little. Under valgrind, a thread that sleeps in io_uring stops all others.
         let args = format!(
             "--cores {cores_count} --active-cores all --cluster-enabled yes --hz 1 --io-backend epoll --slowlog-log-slower-than -1"

@@ -19,6 +19,20 @@ const FILE: &str = "counts";
 /// Callgrind slows the server down some fifty times.
 const LIMIT: Duration = Duration::from_secs(120);
 
+/// The options of callgrind for all these tests.
+const CALLGRIND: [&str; 7] = [
+    "valgrind",
+    "-q",
+    "--tool=callgrind",
+    "--vgdb=no",
+    // Valgrind runs one thread at a time. Without fair scheduling, the core starves the thread that writes files.
+    "--fair-sched=yes",
+    // Once a second, the tick reads the kernel's tables of memory, whose number and length depend on the machine. That is not
+    // counted. The option alone would count nothing else, so the next one must follow it.
+    "--toggle-collect=*AvailableMemory>::measure",
+    "--collect-atstart=yes",
+];
+
 /// A node with one core whose turns are counted, and a client of it.
 struct Counted {
     server: Server,
@@ -33,9 +47,7 @@ impl Counted {
             return None;
         }
         let file = format!("--callgrind-out-file={FILE}");
-        // Valgrind runs one thread at a time. Without fair scheduling, the core starves the thread that writes files.
-        let tool =
-            ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--fair-sched=yes", "--dump-before=syscall", &file];
+        let tool = [&CALLGRIND[..], &["--dump-before=syscall", &file]].concat();
         let args = [&["--cores", "1", "--hz", "1", "--slowlog-log-slower-than", "-1"], args].concat();
         // The memory of valgrind would count as waste.
         let args = [&["--active-defrag-ignore-bytes", "10gb"], &args[..]].concat();

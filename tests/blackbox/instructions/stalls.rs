@@ -9,6 +9,8 @@ use crate::support::{Client, holds_within};
 
 /// The instructions of a turn that does one slice of long work.
 const SLICE: u64 = 1_800_000;
+/// The instructions of a turn with the tick of an idle node. A tick can fall into any turn, so each limit must have room for it.
+const TICK: u64 = 45_000;
 /// Between two questions about background work. Each question adds turns, and slows that work.
 const POLL_PAUSE: Duration = Duration::from_millis(300);
 
@@ -16,6 +18,7 @@ impl Counted {
     /// Asserts that no turn takes more than `limit` instructions while `work` runs.
     #[track_caller]
     fn check(&mut self, what: &str, limit: u64, work: impl FnOnce(&mut Client)) {
+        assert!(limit >= 2 * TICK, "{what}: a tick in the same turn could exceed the limit");
         let turns = self.turns(work);
         let longest = turns[0];
         println!("{what}: {longest} instructions in the longest of {} turns, {limit} are allowed", turns.len());
@@ -40,6 +43,23 @@ fn until_zero(client: &mut Client, section: &str, field: &str) {
     };
     // Slices end by the clock, so a busy machine needs over a thousand turns, and callgrind writes a file for each.
     assert!(holds_within(5 * LIMIT, is_zero), "{field} is not 0");
+}
+
+#[test]
+fn the_tick_of_an_idle_node_is_short() {
+    let Some(mut node) = Counted::start("instructions::stalls, ticks", &[]) else { return };
+    let mut ticks = Vec::new();
+    let has_ticked_enough = || {
+        std::thread::sleep(POLL_PAUSE);
+        ticks.extend(node.take_counts(&["CoreServer>::tick"]));
+        ticks.len() >= 5
+    };
+    assert!(holds_within(LIMIT, has_ticked_enough));
+    println!("a turn with a tick: {ticks:?} instructions, {TICK} are allowed");
+    // The first tick also sets things up.
+    ticks.sort_unstable();
+    ticks.pop();
+    assert!(ticks.iter().all(|count| *count <= TICK), "{ticks:?} instructions, more than {TICK}");
 }
 
 #[test]

@@ -17,10 +17,11 @@ use crate::base::number::parse_i64;
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::Args;
 
-/// Whether writes of this caller may have to wait.
+/// Whether writes of this caller may have to wait. Those of a slot import do: the source's next SYNCSLOTS waits behind them, and
+/// a failed import drops them.
 #[inline]
 pub fn may_wait(core: &Core, caller: &Caller) -> bool {
-    !caller.must_not_wait && is_in_snapshot(core)
+    is_in_snapshot(core) && (!caller.must_not_wait || caller.origin.is_migration())
 }
 
 /// Whether this core has keys that a snapshot has still to save, and can wait for it.

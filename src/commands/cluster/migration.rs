@@ -522,7 +522,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.stalls.lacks_room() && (core.stalls.has(Guard::Compression) || core.stalls.has(Guard::FullContainer)) {
         return Verdict::Wait(Awaited::RoomForWrites);
     }
-    // The core that runs such a write must not hold it, so it waits here.
+    // New keys would take the room that the snapshot's copies still need.
     if SnapshotRoom::has_copies(&core.memory) && SnapshotRoom::shortage(&core.memory, &core.view).is_some() {
         return Verdict::Wait(Awaited::RoomInSnapshot);
     }

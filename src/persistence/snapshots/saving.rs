@@ -95,10 +95,6 @@ struct Moves {
     slots_left_s: Option<i64>,
     /// When the first keys came from another shard that no snapshot has.
     arrived_s: Option<i64>,
-    /// What the node had allocated before the slots began to come that it imports now.
-    bytes_before_import: u64,
-    /// No save point begins a snapshot, because there is no room for a copy of what is being imported.
-    defers_save_points: bool,
 }
 
 /// A snapshot under way.
@@ -222,19 +218,6 @@ impl Saving {
         if relies_on_snapshots(config) {
             self.moves.arrived_s.get_or_insert(now_s);
         }
-    }
-
-    /// Takes the node's allocated bytes at each tick, and returns how many of them a slot import under way has added.
-    pub fn imported_bytes(&mut self, is_importing: bool, allocated_bytes: u64) -> u64 {
-        if !is_importing {
-            self.moves.bytes_before_import = allocated_bytes;
-        }
-        allocated_bytes.saturating_sub(self.moves.bytes_before_import)
-    }
-
-    /// Lets save points wait, or ends that. Snapshots for other reasons still begin.
-    pub fn defer_save_points(&mut self, defers: bool) {
-        self.moves.defers_save_points = defers;
     }
 
     /// The number of the snapshot that has begun last, or 0.
@@ -373,7 +356,7 @@ impl Saving {
         let is_reached = |point: &&SavePoint| {
             unsaved >= u64::from(point.changes) && age_s > i64::try_from(point.seconds).unwrap_or(i64::MAX)
         };
-        let reached = config.save.iter().find(is_reached).filter(|_| !self.moves.defers_save_points);
+        let reached = config.save.iter().find(is_reached);
         if let Some(point) = reached {
             tracing::info!("{} changes in {} seconds. Saving...", point.changes, point.seconds);
         }
@@ -509,18 +492,5 @@ mod tests {
         saving.note_flush(&config(&[(3600, 1)]));
         assert!(saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
         assert!(!saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
-    }
-
-    #[test]
-    fn an_import_defers_save_points_but_not_the_snapshot_for_keys_that_have_come() {
-        let (config, mut saving) = (config(&[(1, 1)]), Saving::new(0));
-        let ticks = [(false, 100), (true, 130), (true, 190), (false, 190)];
-        assert_eq!(ticks.map(|(is_importing, bytes)| saving.imported_bytes(is_importing, bytes)), [0, 30, 90, 0]);
-        saving.defer_save_points(true);
-        assert!(!saving.is_due(&config, 10, 5, false));
-        saving.note_arrival(&config, 10);
-        assert!(saving.is_due(&config, 10 + AFTER_ARRIVAL_S, 5, false));
-        saving.defer_save_points(false);
-        assert!(saving.is_due(&config, 100, 5, false));
     }
 }

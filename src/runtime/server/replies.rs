@@ -164,11 +164,13 @@ impl Replies<'_> {
     }
 
     /// Drops the waiting writes of a failed import of these slots. They would run after its keys have been removed.
+    /// The shares of a SYNCSLOTS stay, because the connection's core waits for them.
     pub fn drop_imports(&mut self, slots: &SlotSet) {
         let clients: Vec<u64> = self.waits.with_work().map(|wait| wait.client.id).collect();
         for id in clients {
             let mut dropped = Vec::new();
-            let is_failed = |work: &Work| work.is_import() && work.concerns(self.core, slots);
+            let is_failed =
+                |work: &Work| work.is_import() && work.target().is_some() && work.concerns(self.core, slots);
             if let Some(wait) = self.waits.get_mut(id) {
                 dropped.extend(wait.work.iter().filter(|work| is_failed(work)).filter_map(Work::target));
                 wait.work.retain(|work| !is_failed(work));

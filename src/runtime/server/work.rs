@@ -235,8 +235,11 @@ impl Work {
     }
 
     /// Whether a pause holds work that has waited. A pause begins when all work between the cores has run, but does not
-    /// wait for such work.
+    /// wait for such work. No pause holds an import: two nodes that move slots to each other would wait for each other.
     fn is_paused(&self, core: &Core) -> bool {
+        if self.is_import() {
+            return false;
+        }
         let writes = self
             .commands()
             .any(|(spec, args)| spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args)));

@@ -1,8 +1,6 @@
 //! Large streams and strings that move in parts under random writes. A standalone node gets the same writes, and says
 //! what the target must have.
 
-use std::time::Duration;
-
 use super::migrate_slots::{Proxied, begin_move, is_over, last_job, moves, proxied_as};
 use super::migrate_slots_large::sent_bytes;
 use super::nodes::{LIMIT, PATIENT, join, patient_node};
@@ -260,25 +258,6 @@ fn a_stream_begins_anew_if_its_old_entries_take_half_of_the_room() {
     proxy.release();
     assert!(holds_within(LIMIT, || is_over(&last_job(&source, "state")) && is_over(&last_job(&target, "state"))));
     assert!(describe(&mut target.connect()) == expected);
-}
-
-#[test]
-fn a_target_takes_no_keys_while_its_snapshot_lacks_room() {
-    let (target, source) = (patient_node(&["--enable-debug-command", "yes"]), patient_node(&[]));
-    join(&[&target, &source]);
-    source.connect().must(&format!("SET {KEY} v"));
-    let mut client = target.connect();
-    client.must(&format!("SADD b {}", (0..50_000).map(|number| format!("m{number} ")).collect::<String>()));
-    for line in ["CONFIG SET rdb-key-save-delay 1000000000", "BGSAVE", "SADD b first"] {
-        client.must(line);
-    }
-    assert!(holds_within(LIMIT, || client.info_number("mem_work_snapshot_copies") > 0));
-    client.must("DEBUG SET-SNAPSHOT-ROOM 0");
-    begin_move(&source, &target, SLOT, SLOT);
-    assert!(!holds_within(Duration::from_millis(500), || is_over(&last_job(&source, "state"))));
-    client.must("CONFIG SET rdb-key-save-delay 0");
-    assert!(holds_within(LIMIT, || last_job(&source, "state") == "success"));
-    assert_eq!(client.must(&format!("GET {KEY}")).text(), "v");
 }
 
 #[test]

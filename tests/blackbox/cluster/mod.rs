@@ -24,6 +24,7 @@ pub mod migrate_slots;
 mod migrate_slots_faults;
 mod migrate_slots_large;
 mod migrate_slots_parts;
+mod migrate_slots_snapshots;
 mod mirrored_load;
 pub mod moving;
 pub mod nodes;

@@ -43,13 +43,11 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
 use crate::engine::gate::{Awaited, Verdict};
-use crate::engine::memory::SnapshotRoom;
 use crate::engine::migration::MigrationMessage;
 use crate::engine::migration::bundle;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::view::MigrationView;
 use crate::resp::{Args, ArgsBuf, write_request};
-use crate::runtime::net::connection::Connection;
 use crate::runtime::process::allocator::Uncounted;
 
 /// The jobs get a tick so often.
@@ -251,12 +249,6 @@ pub fn carry_out(host: &mut impl Host, order: MigrationEffect) {
 /// have earlier requests of this connection.
 #[cold]
 pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>, has_running: bool) -> Verdict {
-    /// While a snapshot copies values, only so many requests are on their way to other cores, which cannot hold them.
-    const RUNNING_MAX: usize = 64;
-    let has_many = |connection: &Connection| connection.pending.len() >= RUNNING_MAX;
-    if has_running && SnapshotRoom::has_copies(&host.core().memory) && host.connection(index).is_some_and(has_many) {
-        return Verdict::Wait(Awaited::EarlierRequests);
-    }
     let verdict = words::judge(host.core_mut(), index, args);
     if has_running && matches!(verdict, Verdict::Refused { error: CommandError::OutOfMemory, .. }) {
         return Verdict::Wait(Awaited::EarlierRequests);

@@ -36,7 +36,6 @@ use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
 use crate::base::simulated;
 use crate::base::slot::SlotSet;
-use crate::cluster::migration::End;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::memory::{CutContents, SnapshotRoom, SnapshotShortage};
@@ -144,7 +143,6 @@ impl Feature for SnapshotsDriver {
     /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first().filter(|host| !host.core().view.disk.loading) else { return };
-        follow_import(host);
         let (core, driver) = host.split::<Self>();
         driver.own.follow(&core.view.config);
         let (now_s, changes, is_whole) =
@@ -303,17 +301,6 @@ pub fn lacks_room(host: &impl Host, waiting_bytes: usize) -> bool {
     const STEPS_COUNT: u64 = 16;
     let step_bytes = || SnapshotRoom::stream_bytes_max(&host.core().memory, &host.core().view);
     state(host).target.is_some() && waiting_bytes as u64 >= step_bytes().saturating_mul(STEPS_COUNT)
-}
-
-/// Defers save points while a slot import has taken more than a third of the room. The imported writes cannot wait on their core,
-/// and right after a cut a single one can copy all of a large hash.
-fn follow_import(host: &mut impl FirstHost) {
-    let is_importing = host.node().migrations.open(End::Import).next().is_some();
-    let memory = &host.core().memory;
-    let allocated_bytes = memory.ledger().settle(memory.allocated_bytes()).max(0).unsigned_abs();
-    let imported_bytes = host.node_mut().persistence.saving.imported_bytes(is_importing, allocated_bytes);
-    let lacks_room = SnapshotRoom::is_exceeded_by(&host.core().memory, &host.core().view, 2 * imported_bytes);
-    host.node_mut().persistence.saving.defer_save_points(lacks_room);
 }
 
 fn reserve_buffers(host: &mut impl Host) {

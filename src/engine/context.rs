@@ -144,11 +144,6 @@ impl<'a> DataContext<'a> {
         Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && self.has_work_limits())
     }
 
-    /// Whether CLIENT REPLY BOUNDED applies to a read of one key. A command that builds its reply apart stops by itself.
-    pub fn bounds_reply(&self) -> bool {
-        self.caller.bounds_replies && !self.caller.must_not_wait
-    }
-
     /// Calls `work` with the index and the key of every `step`th argument from the first one on. Keys are loaded into the
     /// CPU's cache in groups, so that the command does not wait for the memory of each by itself.
     #[inline]

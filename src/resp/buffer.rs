@@ -143,7 +143,7 @@ impl ReplyBuffer {
         }
         let tail = std::mem::replace(&mut self.tail, Vec::with_capacity(PIECE_ROOM_BYTES));
         self.pieces.push_back(Piece::Owned(tail));
-        self.spend();
+        self.check_allowance(self.length);
     }
 
     /// Appends bytes without copying them.
@@ -161,16 +161,36 @@ impl ReplyBuffer {
             end.memory_bytes = end.memory_bytes.saturating_add(piece.borrowed_bytes());
         }
         self.pieces.push_back(piece);
-        self.spend();
+        self.check_allowance(self.length);
     }
 
-    /// Notes when the allowance is used up.
-    fn spend(&mut self) {
+    /// Cuts the reply off if the allowance is less than a buffer of this length.
+    fn check_allowance(&mut self, length: usize) {
         match self.limit {
-            Limit::UpTo(end) if self.length > end.length_bytes => self.limit = Limit::Exceeded(Overrun::Length),
-            Limit::UpTo(end) if self.length > end.memory_bytes => self.limit = Limit::Exceeded(Overrun::Memory),
+            Limit::UpTo(end) if length > end.length_bytes => self.limit = Limit::Exceeded(Overrun::Length),
+            Limit::UpTo(end) if length > end.memory_bytes => self.limit = Limit::Exceeded(Overrun::Memory),
             _ => {}
         }
+    }
+
+    /// The most bytes for which [`ReplyBuffer::expect`] returns true. A short reply always has room.
+    #[inline]
+    pub fn room_bytes(&self) -> usize {
+        match self.limit {
+            Limit::None => usize::MAX,
+            Limit::UpTo(end) => end.length_bytes.min(end.memory_bytes).saturating_sub(self.length).max(PIECE_MIN_BYTES),
+            Limit::Exceeded(_) => 0,
+        }
+    }
+
+    /// Announces that at least so many bytes of the buffer's own will follow. If they have no room, cuts the reply off now and
+    /// returns false, so that its writer need not prepare them.
+    #[inline]
+    pub fn expect(&mut self, bytes: usize) -> bool {
+        if bytes > self.room_bytes() {
+            self.check_allowance(self.length.saturating_add(bytes));
+        }
+        !self.is_cut_off()
     }
 
     /// Lets what follows grow by about so much at most; what is written beyond is dropped, until `end_allowance`.
@@ -535,6 +555,23 @@ mod tests {
             buffer.extend(b" and after");
             assert!(buffer.end_allowance().is_none());
             assert_eq!(buffer.to_vec(), b"before and after");
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_expected_cut_a_reply_off_only_if_they_have_no_room() {
+        for (length_bytes, memory_bytes, room_bytes, overrun) in [
+            (1 << 20, 2 << 20, 1 << 20, Overrun::Length),
+            (2 << 20, 1 << 20, 1 << 20, Overrun::Memory),
+            (usize::MAX, 0, PIECE_MIN_BYTES, Overrun::Memory),
+        ] {
+            let mut buffer = ReplyBuffer::new();
+            buffer.extend(b"an earlier reply");
+            assert!(buffer.expect(usize::MAX));
+            buffer.allow(Allowance { length_bytes, memory_bytes });
+            assert_eq!(buffer.room_bytes(), room_bytes);
+            assert!(buffer.expect(room_bytes) && !buffer.expect(room_bytes + 1) && !buffer.expect(0));
+            assert_eq!(buffer.end_allowance(), Some(overrun));
         }
     }
 

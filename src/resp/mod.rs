@@ -19,6 +19,8 @@ pub use write::{write_head, write_length, write_request, write_word};
 
 /// After CLIENT REPLY BOUNDED, a read whose reply grows beyond about so many bytes gets [`REPLY_TOO_LONG`].
 pub const BOUNDED_REPLY_BYTES: usize = 1 << 20;
+/// The size of an empty bulk string.
+pub const BULK_BYTES_MIN: usize = b"$0\r\n\r\n".len();
 pub const REPLY_TOO_LONG: &str = "ERR the reply is too long for CLIENT REPLY BOUNDED";
 /// What a read gets that has stopped because its client could not take the reply.
 pub const OUTPUT_LIMIT_EXCEEDED: &str = "ERR the reply would exceed client-output-buffer-limit or maxmemory-clients";

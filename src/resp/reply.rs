@@ -82,6 +82,18 @@ impl<'a> Reply<'a> {
         self.buffer.is_cut_off()
     }
 
+    /// See [`ReplyBuffer::room_bytes`].
+    #[inline]
+    pub fn room_bytes(&self) -> usize {
+        self.buffer.room_bytes()
+    }
+
+    /// See [`ReplyBuffer::expect`].
+    #[inline]
+    pub fn expect(&mut self, bytes: usize) -> bool {
+        self.buffer.expect(bytes)
+    }
+
     fn is_v3(&self) -> bool {
         self.version == RespVersion::V3
     }

@@ -2,9 +2,7 @@
 
 use std::ops::Range;
 
-use super::{
-    NO_KEY, PathText, bytes_max, check_reply_size, integer, parse_value, read, select, wrong_arity, wrong_type,
-};
+use super::{NO_KEY, PathText, bytes_max, check_reply_size, integer, parse_value, read, wrong_arity, wrong_type};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
@@ -21,7 +19,9 @@ pub struct Selected<'d> {
 impl<'d> Selected<'d> {
     pub fn of(text: PathText<'_>, root: Json<'d>) -> Result<Selected<'d>, CommandError> {
         let path = text.parse()?;
-        Ok(Selected { values: select(&mut { Budget::BASE }, &path, root)?, is_legacy: path.is_legacy })
+        let mut budget = Budget::BASE;
+        budget.allow_for(root);
+        Ok(Selected { values: path.values(root, &mut budget)?, is_legacy: path.is_legacy })
     }
 
     /// Replies for each value. `describe` does that, or returns false if the value has the wrong type. For a legacy path,

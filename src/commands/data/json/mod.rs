@@ -19,7 +19,7 @@ use crate::commands::data::footprints;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Access, Arity, Flags, Group, Keys};
+use crate::engine::spec::{Access, Arity, CommandResult, Flags, Group, Keys};
 use crate::keyspace::modules::json::path::{Budget, Exhausted, Path, PathError, is_legacy, with_root};
 use crate::keyspace::modules::json::{Document, Json, Parsed, Strictness, parse};
 use crate::keyspace::{Keyspace, WrongKind};
@@ -130,16 +130,11 @@ fn read<'c, 'r>(
     Ok((document.map(Document::view), &mut cx.reply))
 }
 
-/// The values that a path selects for a command that reads. Its documents share the budget.
-fn select<'d>(budget: &mut Budget, path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
-    budget.allow_for(root);
-    Ok(path.values(root, budget)?)
-}
-
 /// Checks that a reply with these values is not much larger than `bytes_max`. A path can select a value many times.
-fn check_reply_size(values: &[Json<'_>], bytes_max: usize) -> Result<(), CommandError> {
-    let bytes = values.iter().fold(0, |sum: usize, value| sum.saturating_add(value.size_bytes()));
-    if values.len() > 1 && bytes > bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(()) }
+fn check_reply_size<'v, 'd: 'v>(values: impl IntoIterator<Item = &'v Json<'d>>, bytes_max: usize) -> CommandResult {
+    let add = |(count, bytes): (usize, usize), value: &Json<'_>| (count + 1, bytes.saturating_add(value.size_bytes()));
+    let (count, bytes) = values.into_iter().fold((0, 0), add);
+    if count > 1 && bytes > bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(()) }
 }
 
 /// `proto-max-bulk-len`, which limits the text of a document and of a reply.

@@ -26,7 +26,7 @@ use crate::keyspace::list::{End, Incoming, List};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::{Edit, Object, StringValue, Value, ValueKind};
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, BULK_BYTES_MIN, Reply};
 
 /// SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination].
 fn sort(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -96,7 +96,7 @@ impl Texts {
 }
 
 /// Copies the elements out: all of them, or those that are wanted where the order of the key stays. Also says at which
-/// places the wanted ones stand once the elements are in order.
+/// places the wanted ones stand once the elements are in order. Copies none if the reply has no room for them.
 ///
 /// # Errors
 /// `WrongType`, or sorting would exceed `maxmemory-work`.
@@ -115,6 +115,9 @@ fn gather(
         Some(Value::Object(object)) => object,
         Some(Value::String(_)) => return Err(CommandError::WrongType),
     };
+    if options.store_at.is_none() && !cx.reply.expect(least_reply_bytes(object, options)) {
+        return Ok((texts, 0..0));
+    }
     if let Some(budget) = budget.filter(|_| !options.unsorted) {
         budget.check(sorting_bytes(object))?;
     }
@@ -156,16 +159,33 @@ fn gather(
     Ok((texts, wanted))
 }
 
-/// About the least memory that sorting takes: for each element a copy, its end, its weight and its place.
-fn sorting_bytes(object: &Object) -> usize {
-    const SAMPLES_COUNT: usize = 1024;
-    let count = match object {
+/// The number of elements of a list, a set or a sorted set. 0 for any other value.
+fn elements_count(object: &Object) -> usize {
+    match object {
         Object::List(list) => list.len(),
         Object::Set(set) => set.len(),
         Object::SortedSet(set) => set.len(),
-        _ => return 0,
-    };
-    (object.memory_bytes(SAMPLES_COUNT) / 2).max(count * 3 * size_of::<usize>())
+        Object::Hash(_) | Object::Stream(_) | Object::Module(_) => 0,
+    }
+}
+
+/// The least size of the reply without STORE. A sort by numbers may fail, and then has only an error.
+fn least_reply_bytes(object: &Object, options: &Options<'_>) -> usize {
+    const NULL_BYTES: usize = b"_\r\n".len();
+    if !(options.alpha || options.unsorted) {
+        return 0;
+    }
+    let bytes_each = if options.get.is_empty() { BULK_BYTES_MIN } else { options.get.len() * NULL_BYTES };
+    options.range(elements_count(object)).len().saturating_mul(bytes_each)
+}
+
+/// About the least memory that sorting takes: for each element a copy, its end, its weight and its place.
+fn sorting_bytes(object: &Object) -> usize {
+    const SAMPLES_COUNT: usize = 1024;
+    match elements_count(object) {
+        0 => 0,
+        count => (object.memory_bytes(SAMPLES_COUNT) / 2).max(count * 3 * size_of::<usize>()),
+    }
 }
 
 /// Redis makes a sorted set large for good before it sorts it, and OBJECT ENCODING tells.

@@ -19,7 +19,7 @@ use crate::keyspace::Key;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::packing::are_too_large_to_hold;
 use crate::keyspace::sorted_set::SortedSet;
-use crate::resp::Args;
+use crate::resp::{Args, BULK_BYTES_MIN};
 
 /// What is made of the inputs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -180,18 +180,23 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
         // A table and a list of all members.
         budget.check(2 * largest.source.len() * size_of::<Entry<'_>>())?;
     }
+    // With so many entries, the reply has no room. The others need not be found.
+    let count_max = if result == ResultKind::Members { cx.reply.room_bytes() / BULK_BYTES_MIN + 1 } else { usize::MAX };
     let mut entries = match operation {
-        Operation::Union => union(&inputs, aggregate),
-        Operation::Difference => difference(&inputs),
+        Operation::Union => union(&inputs, aggregate, count_max),
+        Operation::Difference => difference(&inputs, count_max),
         Operation::Intersection => {
             let mut entries = Vec::new();
             intersection(&inputs, aggregate, &mut |entry| {
                 entries.push(entry);
-                true
+                entries.len() < count_max
             });
             entries
         }
     };
+    if result == ResultKind::Members && !cx.reply.expect(entries.len() * BULK_BYTES_MIN) {
+        return Ok(());
+    }
     sort(&mut entries);
     let sorted = entries.iter().map(|(member, score)| (member.as_element(), *score));
     if result == ResultKind::Stored {
@@ -271,12 +276,16 @@ fn sort(entries: &mut [Entry<'_>]) {
     }
 }
 
-fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> Vec<Entry<'a>> {
+/// The members of all inputs. Stops at `count_max` of them, whose scores are incomplete then.
+fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate, count_max: usize) -> Vec<Entry<'a>> {
     let largest = inputs.iter().map(|input| input.source.len()).max().unwrap_or(0);
     let mut scores: HashMap<Member<'a>, f64, ahash::RandomState> = HashMap::default();
-    scores.reserve(largest);
-    for Input { source, weight } in inputs {
+    scores.reserve(largest.min(count_max));
+    'inputs: for Input { source, weight } in inputs {
         for (member, score) in source.iter() {
+            if scores.len() == count_max {
+                break 'inputs;
+            }
             let score = number_or_zero(aggregate.weighted(score, *weight));
             scores.entry(member).and_modify(|sum| *sum = aggregate.of(*sum, score)).or_insert(score);
         }
@@ -327,15 +336,15 @@ fn intersection<'a>(inputs: &[Input<'a>], aggregate: Aggregate, visit: &mut dyn 
 }
 
 /// What is in the first input and in none of the others: either each member is looked for in the others, or those of
-/// the others are taken out of a copy of the first, whichever is less work.
-fn difference<'a>(inputs: &[Input<'a>]) -> Vec<Entry<'a>> {
+/// the others are taken out of a copy of the first, whichever is less work. Returns at most `count_max` members.
+fn difference<'a>(inputs: &[Input<'a>], count_max: usize) -> Vec<Entry<'a>> {
     let Some((first, others)) = inputs.split_first() else { return Vec::new() };
     let others: Vec<Source<'a>> = others.iter().map(|input| input.source).filter(|source| source.len() > 0).collect();
     let in_others: usize = others.iter().map(|source| source.len()).sum();
     let look_ups = first.source.len().saturating_mul(others.len());
     if look_ups / 2 <= first.source.len().saturating_add(in_others) {
         let is_left = |entry: &Entry<'a>| others.iter().all(|source| source.score(entry.0).is_none());
-        return first.source.iter().filter(is_left).collect();
+        return first.source.iter().filter(is_left).take(count_max).collect();
     }
     let mut left: HashMap<Member<'a>, f64, ahash::RandomState> = first.source.iter().collect();
     for source in others {
@@ -346,7 +355,7 @@ fn difference<'a>(inputs: &[Input<'a>]) -> Vec<Entry<'a>> {
             break;
         }
     }
-    left.into_iter().collect()
+    left.into_iter().take(count_max).collect()
 }
 
 const REPLY: Form = Form { name: "", operation: Operation::Union, count_at: 1, result: ResultKind::Members };

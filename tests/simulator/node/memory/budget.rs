@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::super::script::encode;
 use super::{BUDGET_BYTES, Cache, MIB};
 use crate::guards::{Guard, assert_acted, assert_silent};
+use crate::node::reply::Value;
 
 const REFUSAL: &str = "OOM command needs more memory than 'maxmemory-work' allows (5242880 bytes)";
 /// Its reply leaves less than an eighth of the budget to the other clients.
@@ -371,4 +372,64 @@ fn limits_of_clients_hold_while_a_reply_grows() {
             assert!(cache.node.is_closed(client) && cache.peak_bytes - before_bytes < 2 << 20, "{limit}, {request}");
         }
     }
+}
+
+fn numbers_text() -> String {
+    format!("[{}[1]]", "[123456789],".repeat(99_999))
+}
+
+/// A node with these limits, a sorted set of 400,000 members, and a document with 200,000 values.
+fn with_many_elements(directives: &str) -> Cache {
+    let mut cache = Cache::new(1, directives);
+    for first in (0..400_000).step_by(1000) {
+        cache.must(&(first..first + 1000).fold("ZADD zset".to_owned(), |line, at| line + &format!(" {at} m{at}")));
+    }
+    cache.node.send_bytes(cache.control, &encode(&["JSON.SET", "json", "$", &format!("[{}]", numbers_text())]));
+    assert_eq!(cache.read(&[cache.control], 1)[0].to_string(), "+OK");
+    cache.rest();
+    cache
+}
+
+/// The reply to a request of a new client, if that is not closed, and by how much the node has grown meanwhile.
+fn reply_and_growth(cache: &mut Cache, request: &str) -> (Option<Value>, i64) {
+    let client = cache.connect(1)[0];
+    let before_bytes = cache.node.allocated_bytes();
+    cache.peak_bytes = 0;
+    cache.node.send(client, request);
+    cache.run();
+    let reply = (!cache.node.is_closed(client)).then(|| cache.read(&[client], 1).remove(0));
+    (reply, cache.peak_bytes - before_bytes)
+}
+
+#[test]
+fn an_output_limit_bounds_the_lists_and_texts_that_a_reply_is_made_from() {
+    let mut cache = with_many_elements("maxmemory-work 0\nclient-output-buffer-limit normal 256kb 0 0");
+    let indented = format!("JSON.GET json INDENT {}", "x".repeat(200));
+    for request in [
+        "ZUNION 1 zset",
+        "ZINTER 2 zset zset",
+        "ZDIFF 2 zset none",
+        "SORT zset ALPHA",
+        "SORT_RO zset BY nosort GET # GET #",
+        "JSON.GET json $..* $[0]..* $.*..* $..[*]",
+        "JSON.MGET json $..*",
+        &indented,
+    ] {
+        let (reply, grown_bytes) = reply_and_growth(&mut cache, request);
+        assert!(reply.is_none() && grown_bytes < 10 * MIB, "{request:.40}: {grown_bytes}");
+    }
+    assert_eq!(cache.must("SORT zset ALPHA LIMIT 0 2").items().len(), 2);
+    assert_eq!(cache.must("ZUNIONSTORE copy 1 zset").integer(), 400_000);
+    assert_eq!(cache.must("ZDIFF 2 zset copy").items().len(), 0);
+    assert!(cache.last_reply("SORT zset").contains("can't be converted"));
+}
+
+#[test]
+fn the_text_of_a_document_takes_no_more_than_the_budget() {
+    let mut cache = with_many_elements("");
+    cache.fill_up();
+    let (reply, grown_bytes) = reply_and_growth(&mut cache, &format!("JSON.GET json INDENT {}", "x".repeat(200)));
+    assert!(reply.is_some_and(|reply| reply.to_string().contains(REFUSAL)));
+    assert!(grown_bytes < 4 * BUDGET_BYTES, "{grown_bytes}");
+    assert!(cache.must("JSON.GET json $[0][*]").text() == numbers_text());
 }

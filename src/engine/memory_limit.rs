@@ -27,8 +27,11 @@ pub use account::{
 };
 pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
-pub(super) use queues::is_write_too_large;
-pub use queues::{HUGE_WRITE_BYTES, is_queue_full, keeps_large_arguments, may_be_huge, queued_bytes};
+pub use queues::{
+    Copies, HUGE_WRITE_BYTES, is_huge, is_queue_full, keeps_large_arguments, may_be_huge, queued_bytes,
+    room_for_copies_bytes,
+};
+pub(super) use queues::{is_forwarded_write_too_large, is_write_too_large};
 pub(super) use replies::note_cut_reply;
 pub use replies::{charge_reply, handle_overrun, limit_reply, output_bytes_max, read_again, reply_bytes_max};
 

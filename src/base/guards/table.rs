@@ -94,7 +94,7 @@ guards! {
         "Large requests and queries take turns, because memory for work is short.",
         "Add memory, raise a `maxmemory-work` that you have set, or read in smaller parts.";
     LargeUpload: "large_upload", Delays, "maxmemory-work", [],
-        "Large requests or transactions do not fit together, and wait for the largest one.",
+        "Large requests or transactions do not fit together, and take turns.",
         "Add memory, raise a `maxmemory-work` that you have set, or send fewer at a time.";
     FullContainer: "full_container", Delays, "maxmemory-work", [],
         "Writes, also those from a primary, wait because the container is full, until defragmentation or the disk has returned memory.",

@@ -9,6 +9,7 @@ use crate::base::slot::Slot;
 use crate::engine::call::{Call, Caller};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
+use crate::engine::memory_limit;
 use crate::engine::routing::{self, Standing};
 use crate::engine::rules::{self, Asked};
 use crate::engine::spec::{CommandSpec, Flags, Keys, Trait};
@@ -27,7 +28,11 @@ pub fn has_own_objections(core: &Core) -> bool {
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
-    judge_call_by(core, call, refusal)
+    let is_slot_open = judge_call_by(core, call, refusal)?;
+    match memory_limit::is_forwarded_write_too_large(core, call) {
+        true => Err(core.memory.work.refusal()),
+        false => Ok(is_slot_open),
+    }
 }
 
 /// Like [`judge_call`], for a request that later ones of its pipeline may have passed on other cores. It gets no BUSY.

@@ -1,6 +1,7 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
 use super::forecast::LongScripts;
+use super::huge_writes::HugeWrites;
 use super::pressure::Transit;
 use super::shares::ExcessTrend;
 use super::uploads::Uploads;
@@ -73,6 +74,12 @@ pub trait Ledger {
 
     /// Those of all cores together.
     fn uploads(&self) -> Uploads;
+
+    /// Enters the huge writes of this core's clients that have begun or wait.
+    fn enter_huge_writes(&self, own: HugeWrites);
+
+    /// Those of all cores together.
+    fn huge_writes(&self) -> HugeWrites;
 
     /// Enters the limit of the container, or else the memory of the machine (core 0).
     fn enter_system_bytes(&self, bytes: u64);

@@ -9,6 +9,7 @@
 use super::account::recorded_copies_count;
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
+use crate::engine::call::Call;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::keys;
@@ -52,7 +53,31 @@ pub(in crate::engine) fn is_write_too_large(core: &Core, client: &Client, asked:
         Some(own) => own.stored_bytes >= HUGE_WRITE_BYTES && !asked.queue.is_empty(),
         None => may_be_huge(asked.args),
     };
-    is_huge && core.memory.work.is_on() && !client.is_node() && lacks_room_for_copies(core, client, asked)
+    if !is_huge || !core.memory.work.is_on() || client.is_node() {
+        return false;
+    }
+    match &client.transaction {
+        // A transaction frees its arguments as it stores them, so only files and other nodes copy them.
+        Some(own) => own.stored_bytes * recorded_copies_count(core) > room_for_copies_bytes(core),
+        None => lacks_room_for_copies(core, client.db, asked),
+    }
+}
+
+/// Like [`is_write_too_large`], on a core with all keys, for the call of another core's client. Only this core can tell whether
+/// the values replace others.
+pub(in crate::engine) fn is_forwarded_write_too_large(core: &Core, call: &Call<'_>) -> bool {
+    let asked = Asked { spec: call.command.spec(), args: &call.args, queue: &[] };
+    is_huge(&call.args)
+        && call.caller.client.core != core.view.id
+        && !core.view.are_slots_spread()
+        && core.memory.work.may_refuse(&call.caller)
+        && lacks_room_for_copies(core, call.caller.db, asked)
+}
+
+/// Whether a request has at least [`HUGE_WRITE_BYTES`].
+#[inline]
+pub fn is_huge(args: &Args<'_>) -> bool {
+    may_be_huge(args) && args.total_bytes() >= HUGE_WRITE_BYTES
 }
 
 /// Whether a request needs the check of [`is_write_too_large`].
@@ -66,33 +91,50 @@ pub fn keeps_large_arguments(spec: &CommandSpec) -> bool {
     matches!(spec.group, Group::String | Group::List)
 }
 
-#[cold]
-fn lacks_room_for_copies(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
-    let Asked { spec, args, .. } = asked;
-    // What files and other nodes copy, and what the keys do. The journal shares the large arguments.
-    let (recorded_bytes, kept_bytes) = match &client.transaction {
-        // A transaction frees its arguments as it stores them.
-        Some(own) => (own.stored_bytes, 0),
-        None if spec.runs_script() => {
-            if !spec.flags.has(Flags::READONLY) {
-                expect_script(core, args);
-            }
-            return false;
+/// What a huge write allocates when it runs.
+#[derive(Clone, Copy)]
+pub struct Copies {
+    /// For files, other nodes and another core.
+    buffers_bytes: usize,
+    /// For its keys.
+    pub kept_bytes: usize,
+}
+
+impl Copies {
+    /// `None` if the request stores little, or is a script.
+    pub fn of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Copies> {
+        if spec.runs_script() || !spec.flags.has(Flags::DENYOOM) {
+            return None;
         }
-        None if !spec.flags.has(Flags::DENYOOM) => return false,
-        None => {
-            let small_bytes: usize = args.iter().map(<[u8]>::len).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
-            (small_bytes, if keeps_large_arguments(spec) { small_bytes } else { args.total_bytes() })
-        }
-    };
-    if recorded_bytes.max(kept_bytes) < HUGE_WRITE_BYTES {
-        return false;
+        // The journal shares the large arguments.
+        let recorded_bytes: usize = args.iter().map(<[u8]>::len).filter(|bytes| *bytes < LARGE_BYTES_MIN).sum();
+        let kept_bytes = if keeps_large_arguments(spec) { recorded_bytes } else { args.total_bytes() };
+        let may_leave_core = core.view.are_slots_spread() || core.view.id != CoreId::FIRST;
+        let is_copied_to_core = may_leave_core && args.shared_buffers().is_empty();
+        let buffers_bytes = recorded_bytes * (recorded_copies_count(core) + usize::from(is_copied_to_core));
+        (kept_bytes >= HUGE_WRITE_BYTES).then_some(Copies { buffers_bytes, kept_bytes })
     }
-    let is_copied_to_core =
-        client.transaction.is_none() && core.view.are_slots_spread() && args.shared_buffers().is_empty();
-    let buffers_bytes = recorded_bytes * (recorded_copies_count(core) + usize::from(is_copied_to_core));
-    let Some(left_bytes) = core.memory.last_room_bytes(&core.view).checked_sub(buffers_bytes) else { return true };
-    kept_bytes > left_bytes && kept_bytes - left_bytes > reusable_bytes(core, client, asked)
+
+    /// All of them together.
+    pub fn bytes(self) -> usize {
+        self.buffers_bytes + self.kept_bytes
+    }
+}
+
+/// What the container has left for the copies of huge writes.
+pub fn room_for_copies_bytes(core: &Core) -> usize {
+    core.memory.last_room_bytes(&core.view)
+}
+
+#[cold]
+fn lacks_room_for_copies(core: &Core, db: u16, asked: Asked<'_>) -> bool {
+    let Asked { spec, args, .. } = asked;
+    if spec.runs_script() && !spec.flags.has(Flags::READONLY) {
+        expect_script(core, args);
+    }
+    let Some(Copies { buffers_bytes, kept_bytes }) = Copies::of(core, spec, args) else { return false };
+    let Some(left_bytes) = room_for_copies_bytes(core).checked_sub(buffers_bytes) else { return true };
+    kept_bytes > left_bytes && kept_bytes - left_bytes > reusable_bytes(core, db, asked)
 }
 
 /// A script is never refused for a guess. But one with many keys may store an argument in each, so room is made for that.
@@ -106,17 +148,17 @@ fn expect_script(core: &Core, args: &Args<'_>) {
 }
 
 /// About how much memory the values of a write can take over from those that they replace, and from evicted ones.
-fn reusable_bytes(core: &Core, client: &Client, asked: Asked<'_>) -> usize {
+fn reusable_bytes(core: &Core, db: u16, asked: Asked<'_>) -> usize {
     if core.view.are_slots_spread() {
         // Other cores have allocated most of that.
         return 0;
     }
     if core.view.id != CoreId::FIRST {
-        // This core cannot see the keys. The write may only replace values, so it is not refused.
+        // This core cannot see the keys, so core 0 decides.
         return usize::MAX;
     }
     let keys = keys::named(asked.spec, asked.args);
-    let replaced_bytes: usize = keys.map(|key| stored_bytes(&core.keyspace, client.db.into(), Key::new(key))).sum();
+    let replaced_bytes: usize = keys.map(|key| stored_bytes(&core.keyspace, db.into(), Key::new(key))).sum();
     // A free block is of use only to a value of its size.
     replaced_bytes + core.memory.ledger().resident_waste_bytes() / 2
 }

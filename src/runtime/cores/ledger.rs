@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, O
 use crate::base::consumers::{ByConsumer, Consumer, ROWS};
 use crate::base::core_id::CoreId;
 use crate::engine::memory::LongScripts;
-use crate::engine::memory::{CutContents, ExcessTrend, Ledger, Transit, Uploads};
+use crate::engine::memory::{CutContents, ExcessTrend, HugeWrites, Ledger, Transit, Uploads};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
@@ -100,6 +100,9 @@ struct WorkWait {
     uploaded_bytes: AtomicU64,
     upload_buffer_bytes: AtomicU64,
     upload_rank: AtomicU64,
+    /// Its [`HugeWrites`]. The time is 1 too high, so that 0 means none.
+    huge_claimed_bytes: AtomicU64,
+    huge_waiting_since_us: AtomicU64,
 }
 
 /// The memory of one core's removed keys.
@@ -315,6 +318,21 @@ impl Ledger for CoreLedger {
             highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
         };
         self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)
+    }
+
+    fn enter_huge_writes(&self, own: HugeWrites) {
+        let line = &self.line(self.id).work_wait;
+        // In this order, so that whoever sees that a write waits no longer also sees its claim.
+        line.huge_claimed_bytes.store(own.claimed_bytes, Ordering::Relaxed);
+        line.huge_waiting_since_us.store(own.waiting_since_us.map_or(0, |us| us + 1), Ordering::Release);
+    }
+
+    fn huge_writes(&self) -> HugeWrites {
+        let of_core = |line: &CoreLine| HugeWrites {
+            waiting_since_us: line.work_wait.huge_waiting_since_us.load(Ordering::Acquire).checked_sub(1),
+            claimed_bytes: line.work_wait.huge_claimed_bytes.load(Ordering::Relaxed),
+        };
+        self.node.cores.iter().map(of_core).fold(HugeWrites::default(), HugeWrites::and)
     }
 
     fn enter_system_bytes(&self, bytes: u64) {

@@ -90,7 +90,7 @@ pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
     core.memory.work.has_waiters()
         || core.memory.braked() != Braked::Nobody
         || waits.has_lines()
-            && [Until::WorkHasRoom, Until::UploadHasRoom, Until::KeysAreListed]
+            && [Until::WorkHasRoom, Until::UploadHasRoom, Until::CopiesHaveRoom, Until::KeysAreListed]
                 .into_iter()
                 .any(|until| waits.first(until).is_some())
 }

@@ -11,7 +11,7 @@ use super::routing::{self, FastRouter, Request};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, fast_transactions, listeners, reruns, splitting, tick, writers};
+use super::{CoreServer, PREFETCH_MIN, fast_transactions, huge_writes, listeners, reruns, splitting, tick, writers};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -30,7 +30,7 @@ use crate::engine::placement::RunsOn;
 use crate::engine::span;
 use crate::engine::spec::{CommandSpec, Flags, Group, RunKind, Trait};
 use crate::engine::split::{self, Join};
-use crate::engine::{fieldsets, monitor, scripting};
+use crate::engine::{fieldsets, memory_limit, monitor, scripting};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Admission, ReplyTarget, Series};
@@ -138,6 +138,9 @@ impl CoreServer {
                 let mut call = Call { command, caller, slot, args: *args };
                 call.caller.is_slot_open = is_slot_open;
                 self.run_request(&mut call, place, way);
+                if self.limits.claims.has(client) && self.connections.at(client.index).pending.has_running() {
+                    self.waiting().begin(client, Until::RequestsHaveRun);
+                }
                 command.spec().flags.has_any(Flags::REPLICATES)
             }
             verdict => {
@@ -173,6 +176,7 @@ impl CoreServer {
         routing::earlier_requests(&mut self.core, self.connections.at(index), index, args)
             .or_else(|| listeners::wait_for_script(&self.core, &mut self.connections, index, args))
             .or_else(|| self.prepare_listener(client, args))
+            .or_else(|| huge_writes::claim_room(self, client, args))
     }
 
     /// Checks a request at the gate of its origin.
@@ -566,10 +570,11 @@ pub(super) fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRe
     }
 }
 
-/// Adds a request of a client of this core to the batch for the core `to`.
+/// Adds a request of a client of this core to the batch for the core `to`. A huge one goes alone: that core then checks its
+/// room, and can let it wait without another copy.
 fn forward(core: &mut Core, mesh: &mut Mesh<Message>, to: CoreId, call: &Call<'_>, sequence: u32) {
     core.stats.requests_forwarded += u64::from(to != core.view.id);
-    if core.clients.monitors().is_empty() && mesh.can_forward(to) {
+    if core.clients.monitors().is_empty() && mesh.can_forward(to) && !memory_limit::is_huge(&call.args) {
         mesh.forward(to, call, sequence, Admission::Gate, mesh.order.series());
     } else {
         let peer = Some(Box::new(core.clients[call.caller.client.index as usize].peer.clone()));

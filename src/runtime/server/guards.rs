@@ -24,13 +24,13 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
         Until::WritesAreAllowed => Some(Guard::Replica),
         Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),
         Until::WritesHaveRoom if core.stalls.has(Guard::FullContainer) => Some(Guard::FullContainer),
-        Until::UploadHasRoom | Until::WorkHasRoom if core.memory.braked() != Braked::Nobody => {
+        Until::UploadHasRoom | Until::CopiesHaveRoom | Until::WorkHasRoom if core.memory.braked() != Braked::Nobody => {
             Some(Guard::FullContainer)
         }
         Until::WritesHaveRoom => core.stalls.lacks_room().then_some(Guard::Compression),
         Until::OutputIsRead => Some(Guard::UnreadOutput),
         Until::WorkHasRoom => Some(Guard::WorkMemory),
-        Until::UploadHasRoom => Some(Guard::LargeUpload),
+        Until::UploadHasRoom | Until::CopiesHaveRoom => Some(Guard::LargeUpload),
         // `held_output` counts the output that waits for too long, and the budget for work counts the second one as a job.
         Until::OutputIsReleased
         | Until::KeysAreListed

@@ -1,6 +1,7 @@
 //! Keeps the account of what one core's clients take, and applies `maxmemory`, `maxmemory-work` and `maxmemory-clients`.
 
 use super::connections::Connections;
+use super::huge_writes::Claims;
 use super::message::Message;
 use super::tick::report;
 use super::uploads::{self, Uploaders};
@@ -45,6 +46,7 @@ pub struct Limits {
     checked_bytes: i64,
     release: EagerRelease,
     uploaders: Uploaders,
+    pub(super) claims: Claims,
     /// On core 0: the gauge of the system's memory, and when it is due, in monotonic milliseconds.
     available: AvailableMemory,
     measure_at_ms: u64,
@@ -71,6 +73,11 @@ impl Limits {
     #[inline]
     pub fn is_idle(&self) -> bool {
         !self.has_large_clients && self.clients_limit_bytes.is_none()
+    }
+
+    /// Notes that a client has a large request. [`measure_work`] finds out when that has ended.
+    pub fn note_large_client(&mut self) {
+        self.has_large_clients = true;
     }
 
     /// Brings the charge of one client up to date.
@@ -238,7 +245,7 @@ impl CoreServer {
 
     /// Holds or releases the writes of this core's clients, by the resident size of the process.
     #[cold]
-    fn follow_brake(&mut self) {
+    pub(super) fn follow_brake(&mut self) {
         let core = &mut self.core;
         let allocated_bytes = core.memory.ledger().settle(core.memory.allocated_bytes());
         let anonymous_bytes = || match simulated::must_repeat() {
@@ -269,6 +276,7 @@ impl CoreServer {
     fn limit_clients(&mut self) {
         self.core.memory.forget_replies();
         self.evict_clients();
+        self.limits.claims.release(&self.core, &self.connections, &self.waits);
         measure_work(self);
         reservations::renew(self);
         if self.core.memory.work.is_short()
@@ -325,7 +333,7 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
 fn note_upload(server: &mut CoreServer, client: ClientRef) {
     let own = &server.core.clients[client.index as usize];
     if server.limits.has_budget && congestion::may_wait(own) {
-        server.limits.has_large_clients = true;
+        server.limits.note_large_client();
         server.limits.uploaders.add(client, server.core.time.clock.monotonic());
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
         let arrived_bytes = server.connections.at(client.index).input.parser.arrived_bytes();
@@ -410,10 +418,12 @@ pub fn measure_work(server: &mut CoreServer) {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
         limits.has_large_clients = limits.charged.transit != Transit::default()
             || limits.charged.queued_bytes != 0
-            || !limits.uploaders.is_empty();
+            || !limits.uploaders.is_empty()
+            || !limits.claims.is_empty();
         core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
-        let incoming_bytes = stream_bytes + uploaded_bytes + limits.charged.stored_bytes.unsigned_abs() as usize;
+        let arrived_bytes = limits.claims.next_bytes(core) + limits.charged.stored_bytes.unsigned_abs() as usize;
+        let incoming_bytes = stream_bytes + uploaded_bytes + arrived_bytes;
         core.memory.work.set_transit(transit, incoming_bytes, has_waiting_uploads);
         memory_limit::update_budget(core);
     }

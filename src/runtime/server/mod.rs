@@ -43,6 +43,7 @@ mod gather;
 mod guards;
 mod held_output;
 pub mod host;
+mod huge_writes;
 mod input;
 mod lending;
 mod limits;

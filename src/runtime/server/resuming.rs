@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::message::Departure;
 use super::waits::{Until, Wait};
 use super::work::Work;
-use super::{CoreServer, congestion, limits, uploads};
+use super::{CoreServer, congestion, huge_writes, limits, uploads};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
 use crate::engine::client::WaitState;
@@ -37,6 +37,7 @@ impl CoreServer {
             });
             congestion::end_waits_for_reading(&self.core, &self.connections, &mut self.waits);
             uploads::end_waits(&self.core, &self.connections, &mut self.waits);
+            huge_writes::end_waits(self);
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {

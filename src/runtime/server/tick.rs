@@ -23,6 +23,7 @@ impl CoreServer {
             self.census.note_first_tick(now_ms);
         }
         memory_limit::follow_system(&mut self.core);
+        self.limits.claims.release(&self.core, &self.connections, &self.waits);
         limits::measure_work(self);
         reservations::renew(self);
         self.core.scripting.review_garbage();

@@ -64,6 +64,8 @@ pub enum Until {
     KeysAreListed,
     /// The client's large request fits into the budget for work, or is the largest of the node. The container is not full.
     UploadHasRoom,
+    /// The container has room for the copies of the client's huge write, or no other one runs, and it is this client's turn.
+    CopiesHaveRoom,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,

@@ -100,6 +100,46 @@ fn a_huge_write_is_refused_only_if_its_values_need_memory_that_the_container_lac
 }
 
 #[test]
+fn core_0_judges_the_huge_write_of_a_client_that_cannot_see_the_keys() {
+    let mut cache = Cache::new(2, "maxmemory-work auto\nactive-cores 1");
+    cache.node.set_system_bytes(76 << 20);
+    cache.rest();
+    let (client, value) = (cache.node.client(1), "v".repeat(24 << 20));
+    for (key, is_refused) in [("old", false), ("new", true), ("old", false)] {
+        cache.node.send_bytes(client, &encode(&["HSET", key, "field", &value]));
+        let reply = cache.read(&[client], 1)[0].to_string();
+        assert_eq!(reply.contains("'maxmemory-work'"), is_refused, "{key}: {reply}");
+    }
+    assert_eq!(cache.must("DBSIZE").integer(), 1);
+}
+
+#[test]
+fn huge_writes_of_several_cores_take_turns_only_if_their_copies_do_not_fit_together() {
+    for (container_mib, waits) in [(72, false), (54, true)] {
+        let mut cache = node_in(3, 1024);
+        let clients = cache.connect(3);
+        // Each request has 8 MiB, and its keys are on the next core.
+        let requests = [1, 2, 0].map(|core| {
+            let tag = cache.node.key(core, "tag");
+            let pairs = (0..2000).flat_map(|number| [format!("{{{tag}}}{number}"), format!("{number:04000}")]);
+            encode(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>())
+        });
+        for (client, request) in clients.iter().zip(&requests) {
+            cache.node.send_bytes(*client, &request[..request.len() - 1]);
+        }
+        cache.rest();
+        cache.node.set_system_bytes(container_mib << 20);
+        cache.rest();
+        cache.must("CONFIG RESETSTAT");
+        clients.iter().for_each(|client| cache.node.send_bytes(*client, b"\nPING\r\n"));
+        assert!(cache.read(&clients, 2).iter().all(|reply| reply.to_string() == "+PONG"));
+        assert_eq!(cache.must("DBSIZE").integer(), 6000);
+        let check = if waits { assert_acted } else { assert_silent };
+        check(Guard::LargeUpload, &cache.guards());
+    }
+}
+
+#[test]
 fn a_request_that_is_larger_than_the_container_closes_its_client() {
     for (value_mib, is_closed) in [(50, false), (70, true)] {
         let mut cache = node_in(1, 64);

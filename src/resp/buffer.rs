@@ -153,15 +153,21 @@ impl ReplyBuffer {
             return;
         }
         self.length += bytes.len();
-        if !self.tail.is_empty() {
-            self.pieces.push_back(Piece::Owned(std::mem::take(&mut self.tail)));
-        }
+        self.keep_tail();
         let piece = Piece::Shared(bytes);
         if let Limit::UpTo(end) = &mut self.limit {
             end.memory_bytes = end.memory_bytes.saturating_add(piece.borrowed_bytes());
         }
         self.pieces.push_back(piece);
         self.check_allowance(self.length);
+    }
+
+    /// Makes the tail a piece, unless it is empty.
+    #[inline]
+    fn keep_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.pieces.push_back(Piece::Owned(std::mem::take(&mut self.tail)));
+        }
     }
 
     /// Cuts the reply off if the allowance is less than a buffer of this length.
@@ -187,7 +193,10 @@ impl ReplyBuffer {
     /// returns false, so that its writer need not prepare them.
     #[inline]
     pub fn expect(&mut self, bytes: usize) -> bool {
-        if bytes > self.room_bytes() {
+        if bytes > self.room_bytes() && !self.is_cut_off() {
+            let _scope = Account::Work.enter();
+            // After a cut, the tail is dropped. It may have earlier replies.
+            self.keep_tail();
             self.check_allowance(self.length.saturating_add(bytes));
         }
         !self.is_cut_off()
@@ -572,6 +581,22 @@ mod tests {
             assert_eq!(buffer.room_bytes(), room_bytes);
             assert!(buffer.expect(room_bytes) && !buffer.expect(room_bytes + 1) && !buffer.expect(0));
             assert_eq!(buffer.end_allowance(), Some(overrun));
+        }
+    }
+
+    #[test]
+    fn earlier_replies_stay_whatever_is_written_after_a_cut() {
+        for earlier_bytes in [0, 10, PIECE_MIN_BYTES - 1] {
+            let (mut buffer, earlier) = (ReplyBuffer::new(), vec![b'e'; earlier_bytes]);
+            buffer.extend(&earlier);
+            let mark = buffer.mark();
+            buffer.allow(Allowance { length_bytes: 1 << 20, ..Allowance::UNLIMITED });
+            assert!(!buffer.expect(2 << 20));
+            (0..300).for_each(|_| buffer.extend(&[b'x'; 1000]));
+            buffer.truncate_to(mark);
+            assert!(
+                buffer.end_allowance().is_some() && buffer.len_bytes() == earlier_bytes && buffer.to_vec() == earlier
+            );
         }
     }
 

@@ -143,8 +143,6 @@ const V2_NAMES: CgroupNames = CgroupNames {
 struct Cgroup {
     folder: PathBuf,
     names: &'static CgroupNames,
-    /// Whether the process itself is in it.
-    is_own: bool,
 }
 
 impl Cgroup {
@@ -153,8 +151,7 @@ impl Cgroup {
     }
 
     fn limit_bytes(&self, read: Reader<'_>) -> Option<u64> {
-        // The own cgroup inherits from all others. For the memory.stat of a parent, the kernel sums up all cgroups below it.
-        let inherited = self.names.inherited_limit.filter(|_| self.is_own).and_then(|name| {
+        let inherited = self.names.inherited_limit.and_then(|name| {
             read(&self.folder.join("memory.stat"))?.lines().find_map(|line| line.strip_prefix(name)?.parse().ok())
         });
         self.names.limits.iter().filter_map(|file| self.number(read, file)).chain(inherited).min()
@@ -175,16 +172,11 @@ fn lowest_limit(read: Reader<'_>) -> Option<u64> {
 }
 
 fn cgroups(read: Reader<'_>) -> Option<Vec<Cgroup>> {
-    let folders = cgroups::folders(read, "memory")?;
-    let cgroup = |(folder, version): &(PathBuf, Version)| Cgroup {
-        folder: folder.clone(),
-        names: match version {
-            Version::V1 => &V1_NAMES,
-            Version::V2 => &V2_NAMES,
-        },
-        is_own: !folders.iter().any(|(other, _)| other.parent() == Some(folder)),
+    let cgroup = |(folder, version)| match version {
+        Version::V1 => Cgroup { folder, names: &V1_NAMES },
+        Version::V2 => Cgroup { folder, names: &V2_NAMES },
     };
-    Some(folders.iter().map(cgroup).collect())
+    Some(cgroups::folders(read, "memory")?.into_iter().map(cgroup).collect())
 }
 
 #[cfg(test)]
@@ -235,21 +227,6 @@ mod tests {
         assert_eq!(limit("4:memory:/docker/x", mounts, &below_pod), Some(200));
     }
 
-    #[test]
-    fn the_statistics_of_a_parent_without_a_limit_are_not_read() {
-        let files = [
-            ("/proc/self/cgroup", "4:memory:/system.slice/node"),
-            ("/proc/self/mountinfo", "32 24 0:28 / /cg ro - cgroup cgroup rw,memory"),
-            ("/cg/system.slice/node/memory.stat", "hierarchical_memory_limit 200"),
-        ];
-        let read = |path: &Path| {
-            let text = files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned());
-            assert!(text.is_some() || !path.ends_with("memory.stat"), "{path:?} is read");
-            text
-        };
-        assert_eq!(lowest_limit(&read), Some(200));
-    }
-
     fn available(gauge: &mut AvailableMemory, groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
         let table = "MemTotal:  100 kB\nMemFree:  1 kB\nMemAvailable:  50 kB";
         let own = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts), ("/proc/meminfo", table)];
@@ -286,6 +263,18 @@ mod tests {
             ("/cg/memory.stat", "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 400"),
         ];
         assert_eq!(available(gauge, "4:memory:/", mounts, &files), Some(700));
+    }
+
+    #[test]
+    fn a_hidden_limit_counts_against_the_usage_of_the_highest_visible_cgroup() {
+        let mounts = "32 24 0:28 /pod/box /cg ro - cgroup cgroup rw,memory";
+        let files = [
+            ("/cg/memory.usage_in_bytes", "8000"),
+            ("/cg/memory.stat", "hierarchical_memory_limit 9000"),
+            ("/cg/node/memory.usage_in_bytes", "1000"),
+            ("/cg/node/memory.stat", "hierarchical_memory_limit 9000"),
+        ];
+        assert_eq!(available(&mut AvailableMemory::default(), "4:memory:/pod/box/node", mounts, &files), Some(1000));
     }
 
     #[test]

@@ -35,16 +35,12 @@ struct Claim {
 }
 
 impl Claim {
-    /// Whether none of the node's writes has waited for longer.
-    fn is_next(&self, all: HugeWrites) -> bool {
-        all.waiting_since_us.is_none_or(|oldest_us| Some(oldest_us) >= self.waiting_since_us)
-    }
-
-    /// Whether this write is the next, and fits beside those that run.
+    /// Whether no older write waits, and this one fits beside those that run.
     fn has_turn(&self, core: &Core) -> bool {
         let all = core.memory.ledger().huge_writes();
+        let is_oldest = all.waiting_since_us.is_none_or(|oldest_us| Some(oldest_us) >= self.waiting_since_us);
         let fits = || all.claimed_bytes as usize + self.copies.bytes() <= memory_limit::room_for_copies_bytes(core);
-        self.is_next(all) && (all.claimed_bytes == 0 || fits())
+        is_oldest && (all.claimed_bytes == 0 || fits())
     }
 }
 
@@ -60,10 +56,9 @@ impl Claims {
         self.claims.iter().any(|claim| claim.client == client)
     }
 
-    /// What the node's next write will copy to its keys, if it waits on this core. The others need no room before it has run.
-    pub fn next_bytes(&self, core: &Core) -> usize {
-        let next = self.waiting().next().filter(|claim| claim.is_next(core.memory.ledger().huge_writes()));
-        next.map_or(0, |claim| claim.copies.kept_bytes)
+    /// What the waiting writes will copy to their keys. A full cache evicts for them while they wait.
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting().map(|claim| claim.copies.kept_bytes).sum()
     }
 
     /// Ends the claims of the writes that have run, were refused, or wait for something else.
@@ -106,12 +101,12 @@ pub fn claim_room(server: &mut CoreServer, client: ClientRef, args: &Args<'_>) -
     Some(Until::CopiesHaveRoom)
 }
 
-/// Ends the waits of the writes that have their turn.
+/// Ends the waits of the writes that have their turn. So does a wait end whose client has left: it may hold an earlier write.
 #[inline]
 pub fn end_waits(server: &mut CoreServer) {
-    while server.waits.first(Until::CopiesHaveRoom).is_some()
-        && let Some(client) = grant_first(server)
-    {
+    while let Some(first) = server.waits.first(Until::CopiesHaveRoom) {
+        let has_left = !server.limits.claims.waiting().any(|claim| claim.client == first);
+        let Some(client) = has_left.then_some(first).or_else(|| grant_first(server)) else { return };
         server.waits.end(client.id);
     }
 }

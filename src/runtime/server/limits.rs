@@ -422,7 +422,7 @@ pub fn measure_work(server: &mut CoreServer) {
             || !limits.claims.is_empty();
         core.memory.ledger().settle_clients(limits.charged.limited_bytes);
         let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
-        let arrived_bytes = limits.claims.next_bytes(core) + limits.charged.stored_bytes.unsigned_abs() as usize;
+        let arrived_bytes = limits.claims.waiting_bytes() + limits.charged.stored_bytes.unsigned_abs() as usize;
         let incoming_bytes = stream_bytes + uploaded_bytes + arrived_bytes;
         core.memory.work.set_transit(transit, incoming_bytes, has_waiting_uploads);
         memory_limit::update_budget(core);

@@ -110,9 +110,20 @@ pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> b
     connections.get(client.index).filter(|connection| competes(core, client, connection)).is_none_or(|connection| {
         let own = &core.clients[client.index as usize];
         let total_bytes = request_bytes(connection) + queue_bytes(core, own);
-        core.memory.braked() == Braked::Nobody
+        (core.memory.braked() == Braked::Nobody || passes_brake(core, own, connection))
             && core.memory.work.admits_upload(core.memory.ledger(), upload_of(core, own, connection), total_bytes)
     })
+}
+
+/// Whether an upload goes on although the copies of all together do not fit. The largest one does if its own fit. It frees its
+/// buffer when it has run, and if all waited, none would.
+fn passes_brake(core: &Core, client: &Client, connection: &Connection) -> bool {
+    /// For its keys, for files and replicas, and for its buffer to grow.
+    const COPIES_COUNT: usize = 4;
+    core.memory.braked() == Braked::LargeWrites
+        && client.transaction.is_none()
+        && core.memory.container_free_bytes().is_some_and(|bytes| bytes >= COPIES_COUNT * request_bytes(connection))
+        && is_largest(core, client, connection)
 }
 
 /// Ends the waits of the uploads that may go on.

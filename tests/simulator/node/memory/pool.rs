@@ -140,6 +140,26 @@ fn huge_writes_of_several_cores_take_turns_only_if_their_copies_do_not_fit_toget
 }
 
 #[test]
+fn uploads_that_fit_only_one_at_a_time_do_not_all_wait_for_the_brake() {
+    let mut cache = node_in(1, 128);
+    cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
+    let (clients, request) = (cache.connect(16), mset(500));
+    let (first, rest) = request.split_at(request.len() - 100_000);
+    clients.iter().for_each(|client| cache.node.send_bytes(*client, first));
+    cache.rest();
+    // The container has about 16 MiB left, and the requests would store 30 MiB if their keys differed.
+    let waste_bytes = 102 * MIB - cache.node.allocated_bytes();
+    cache.node.set_resident_waste_bytes(waste_bytes as usize);
+    cache.node.advance(Duration::from_millis(50));
+    for part in rest.chunks(50_000) {
+        clients.iter().for_each(|client| cache.node.send_bytes(*client, part));
+        (0..50).for_each(|_| cache.node.advance(Duration::from_millis(1)));
+    }
+    assert!(clients.iter().all(|client| cache.node.frames(*client) == ["+OK"]));
+    assert_acted(Guard::FullContainer, &cache.guards());
+}
+
+#[test]
 fn a_request_that_is_larger_than_the_container_closes_its_client() {
     for (value_mib, is_closed) in [(50, false), (70, true)] {
         let mut cache = node_in(1, 64);

@@ -143,11 +143,11 @@ impl CoreMemory {
                     now_ms,
                     resident_bytes,
                     free_bytes: (self.system_bytes as usize).saturating_sub(kernel_bytes + resident_bytes),
-                    needed_bytes: self.forecast_bytes(clock),
+                    needed_bytes: self.forecast_bytes(clock) + self.ledger.uploads().next_bytes as usize,
                     has_long_scripts: self.has_long_scripts(clock),
                     has_waiters,
                     has_snapshot_copies: self.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0,
-                    returnable_bytes: self.returnable_bytes(view) + excess_bytes.unwrap_or(0),
+                    returnable_bytes: self.returnable_bytes(view, resident_bytes) + excess_bytes.unwrap_or(0),
                 });
             }
         }
@@ -163,12 +163,13 @@ impl CoreMemory {
     }
 
     /// The waste, and the buffers that empty without any further request.
-    fn returnable_bytes(&self, view: &NodeView) -> usize {
+    fn returnable_bytes(&self, view: &NodeView, resident_bytes: usize) -> usize {
         use Consumer::{Backlog, Scripts, SnapshotBuffers, SnapshotCopies, WriteLog, WriteQueues};
         let reserved_bytes = |consumer| size(self.ledger.reserved_bytes(consumer));
         let buffers = [WriteLog, WriteQueues, Scripts, SnapshotBuffers, SnapshotCopies];
         let unsent_bytes = reserved_bytes(Backlog).saturating_sub(view.config.repl_backlog_size as usize);
-        let waste_bytes = if view.config.activedefrag { self.ledger.resident_waste_bytes() } else { 0 };
+        let filled_bytes = self.node_bytes().saturating_sub(self.ledger.unfilled_bytes());
+        let waste_bytes = if view.config.activedefrag { resident_bytes.saturating_sub(filled_bytes) } else { 0 };
         buffers.map(reserved_bytes).iter().sum::<usize>() + unsent_bytes + waste_bytes
     }
 

@@ -40,6 +40,9 @@ pub trait Ledger {
     /// As `settle`, for the large requests and replies in transit.
     fn settle_transit(&self, own: Transit) -> Transit;
 
+    /// The `Transit::unfilled_bytes` of all cores. They are allocated and not resident, so they would hide as much waste.
+    fn unfilled_bytes(&self) -> usize;
+
     /// As `settle`, for the memory that replies which are being made have claimed (`replies`).
     fn settle_claimed(&self, own_bytes: i64) -> i64;
 

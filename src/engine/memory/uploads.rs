@@ -9,6 +9,8 @@ pub struct Uploads {
     /// Stands for the *largest* upload: by the power of two of what has arrived, and then the oldest client. By exact sizes,
     /// uploads of the same speed would overtake each other with each receive, and all would go on.
     pub highest_rank: u64,
+    /// What one more receive of each can add. These bytes still arrive after the brake has begun.
+    pub next_bytes: u64,
 }
 
 impl Uploads {
@@ -19,6 +21,7 @@ impl Uploads {
             arrived_bytes,
             buffer_bytes: (2 * arrived_bytes).min(total_bytes as u64),
             highest_rank: u64::from((arrived_bytes + 1).ilog2()) << 56 | !client_id & (u64::MAX >> 8),
+            next_bytes: 0,
         }
     }
 
@@ -28,6 +31,7 @@ impl Uploads {
             arrived_bytes: self.arrived_bytes + others.arrived_bytes,
             buffer_bytes: self.buffer_bytes + others.buffer_bytes,
             highest_rank: self.highest_rank.max(others.highest_rank),
+            next_bytes: self.next_bytes + others.next_bytes,
         }
     }
 }

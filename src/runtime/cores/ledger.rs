@@ -100,6 +100,7 @@ struct WorkWait {
     uploaded_bytes: AtomicU64,
     upload_buffer_bytes: AtomicU64,
     upload_rank: AtomicU64,
+    upload_next_bytes: AtomicU64,
     /// Its [`HugeWrites`]. The time is 1 too high, so that 0 means none.
     huge_claimed_bytes: AtomicU64,
     huge_waiting_since_us: AtomicU64,
@@ -249,6 +250,10 @@ impl Ledger for CoreLedger {
         }
     }
 
+    fn unfilled_bytes(&self) -> usize {
+        usize::try_from(self.node.transit_bytes[2].load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
     fn settle_claimed(&self, own_bytes: i64) -> i64 {
         self.claimed.settle(&self.node.claimed_bytes, own_bytes, 1)
     }
@@ -309,6 +314,7 @@ impl Ledger for CoreLedger {
         line.uploaded_bytes.store(own.arrived_bytes, Ordering::Relaxed);
         line.upload_buffer_bytes.store(own.buffer_bytes, Ordering::Relaxed);
         line.upload_rank.store(own.highest_rank, Ordering::Relaxed);
+        line.upload_next_bytes.store(own.next_bytes, Ordering::Relaxed);
     }
 
     fn uploads(&self) -> Uploads {
@@ -316,6 +322,7 @@ impl Ledger for CoreLedger {
             arrived_bytes: line.work_wait.uploaded_bytes.load(Ordering::Relaxed),
             buffer_bytes: line.work_wait.upload_buffer_bytes.load(Ordering::Relaxed),
             highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
+            next_bytes: line.work_wait.upload_next_bytes.load(Ordering::Relaxed),
         };
         self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)
     }

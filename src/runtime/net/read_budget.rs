@@ -11,6 +11,8 @@ use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 const BUDGET_BYTES: u32 = 64 * 1024;
 /// With so much in one turn a connection is no longer received from for now.
 const STOP_BYTES: u32 = 4 * BUDGET_BYTES;
+/// The most that one receive in place takes.
+pub const IN_PLACE_BYTES_MAX: usize = STOP_BYTES as usize;
 /// The receives in place that start in one turn each get this, divided by their number so far.
 const IN_PLACE_SHARED_BYTES: usize = 4 << 20;
 
@@ -55,7 +57,7 @@ impl ReadBudgets {
     /// may have more than its budget. No supply of buffers limits these receives, so each gets less if there are many.
     pub fn grant_in_place(&mut self) -> usize {
         self.in_place_count += 1;
-        (IN_PLACE_SHARED_BYTES / self.in_place_count).clamp(RECEIVE_BUFFER_BYTES, STOP_BYTES as usize)
+        (IN_PLACE_SHARED_BYTES / self.in_place_count).clamp(RECEIVE_BUFFER_BYTES, IN_PLACE_BYTES_MAX)
     }
 
     /// Decides about a completion of the connection's receive with `bytes` bytes; `is_last`: none comes after it. They are told in

@@ -225,7 +225,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
                     }
                     smaller
                 }
-                _ if new_size > layout.size() && pages::must_move_in_steps(layout.size()) => {
+                _ if new_size > layout.size() && pages::must_move_in_steps(layout.size(), new_size) => {
                     let larger = allocate(new, account);
                     if !larger.is_null() {
                         pages::move_in_steps(pointer, larger.cast(), layout.size());

@@ -33,6 +33,8 @@ const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
 const SPARSE_PERCENT: usize = 90;
 /// Addresses belong to the windows of defragmentation in stripes of this size, which is eight times the largest shared page.
 const WINDOW_STRIPE_BYTES: u64 = 4 << 20;
+/// A smaller block has too few whole pages to be worth a system call.
+const DISCARDED_BYTES_MIN: usize = 16 << 10;
 /// [`move_in_steps`] has so many bytes twice.
 const MOVED_STEP_BYTES: usize = 1 << 20;
 /// [`EagerRelease`] goes on for so long after its cause has ended.
@@ -111,17 +113,18 @@ fn is_scarce(bytes: usize) -> bool {
 /// The caller owns these bytes, and is about to free them.
 #[inline]
 pub(super) unsafe fn discard_if_tight(block: *mut u8, bytes: usize) {
-    const BYTES_MIN: usize = 16 << 10;
-    if bytes >= BYTES_MIN && is_scarce(bytes) {
+    if bytes >= DISCARDED_BYTES_MIN && is_scarce(bytes) {
         // SAFETY: as above.
         unsafe { discard(block, bytes) }
     }
 }
 
-/// Whether a block of this size that grows must not be resident twice ([`move_in_steps`]).
+/// Whether a block that grows to `new_bytes` must not be resident twice ([`move_in_steps`]). Smaller blocks matter too if they
+/// double: the input buffers of hundreds of clients do that at the same time.
 #[inline]
-pub(super) fn must_move_in_steps(bytes: usize) -> bool {
-    bytes >= MOVED_STEP_BYTES && is_scarce(bytes)
+pub(super) fn must_move_in_steps(bytes: usize, new_bytes: usize) -> bool {
+    let matters = bytes >= MOVED_STEP_BYTES || bytes >= DISCARDED_BYTES_MIN && new_bytes >= bytes + bytes / 2;
+    matters && is_scarce(bytes)
 }
 
 /// Copies a block, and returns each part of the original to the system as soon as it is copied.

@@ -2,7 +2,7 @@
 
 use std::os::fd::RawFd;
 
-use super::unread_pipelines;
+use super::{unread_pipelines, uploads};
 use crate::base::client_ref::ClientRef;
 use crate::base::consumers::Consumer;
 use crate::base::index_set::IndexSet;
@@ -122,7 +122,7 @@ impl Connections {
 
     /// Stops receiving from a client for which [`Connections::may_receive`] is false.
     pub fn pause_receiving(&mut self, core: &Core, index: u32) {
-        if waiting_input_max_bytes(core) < WAITING_INPUT_MAX_BYTES {
+        if waiting_input_max_bytes(core, self.at(index)) < WAITING_INPUT_MAX_BYTES {
             self.at(index).slow_receives();
         }
         self.paused.push(index);
@@ -131,7 +131,8 @@ impl Connections {
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
     /// it would not see the client leave otherwise. For one that does not read, see `unread_pipelines`.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
-        let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core);
+        let is_full =
+            |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core, found);
         self.get(index).is_some_and(|found| {
             !is_full(found)
                 || unread_pipelines::may_send(core, self.pipeline_turn, &core.clients[index as usize], found)
@@ -217,14 +218,17 @@ impl Connections {
 }
 
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
-/// once, so they share a budget.
-fn waiting_input_max_bytes(core: &Core) -> usize {
+/// once, so they share a budget. An upload waits for memory, so its rest stays in the socket.
+fn waiting_input_max_bytes(core: &Core, connection: &Connection) -> usize {
     if core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
     let clients_count = core.clients.len() * core.view.active_cores;
     if core.view.cluster.is_cut_off {
         return cut_off_input_max_bytes(core, clients_count);
+    }
+    if uploads::has_upload(connection) || uploads::has_minor_upload(core, connection) {
+        return WAITING_INPUT_MIN_BYTES;
     }
     queue_bytes_max(&core.view.config, core.view.allowances(), clients_count)
         .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)

@@ -186,7 +186,11 @@ impl CoreServer {
         }
         let (buffer, start) = self.connections.at(index).input.lend();
         let unused = self.run_requests(run, &buffer[start..]);
-        self.connections.at(index).input.give_back(buffer, start + unused.start..start + unused.end);
+        let input = &mut self.connections.at(index).input;
+        input.give_back(buffer, start + unused.start..start + unused.end);
+        if self.core.memory.work.is_short() || self.core.memory.is_container_nearly_full() {
+            input.trim();
+        }
     }
 
     /// Runs the huge request in the client's buffer if it is complete. Returns false if the client must then wait or is closed.

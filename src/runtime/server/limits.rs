@@ -247,10 +247,11 @@ impl CoreServer {
     #[cold]
     pub(super) fn follow_brake(&mut self) {
         let core = &mut self.core;
-        let allocated_bytes = core.memory.ledger().settle(core.memory.allocated_bytes());
+        let ledger = core.memory.ledger();
+        let filled_bytes = ledger.settle(core.memory.allocated_bytes()) - ledger.unfilled_bytes() as i64;
         let anonymous_bytes = || match simulated::must_repeat() {
             // Simulated nodes share one process, whose size tells nothing about them.
-            true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(allocated_bytes)),
+            true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(filled_bytes)),
             false => system_memory::anonymous_bytes(),
         };
         let level = |core: &Core| (core.memory.braked() != Braked::Nobody, core.memory.is_container_nearly_full());
@@ -266,6 +267,9 @@ impl CoreServer {
             core.update_stalls();
         }
         if level(core) > level_before {
+            if core.memory.braked() != Braked::Nobody {
+                end_streams(core, &mut self.connections);
+            }
             pages::release_work();
             defragmentation::expect_waste(self);
         }
@@ -279,9 +283,9 @@ impl CoreServer {
         self.limits.claims.release(&self.core, &self.connections, &self.waits);
         measure_work(self);
         reservations::renew(self);
+        let indexes = self.connections.dirty.iter().copied().chain(self.limits.uploaders.indexes());
         if self.core.memory.work.is_short()
-            && let Some(client) =
-                congestion::victim(&mut self.core, &self.connections, self.connections.dirty.iter().copied())
+            && let Some(client) = congestion::victim(&mut self.core, &self.connections, indexes)
         {
             evict_client(self, client);
         }
@@ -314,11 +318,12 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     if !server.limits.concerns(&server.core, &server.connections, index) {
         return;
     }
-    if uploads::competes(&server.core, client, server.connections.at(index)) {
-        note_upload(server, client);
-    }
+    note_upload(server, client);
     if let Some(until) = congestion::wait_after_run(&server.core, &server.connections, client) {
         server.waiting().begin(client, until);
+        if !server.connections.may_receive(&server.core, index) {
+            server.connections.pause_receiving(&server.core, index);
+        }
     }
     // Dirty connections are charged together, before a limit is applied.
     if !server.connections.at(index).is_dirty {
@@ -329,18 +334,52 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     }
 }
 
-/// Measures the work each time that an upload has grown by a large step, so that one turn cannot let many in.
+/// Notes a client's upload, if it has one. Measures the work each time that a large one has grown by a step, so that one turn
+/// cannot let many in.
 fn note_upload(server: &mut CoreServer, client: ClientRef) {
-    let own = &server.core.clients[client.index as usize];
-    if server.limits.has_budget && congestion::may_wait(own) {
+    let (core, connection) = (&server.core, server.connections.at(client.index));
+    let own = &core.clients[client.index as usize];
+    let is_large = uploads::competes(core, client, connection);
+    if (is_large || uploads::has_minor_upload(core, connection))
+        && server.limits.has_budget
+        && congestion::may_wait(own)
+    {
         server.limits.note_large_client();
-        server.limits.uploaders.add(client, server.core.time.clock.monotonic());
+        server.limits.uploaders.add(client, core.time.clock.monotonic());
         let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
-        let arrived_bytes = server.connections.at(client.index).input.parser.arrived_bytes();
-        if arrived_bytes / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
+        if is_large && connection.input.parser.arrived_bytes() / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
             measure_work(server);
         }
     }
+}
+
+/// Ends the streams of all clients, so that each passes [`brakes_upload`] before it receives more.
+#[cold]
+fn end_streams(core: &Core, connections: &mut Connections) {
+    for (_, client) in core.clients.iter().filter(|(_, client)| congestion::may_wait(client)) {
+        if let Some(connection) = connections.get_mut(client.index).filter(|found| found.may_be_streaming()) {
+            connection.slow_receives();
+            connections.paused.push(client.index);
+        }
+    }
+}
+
+/// Applies the brake to a connection that is about to receive again. Returns true if its upload must wait. Otherwise it gets
+/// one buffer at a time: hundreds of clients can be in line, and a stream would take all that each of them has sent.
+#[inline]
+pub fn brakes_upload(server: &mut CoreServer, index: u32) -> bool {
+    let (core, connections) = (&server.core, &mut server.connections);
+    if core.memory.braked() == Braked::Nobody {
+        return false;
+    }
+    let Some(own) = core.clients.get(index as usize).filter(|own| congestion::may_wait(own)) else { return false };
+    let client = ClientRef { core: core.view.id, index, id: own.id };
+    connections.at(index).slow_receives();
+    let must_wait = !connections.at(index).is_waiting && !uploads::may_go_on(core, connections, client);
+    if must_wait {
+        server.waiting().begin(client, Until::UploadHasRoom);
+    }
+    must_wait
 }
 
 /// Whether the next client that waits for room may write. A nearly full container is measured before each one: the writes of all

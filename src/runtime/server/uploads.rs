@@ -3,6 +3,10 @@
 //! An upload takes only the memory of the bytes that have arrived. While the uploads of the node do not fit together, those
 //! that do not fit wait for the largest one (`WorkBudget::admits_upload`). An upload that fits waits for nobody.
 //! In a container that is too small for all of them, large transactions take turns in the same way.
+//!
+//! Hundreds of shorter requests can fill a container too. So while memory is short, these *minor* uploads count for eviction.
+//! While the brake holds a container that is almost full, all but the shortest incomplete requests stop. They take no turns, and
+//! nobody waits for them.
 
 use super::connections::Connections;
 use super::waits::{Until, Waits};
@@ -10,16 +14,20 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, Uploads};
+use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Uploads};
 use crate::engine::memory_limit;
 use crate::engine::spec::Flags;
 use crate::engine::table::{CommandId, table};
+use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 use crate::runtime::net::connection::Connection;
+use crate::runtime::net::read_budget::IN_PLACE_BYTES_MAX;
 
 /// Nobody waits for a transaction that has needed more than this time to grow by [`LARGE_REQUEST_BYTES`], until it has made so
 /// many faster steps. Its client may be waiting for something else, even for a reply on another connection.
 const STEP_MS_MAX: i64 = 100;
 const FAST_STEPS_COUNT: u32 = 4;
+/// The brake stops minor uploads once less than this fraction of the container is free.
+const ALMOST_FULL_DIVISOR: usize = 16;
 
 /// The clients of one core that have an upload.
 #[derive(Default)]
@@ -65,6 +73,11 @@ impl Uploaders {
         self.clients.is_empty()
     }
 
+    /// The indexes of their connections.
+    pub fn indexes(&self) -> impl Iterator<Item = u32> {
+        self.clients.iter().map(|uploader| uploader.client.index)
+    }
+
     /// Forgets the uploads that have ended, and tells the other cores of the rest. Returns the bytes that the requests among them
     /// will copy to keys.
     pub fn publish(&mut self, core: &Core, connections: &Connections, waits: &Waits) -> usize {
@@ -73,13 +86,17 @@ impl Uploaders {
         self.clients.retain_mut(|uploader| {
             let client = uploader.client;
             let found = core.clients.get(client.index as usize).filter(|it| it.id == client.id && !it.is_gone());
-            let connection = connections.get(client.index).filter(|connection| competes(core, client, connection));
-            let Some((found, connection)) = found.zip(connection) else { return false };
+            let Some((found, connection)) = found.zip(connections.get(client.index)) else { return false };
+            let is_large = competes(core, client, connection);
+            if !(is_large || has_minor_upload(core, connection)) {
+                return false;
+            }
             copied_bytes += stored_copy_bytes(connection);
+            own.next_bytes += next_receive_bytes(connection) as u64;
             let wait = waits.get(client.id);
             uploader.follow_queue(queue_bytes(core, found), wait.is_some(), core.time.clock.monotonic());
             // Nobody waits for a client that cannot be closed, or that waits for something else.
-            let is_awaited = !found.no_evict && wait.is_none_or(|wait| wait.until == Until::UploadHasRoom);
+            let is_awaited = is_large && !found.no_evict && wait.is_none_or(|wait| wait.until == Until::UploadHasRoom);
             if is_awaited {
                 let upload = upload_of(core, found, connection);
                 let is_slow = uploader.owed_steps_count > 0 && !has_upload(connection);
@@ -98,7 +115,14 @@ pub fn has_upload(connection: &Connection) -> bool {
     request_bytes(connection) >= LARGE_REQUEST_BYTES
 }
 
-/// Whether a client of this core sends such a request, or a transaction that counts as one.
+/// Whether the request that is arriving is at least a minor upload.
+#[inline]
+pub fn has_minor_upload(core: &Core, connection: &Connection) -> bool {
+    request_bytes(connection) >= LARGE_WORK_BYTES
+        && (core.memory.work.is_short() || core.memory.is_container_nearly_full())
+}
+
+/// Whether a client of this core sends a large request, or a transaction that counts as one.
 #[inline]
 pub fn competes(core: &Core, client: ClientRef, connection: &Connection) -> bool {
     let queue_bytes = core.clients.get(client.index as usize).map_or(0, |own| queue_bytes(core, own));
@@ -107,12 +131,18 @@ pub fn competes(core: &Core, client: ClientRef, connection: &Connection) -> bool
 
 /// Whether a client of this core may send more of its request.
 pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> bool {
-    connections.get(client.index).filter(|connection| competes(core, client, connection)).is_none_or(|connection| {
-        let own = &core.clients[client.index as usize];
-        let total_bytes = request_bytes(connection) + queue_bytes(core, own);
-        (core.memory.braked() == Braked::Nobody || passes_brake(core, own, connection))
-            && core.memory.work.admits_upload(core.memory.ledger(), upload_of(core, own, connection), total_bytes)
-    })
+    let Some(connection) = connections.get(client.index) else { return true };
+    let memory = &core.memory;
+    if !competes(core, client, connection) {
+        let is_almost_full = |free_bytes| free_bytes < memory.system_bytes as usize / ALMOST_FULL_DIVISOR;
+        return memory.braked() == Braked::Nobody
+            || request_bytes(connection) < RECEIVE_BUFFER_BYTES / 2
+            || !memory.container_free_bytes().is_some_and(is_almost_full);
+    }
+    let own = &core.clients[client.index as usize];
+    let total_bytes = request_bytes(connection) + queue_bytes(core, own);
+    (memory.braked() == Braked::Nobody || passes_brake(core, own, connection))
+        && memory.work.admits_upload(memory.ledger(), upload_of(core, own, connection), total_bytes)
 }
 
 /// Whether an upload goes on although the copies of all together do not fit. The largest one does if its own fit. It frees its
@@ -157,6 +187,11 @@ fn stored_copy_bytes(connection: &Connection) -> usize {
         Some(_) => parser.arrived_bytes(),
         None => 0,
     }
+}
+
+/// About what the next receive of an upload can take. One in place takes more than the others.
+fn next_receive_bytes(connection: &Connection) -> usize {
+    connection.input.parser.unfilled_bytes().clamp(2 * RECEIVE_BUFFER_BYTES, IN_PLACE_BYTES_MAX)
 }
 
 /// About what the request that is arriving will take.

@@ -268,6 +268,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         return None;
     }
     let resident_bytes = system_memory::anonymous_bytes()?;
+    let used_bytes = used_bytes.saturating_sub(core.memory.ledger().unfilled_bytes() as u64);
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
     let spare_bytes = Some(core.memory.room_bytes(&core.view) as u64);

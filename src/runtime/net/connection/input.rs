@@ -7,6 +7,8 @@ use crate::resp::{ArgsBuf, Parse, RequestLimits, RequestParser};
 
 /// `shrink` keeps buffers up to this size.
 const KEPT_BYTES: usize = 4 * 1024;
+/// `trim` keeps buffers up to this size.
+const TRIMMED_BYTES_MIN: usize = 32 * 1024;
 /// A larger buffer grows only by half, because its free room counts against `maxmemory-work`.
 const DOUBLED_BYTES_MAX: usize = 512 * 1024;
 
@@ -67,6 +69,14 @@ impl Input {
         self.parser.lend_large(self.buffer.len() - self.start, room_bytes_min)
     }
 
+    /// Frees the spare room of a large buffer whose requests have run. Each client would keep it for its next request otherwise.
+    pub fn trim(&mut self) {
+        let rest = &self.buffer[self.start..];
+        if self.buffer.capacity() > TRIMMED_BYTES_MIN.max(4 * rest.len()) {
+            (self.buffer, self.start, self.peak_bytes) = (rest.to_vec(), 0, 0);
+        }
+    }
+
     /// The bytes of requests that are not parsed yet, including the collected part of a large argument.
     #[inline]
     pub fn len_bytes(&self) -> usize {
@@ -89,7 +99,7 @@ impl Input {
 
     /// Bytes that are allocated for the rest of a large request, and are not resident.
     pub fn unfilled_bytes(&self) -> usize {
-        let is_growing = self.buffer.len() > DOUBLED_BYTES_MAX.max(self.peak_bytes.saturating_sub(1));
+        let is_growing = self.buffer.len() > TRIMMED_BYTES_MIN.max(self.peak_bytes.saturating_sub(1));
         self.parser.unfilled_bytes() + if is_growing { self.buffer.capacity() - self.buffer.len() } else { 0 }
     }
 

@@ -96,6 +96,11 @@ impl Connection {
         self.receive.singles_count = SINGLES_AFTER_PAUSE;
     }
 
+    /// Whether the receive under way may be a stream.
+    pub fn may_be_streaming(&self) -> bool {
+        self.receiving && self.receive.singles_count == 0
+    }
+
     /// Notes that the socket has failed. Returns true if the receive under way must be cancelled.
     pub fn note_broken(&mut self) -> bool {
         !std::mem::replace(&mut self.receive.is_broken, true) && self.receiving

@@ -7,6 +7,7 @@ use crate::runtime::features;
 use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES};
 use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::Verdict;
+use crate::runtime::server::limits;
 
 impl<B: Backend> Worker<B> {
     /// Handles a completion of the receive of connection `index`.
@@ -120,6 +121,7 @@ impl<B: Backend> Worker<B> {
         if self.server.connections.may_receive(&self.server.core, index)
             && !features::pauses_receiving(&self.server, index)
             && self.server.connections.get(index).is_some_and(|c| !c.is_shut && !c.receiving)
+            && !limits::brakes_upload(&mut self.server, index)
         {
             self.start_receive(index);
         }

@@ -160,6 +160,43 @@ fn uploads_that_fit_only_one_at_a_time_do_not_all_wait_for_the_brake() {
 }
 
 #[test]
+fn clients_keep_their_input_buffers_only_while_memory_is_ample() {
+    for (container_mib, keeps) in [(1024, true), (88, false)] {
+        let mut cache = full_cache_in(1, container_mib);
+        let (clients, request) = (cache.connect(100), mset(100));
+        for client in clients {
+            cache.node.send_bytes(client, &request);
+            assert_eq!(cache.read(&[client], 1)[0].to_string(), "+OK");
+        }
+        let grown_bytes = cache.node.allocated_bytes() - cache.limit_bytes;
+        assert_eq!(grown_bytes > 24 * MIB, keeps, "{container_mib} MiB: {grown_bytes}");
+    }
+}
+
+#[test]
+fn a_full_container_leaves_the_rest_of_many_uploads_in_their_sockets() {
+    // The first are minor uploads.
+    for values_count in [50, 200] {
+        let mut cache = node_in(1, 128);
+        cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
+        let (clients, request) = (cache.connect(60), mset(values_count));
+        let (first, rest) = request.split_at(request.len() * 2 / 5);
+        clients.iter().for_each(|client| cache.node.send_bytes(*client, first));
+        cache.rest();
+        cache.node.set_resident_waste_bytes(120 << 20);
+        cache.node.advance(Duration::from_millis(50));
+        for part in rest.chunks(8000) {
+            clients.iter().for_each(|client| cache.node.send_bytes(*client, part));
+            cache.run();
+        }
+        let received_bytes = cache.info("total_net_input_bytes") as usize / clients.len();
+        assert!(received_bytes < first.len() + (64 << 10), "{received_bytes} of {}", request.len());
+        cache.node.set_resident_waste_bytes(0);
+        assert!(cache.read(&clients, 1).iter().all(|reply| reply.to_string() == "+OK"));
+    }
+}
+
+#[test]
 fn a_request_that_is_larger_than_the_container_closes_its_client() {
     for (value_mib, is_closed) in [(50, false), (70, true)] {
         let mut cache = node_in(1, 64);

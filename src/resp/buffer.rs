@@ -376,14 +376,13 @@ impl ReplyBuffer {
     pub fn take_all_of(&mut self, other: &mut ReplyBuffer) {
         let _scope = Account::Work.enter();
         if other.is_cut_off() {
+            self.keep_tail();
             self.limit = other.limit;
         }
         if other.taken > 0 || other.is_empty() {
             return other.drain_into(self, other.length);
         }
-        if !self.tail.is_empty() {
-            self.pieces.push_back(Piece::Owned(std::mem::take(&mut self.tail)));
-        }
+        self.keep_tail();
         self.pieces.append(&mut other.pieces);
         self.tail = std::mem::take(&mut other.tail);
         self.length += std::mem::take(&mut other.length);

@@ -314,6 +314,17 @@ fn what_client_pause_holds_does_not_run_when_the_client_has_gone() {
 }
 
 #[test]
+fn a_paused_client_is_seen_to_leave_behind_a_large_write() {
+    let server = Server::slotcore(&[]);
+    let (mut client, mut other) = (server.connect(), server.connect());
+    other.must("CLIENT PAUSE 100000 WRITE");
+    client.send(format!("INCR n\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$300000\r\n{}\r\n", "v".repeat(300_000)).as_bytes());
+    client.writer().shutdown(Shutdown::Write).expect("an open socket");
+    assert_eq!(client.read_until_closed(), b"");
+    check(&mut other, &[("CLIENT UNPAUSE", "+OK"), ("EXISTS n k", ":0")]);
+}
+
+#[test]
 fn client_setinfo_and_no_touch_of_redis_7_2() {
     on_both(|server| {
         if !server.is_72() {

@@ -68,6 +68,7 @@ const CLIENT_WALKS: &[(&str, &str)] = &[
     ("runtime/server/departures.rs", "the node is no longer the primary of its group"),
     ("runtime/server/gather.rs", "a command shows the buffers of clients"),
     ("runtime/server/held_output.rs", "the node no longer leads an in-sync set"),
+    ("runtime/server/limits.rs", "the brake of a full container begins"),
     ("runtime/server/limits.rs", "clients exceed maxmemory-clients"),
     ("runtime/server/worker.rs", "the core stops"),
 ];

@@ -2,7 +2,7 @@
 
 use std::os::fd::RawFd;
 
-use super::{unread_pipelines, uploads};
+use super::unread_pipelines;
 use crate::base::client_ref::ClientRef;
 use crate::base::consumers::Consumer;
 use crate::base::index_set::IndexSet;
@@ -218,17 +218,14 @@ impl Connections {
 }
 
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
-/// once, so they share a budget. An upload waits for memory, so its rest stays in the socket.
+/// once, so they share a budget. The rest of an upload that waits for room stays in its socket.
 fn waiting_input_max_bytes(core: &Core, connection: &Connection) -> usize {
-    if core.stalls.lacks_room() || core.memory.work.is_congested() {
+    if connection.input.awaits_room || core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
     let clients_count = core.clients.len() * core.view.active_cores;
     if core.view.cluster.is_cut_off {
         return cut_off_input_max_bytes(core, clients_count);
-    }
-    if uploads::has_upload(connection) || uploads::has_minor_upload(core, connection) {
-        return WAITING_INPUT_MIN_BYTES;
     }
     queue_bytes_max(&core.view.config, core.view.allowances(), clients_count)
         .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)

@@ -23,6 +23,8 @@ use crate::runtime::process::pages::{self, EagerRelease};
 
 /// The available memory is measured so often, and at each tick while the work takes much of it.
 const MEASURE_EVERY_MS: u64 = 1000;
+/// The brake can begin in each turn, but [`end_streams`] walks all clients.
+const END_STREAMS_EVERY_MS: u64 = 100;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -47,6 +49,8 @@ pub struct Limits {
     release: EagerRelease,
     uploaders: Uploaders,
     pub(super) claims: Claims,
+    /// The monotonic millisecond from which [`end_streams`] may run again.
+    end_streams_at_ms: u64,
     /// On core 0: the gauge of the system's memory, and when it is due, in monotonic milliseconds.
     available: AvailableMemory,
     measure_at_ms: u64,
@@ -267,7 +271,9 @@ impl CoreServer {
             core.update_stalls();
         }
         if level(core) > level_before {
-            if core.memory.braked() != Braked::Nobody {
+            let now_ms = core.time.clock.monotonic_us() / 1000;
+            if core.memory.braked() != Braked::Nobody && now_ms >= self.limits.end_streams_at_ms {
+                self.limits.end_streams_at_ms = now_ms + END_STREAMS_EVERY_MS;
                 end_streams(core, &mut self.connections);
             }
             pages::release_work();

@@ -5,7 +5,7 @@
 //! In a container that is too small for all of them, large transactions take turns in the same way.
 //!
 //! Hundreds of shorter requests can fill a container too. So while memory is short, these *minor* uploads count for eviction.
-//! While the brake holds a container that is almost full, all but the shortest incomplete requests stop. They take no turns, and
+//! While the brake holds a container that is almost full, all but the shortest incomplete writes stop. They take no turns, and
 //! nobody waits for them.
 
 use super::connections::Connections;
@@ -16,7 +16,7 @@ use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, Uploads};
 use crate::engine::memory_limit;
-use crate::engine::spec::Flags;
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::{CommandId, table};
 use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 use crate::runtime::net::connection::Connection;
@@ -137,7 +137,8 @@ pub fn may_go_on(core: &Core, connections: &Connections, client: ClientRef) -> b
         let is_almost_full = |free_bytes| free_bytes < memory.system_bytes as usize / ALMOST_FULL_DIVISOR;
         return memory.braked() == Braked::Nobody
             || request_bytes(connection) < RECEIVE_BUFFER_BYTES / 2
-            || !memory.container_free_bytes().is_some_and(is_almost_full);
+            || !memory.container_free_bytes().is_some_and(is_almost_full)
+            || !arriving_spec(connection).is_some_and(|spec| spec.flags.has(Flags::DENYOOM) || spec.runs_script());
     }
     let own = &core.clients[client.index as usize];
     let total_bytes = request_bytes(connection) + queue_bytes(core, own);
@@ -178,10 +179,15 @@ fn upload_of(core: &Core, client: &Client, connection: &Connection) -> Uploads {
     )
 }
 
+/// The command of the request that is arriving, if its name has come.
+fn arriving_spec(connection: &Connection) -> Option<&'static CommandSpec> {
+    connection.input.arriving_name().and_then(|name| table().find(name)).map(CommandId::spec)
+}
+
 /// What has arrived of a request, and will be copied to its keys.
 fn stored_copy_bytes(connection: &Connection) -> usize {
     let parser = &connection.input.parser;
-    match connection.input.arriving_name().and_then(|name| table().find(name)).map(CommandId::spec) {
+    match arriving_spec(connection) {
         Some(spec) if !spec.flags.has(Flags::DENYOOM) => 0,
         Some(spec) if memory_limit::keeps_large_arguments(spec) => parser.parsed_bytes(),
         Some(_) => parser.arrived_bytes(),

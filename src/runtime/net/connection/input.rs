@@ -18,6 +18,8 @@ pub struct Input {
     pub parser: RequestParser,
     /// The request that had to wait, and those that were parsed ahead with it.
     pub parsed: VecDeque<ArgsBuf>,
+    /// The client's last wait was for room for the rest of its request.
+    pub awaits_room: bool,
     buffer: Vec<u8>,
     /// The bytes of `buffer` before this have been used.
     start: usize,

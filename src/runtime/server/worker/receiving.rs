@@ -145,7 +145,9 @@ impl<B: Backend> Worker<B> {
         while let Some((index, descriptor)) = self.server.connections.added.pop() {
             // It has counted as receiving so far, which has kept it from being removed.
             self.server.connections.at(index).receiving = false;
-            self.start_receive(index);
+            if !limits::brakes_upload(&mut self.server, index) {
+                self.start_receive(index);
+            }
             if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
                 self.backend.await_end(index, descriptor);
             }

@@ -191,6 +191,10 @@ fn a_full_container_leaves_the_rest_of_many_uploads_in_their_sockets() {
         }
         let received_bytes = cache.info("total_net_input_bytes") as usize / clients.len();
         assert!(received_bytes < first.len() + (64 << 10), "{received_bytes} of {}", request.len());
+        let reader = cache.connect(1)[0];
+        cache.node.send(reader, &format!("EXISTS {}", "some_missing_key ".repeat(3000)));
+        cache.run();
+        assert_eq!(cache.node.frames(reader), [":0"]);
         cache.node.set_resident_waste_bytes(0);
         assert!(cache.read(&clients, 1).iter().all(|reply| reply.to_string() == "+OK"));
     }

@@ -7,7 +7,7 @@ use slotcore::base::slot::key_slot;
 use slotcore::cluster::view::SlotOwners;
 
 use super::requests::{assert_fit, has_figures};
-use super::{CALLGRIND, FILE, LIMIT, all, skip};
+use super::{FILE, LIMIT, PERIODIC_WORK, all, callgrind, skip};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server};
 
@@ -55,9 +55,9 @@ impl Hops {
             skip("instructions::hops", "valgrind is not installed");
             return None;
         }
-        let file = format!("--callgrind-out-file={FILE}");
-        let tool = [&CALLGRIND[..], &["--compress-strings=no", MARK, &file]].concat();
-        // With `hz 1`, the ticks count for little. Under valgrind, a thread that sleeps in io_uring stops all others.
+        let tool = callgrind(PERIODIC_WORK, &["--compress-strings=no", MARK]);
+        let tool: Vec<&str> = tool.iter().map(String::as_str).collect();
+        // Under valgrind, a thread that sleeps in io_uring stops all others.
         let args = format!(
             "--cores {cores_count} --active-cores all --cluster-enabled yes --hz 1 --io-backend epoll --slowlog-log-slower-than -1"
         );
@@ -100,7 +100,7 @@ fn forwarded_requests_take_no_more_instructions_than_their_figures() {
     }
     let count = || {
         let mut node = Hops::start(2)?;
-        // The least part has no tick, and the fewest turns.
+        // The least part has the fewest turns.
         let mut least = |line| (0..PARTS_COUNT).map(|_| node.run_part(line, false).0 as u64).min();
         FIGURES.iter().map(|(line, _)| least(line)).collect()
     };

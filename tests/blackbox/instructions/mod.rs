@@ -19,19 +19,29 @@ const FILE: &str = "counts";
 /// Callgrind slows the server down some fifty times.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// The options of callgrind for all these tests.
-const CALLGRIND: [&str; 7] = [
-    "valgrind",
-    "-q",
-    "--tool=callgrind",
-    "--vgdb=no",
-    // Valgrind runs one thread at a time. Without fair scheduling, the core starves the thread that writes files.
-    "--fair-sched=yes",
-    // Once a second, the tick reads the kernel's tables of memory, whose number and length depend on the machine. That is not
-    // counted. The option alone would count nothing else, so the next one must follow it.
-    "--toggle-collect=*AvailableMemory>::measure",
-    "--collect-atstart=yes",
+/// Once a second, the tick reads the kernel's tables of memory. Their number and length depend on the machine.
+const KERNEL_TABLES: &[&str] = &["AvailableMemory>::measure"];
+/// Work that is due by the clock. The busier the machine, the more turns have some of it. None of these calls another.
+const PERIODIC_WORK: &[&str] = &[
+    "CoreServer>::tick",
+    "CoreServer>::follow_brake",
+    "CoreClock>::reread",
+    "features::bus::tick::*",
+    "offset_marks::mark_lower_end*",
+    "stall_log::log_stalls",
 ];
+
+/// The command that counts all instructions outside of some functions. `left_out` has patterns for the ends of their names.
+fn callgrind(left_out: &[&str], options: &[&str]) -> Vec<String> {
+    // Valgrind runs one thread at a time. Without fair scheduling, the core starves the thread that writes files.
+    let mut words = ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--fair-sched=yes"].map(String::from).to_vec();
+    words.extend(left_out.iter().map(|function| format!("--toggle-collect=*{function}")));
+    // Without this option behind them, only those functions would be counted.
+    words.push("--collect-atstart=yes".to_owned());
+    words.push(format!("--callgrind-out-file={FILE}"));
+    words.extend(options.iter().map(|option| (*option).to_owned()));
+    words
+}
 
 /// A node with one core whose turns are counted, and a client of it.
 struct Counted {
@@ -42,12 +52,17 @@ struct Counted {
 impl Counted {
     /// `None` if this machine has no valgrind.
     fn start(test: &str, args: &[&str]) -> Option<Counted> {
+        Counted::start_without(KERNEL_TABLES, test, args)
+    }
+
+    /// Like [`Counted::start`], but the functions of `left_out` are not counted.
+    fn start_without(left_out: &[&str], test: &str, args: &[&str]) -> Option<Counted> {
         if Command::new("valgrind").arg("--version").output().is_err() {
             skip(test, "valgrind is not installed");
             return None;
         }
-        let file = format!("--callgrind-out-file={FILE}");
-        let tool = [&CALLGRIND[..], &["--dump-before=syscall", &file]].concat();
+        let tool = callgrind(left_out, &["--dump-before=syscall"]);
+        let tool: Vec<&str> = tool.iter().map(String::as_str).collect();
         let args = [&["--cores", "1", "--hz", "1", "--slowlog-log-slower-than", "-1"], args].concat();
         // The memory of valgrind would count as waste.
         let args = [&["--active-defrag-ignore-bytes", "10gb"], &args[..]].concat();

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{Counted, LIMIT, all, skip};
+use super::{Counted, LIMIT, PERIODIC_WORK, all, skip};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server, holds_within};
 
@@ -21,7 +21,8 @@ const FIGURES: &[(&str, u64, u64)] = &[
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;
 const BATCHES_COUNT: usize = 16;
-const SHARD_BATCHES_COUNT: usize = 8;
+/// They cover two cycles of Lua's collector. The first cycle is dearer, because no freed blocks can be used again yet.
+const SHARD_BATCHES_COUNT: usize = 20;
 const KEYS_COUNT: usize = 256;
 /// Each node draws the secret of its hash tables, and a bad one adds collisions. So up to so many nodes are counted.
 const NODES_MAX: usize = 3;
@@ -40,33 +41,35 @@ fn request(line: &str, number: usize) -> String {
     line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT)).replace('%', &(number * 7919 % 1009).to_string())
 }
 
-/// Checks the instructions that `count` finds for each request. A dearer code path adds to the count of every node,
-/// so the least count of a request is the one to compare.
+/// Checks the instructions that `count` finds for each request. A change of the code shows on every node, so one node's count
+/// must fit. Another one's may be too high for its hash tables, or too low because a busy machine has split its turns.
 pub(super) fn assert_fit(count: impl Fn() -> Option<Vec<u64>>, figures: &[(&str, u64)]) {
-    let mut least = vec![u64::MAX; figures.len()];
-    let is_too_high = |(counted, (_, figure)): (&u64, &(&str, u64))| *counted > figure * ALLOWED_PERCENT / 100;
+    // A figure that is far too high guards nothing.
+    let fits = |counted: u64, figure: u64| (figure / 2..=figure * ALLOWED_PERCENT / 100).contains(&counted);
+    let mut wrong: Vec<(usize, Vec<u64>)> = (0..figures.len()).map(|at| (at, Vec::new())).collect();
     for _ in 0..NODES_MAX {
         let Some(counts) = count() else { return };
         assert_eq!(counts.len(), figures.len());
-        least.iter_mut().zip(counts).for_each(|(least, counted)| *least = counted.min(*least));
-        if !least.iter().zip(figures).any(is_too_high) {
-            break;
+        wrong.retain_mut(|(at, earlier)| {
+            let ((line, figure), counted) = (figures[*at], counts[*at]);
+            println!("{line}: {counted} instructions, its figure is {figure}");
+            earlier.push(counted);
+            !fits(counted, figure)
+        });
+        if wrong.is_empty() {
+            return;
         }
     }
-    let mut wrong = Vec::new();
-    for pair @ (counted, (line, figure)) in least.iter().zip(figures) {
-        println!("{line}: {counted} instructions, its figure is {figure}");
-        // A figure that is far too high guards nothing.
-        if is_too_high(pair) || *counted < figure / 2 {
-            wrong.push(format!("{line}: {counted} instructions, its figure is {figure}"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let describe = |(at, counts): &(usize, Vec<u64>)| {
+        let (line, figure) = figures[*at];
+        format!("{line}: {counts:?} instructions, its figure is {figure}")
+    };
+    panic!("{:#?}", wrong.iter().map(describe).collect::<Vec<_>>());
 }
 
 /// The instructions of each request on a standalone node. `None` without valgrind.
 fn count_alone(test: &str) -> Option<Vec<u64>> {
-    let mut node = Counted::start(test, &["--hash-max-listpack-entries", "0"])?;
+    let mut node = Counted::start_without(PERIODIC_WORK, test, &["--hash-max-listpack-entries", "0"])?;
     all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| request(line, number))));
     let count = |line: &str| {
         let turns = node.turns(|client| {
@@ -94,7 +97,8 @@ fn requests_take_no_more_instructions_than_their_figures() {
 fn count_in_shard(test: &str) -> Option<Vec<(String, u64)>> {
     let args = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0 --hash-max-listpack-entries 0";
     // The figures are without the copy to a tail, which a batch gets only if it comes soon after the last one.
-    let mut node = Counted::start(test, &args.split(' ').chain(["--aof-tail", "no"]).collect::<Vec<_>>())?;
+    let mut node =
+        Counted::start_without(PERIODIC_WORK, test, &args.split(' ').chain(["--aof-tail", "no"]).collect::<Vec<_>>())?;
     own_all_slots(&mut node.client);
     let _replica = Server::slotcore(&["--replicaof", "127.0.0.1", &node.server.port.to_string()]);
     let is_linked = |node: &mut Counted| node.client.must("INFO replication").text().contains("state=online");
@@ -107,11 +111,11 @@ fn count_in_shard(test: &str) -> Option<Vec<(String, u64)>> {
     let mut count = |line: &str| {
         let batch = |batch: usize| (KEYS_COUNT + batch * PIPELINE..).take(PIPELINE).map(|number| request(line, number));
         // The longest turn runs the batch, and begins its write and its send to the replica. The number of the other turns
-        // depends on the time, and a tick or a new chunk adds to some batches.
+        // depends on the time, and a new chunk adds to some batches.
         let run = |number| node.turns(|client| all(client, batch(number)))[0];
         let mut counts: Vec<u64> = (0..SHARD_BATCHES_COUNT).map(run).collect();
         counts.sort_unstable();
-        counts[1] / PIPELINE as u64
+        counts[SHARD_BATCHES_COUNT / 5] / PIPELINE as u64
     };
     let counts = lines.iter().map(|line| (format!("{line:.60}"), count(line))).collect();
     assert!(is_linked(&mut node), "{}", node.server.log());
@@ -151,7 +155,7 @@ const LONE_ROUNDS_MAX: usize = 20;
 
 /// The instructions of the cheapest turn that runs a lone request. A write goes to the tail. `None` without valgrind or tails.
 fn count_lone(test: &str, appendonly: &str, line: &str, function: &str, figure: u64) -> Option<u64> {
-    let mut node = Counted::start(test, &["--appendonly", appendonly])?;
+    let mut node = Counted::start_without(PERIODIC_WORK, test, &["--appendonly", appendonly])?;
     all(&mut node.client, (0..KEYS_COUNT).map(|number| request("SET key:# vvvvvvvvvvvvvvvv", number)));
     // Idle features fall asleep at a tick, which also takes this sample.
     let has_ticked = |client: &mut Client| !client.must("INFO stats").text().contains("instantaneous_ops_per_sec:0\r");

@@ -146,10 +146,12 @@ fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
 const LONE_FIGURES: &[(&str, &str, &str, u64)] = &[
     ("no", "GET key:#", "strings::get", 5_330),
     ("yes", "GET key:#", "strings::get", 5_440),
-    // With the start of a write to the file. On a busy machine, the requests are so far apart that each turn starts one.
+    // Without the start of a write to the file.
     // The checksum shows the copy to the tail, whose own functions the compiler may inline. It inlines none of that crate.
     ("yes", "SET key:# vvvvvvvvvvvvvvvv", "crc_fast::arch::", 10_000),
 ];
+/// What the start of a write to the file adds to a turn. On a slow machine, the requests are so far apart that each turn has one.
+const WRITE_START: u64 = 700;
 /// On a busy machine, each turn of a round may also conclude an earlier write to the file. So up to so many rounds are sent.
 const LONE_ROUNDS_MAX: usize = 20;
 
@@ -183,10 +185,14 @@ fn count_lone(test: &str, appendonly: &str, line: &str, function: &str, figure: 
         }
     }
     // Waking another thread is a system call too, and splits a turn. A whole turn runs the command and sends the reply.
-    let functions = ["strings::", function, "Connection>::prepare_send"];
+    let whole = ["strings::", function, "Connection>::prepare_send"];
+    let mut kinds = vec![(whole.to_vec(), 0)];
+    if line.starts_with("SET") {
+        kinds.push(([&whole[..], &["Backend>::write_file"]].concat(), WRITE_START));
+    }
     let mut least = u64::MAX;
-    for _ in 0..LONE_ROUNDS_MAX {
-        least = node.turns_calling(&functions, send).into_iter().fold(least, u64::min);
+    for (functions, added) in kinds.iter().cycle().take(LONE_ROUNDS_MAX) {
+        least = node.turns_calling(functions, send).into_iter().map(|count| count - added).fold(least, u64::min);
         if least <= figure * ALLOWED_PERCENT / 100 {
             break;
         }

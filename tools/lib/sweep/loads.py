@@ -69,6 +69,11 @@ def large_mset(stage: Stage) -> Rounds:
     return writing(stage, request("MSET", *(word for pair in add_strings(stage, 10).items() for word in pair)))
 
 
+def many_msets(stage: Stage) -> Rounds:
+    # With 200 clients, their requests together take a third of the container.
+    return writing(stage, request("MSET", *(word for pair in add_strings(stage, 600).items() for word in pair)))
+
+
 def large_multi(stage: Stage) -> Rounds:
     writes = b"".join(request("SET", *pair) for pair in add_strings(stage, 8).items())
     return writing(stage, request("MULTI") + writes + request("EXEC"))
@@ -132,6 +137,7 @@ def large_key_writes(writes_count: int) -> Callable[[Stage], Rounds]:
 LOADS = {
     "overwrites": Load(overwrites, 4),
     "large-mset": Load(large_mset, 2),
+    "many-msets": Load(many_msets, 200),
     "large-multi": Load(large_multi, 2),
     "large-values": Load(large_values, 4),
     "large-mget": Load(large_mget, 4),

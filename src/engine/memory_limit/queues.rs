@@ -57,8 +57,12 @@ pub(in crate::engine) fn is_write_too_large(core: &Core, client: &Client, asked:
         return false;
     }
     match &client.transaction {
-        // A transaction frees its arguments as it stores them, so only files and other nodes copy them.
-        Some(own) => own.stored_bytes * recorded_copies_count(core) > room_for_copies_bytes(core),
+        // A transaction frees its arguments as it stores them, so only files and other nodes copy them. But the pages of its queue
+        // return later than those copies are made.
+        Some(own) => match recorded_copies_count(core) {
+            0 => false,
+            count => own.stored_bytes * count + own.stored_bytes / 4 * 3 > room_for_copies_bytes(core),
+        },
         None => lacks_room_for_copies(core, client.db, asked),
     }
 }

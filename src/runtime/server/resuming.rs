@@ -42,7 +42,7 @@ impl CoreServer {
         self.resume_ended_waits();
         if self.waits.has_lines() {
             self.resume_throttled_writers();
-            resume_in_turn(self, Until::WritesHaveRoom, limits::has_room_for_writer);
+            self.resume_waiting_writers();
             resume_in_turn(self, Until::WorkHasRoom, |server| {
                 limits::measure_work(server);
                 congestion::has_room(&server.core, &server.waits)
@@ -50,6 +50,16 @@ impl CoreServer {
             resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);
         }
+    }
+
+    /// Resumes the writers that have waited for room. In a nearly full container one goes on in each turn: the copies of a write
+    /// for other cores and files show only after its turn.
+    fn resume_waiting_writers(&mut self) {
+        let mut is_first = true;
+        resume_in_turn(self, Until::WritesHaveRoom, |server| {
+            (std::mem::take(&mut is_first) || !server.core.memory.is_container_nearly_full())
+                && limits::has_room_for_writer(server)
+        });
     }
 
     /// The throttle for a lagging replica has one budget for all writers. That for a full synchronisation has one for each.
@@ -127,7 +137,7 @@ impl CoreServer {
 
 /// Resumes the clients of one line while `has_room`. One at a time, so that each gets a whole run, and those that have waited
 /// longest go first.
-fn resume_in_turn(server: &mut CoreServer, line: Until, has_room: fn(&mut CoreServer) -> bool) {
+fn resume_in_turn(server: &mut CoreServer, line: Until, mut has_room: impl FnMut(&mut CoreServer) -> bool) {
     while let Some(client) = server.waits.first(line)
         && has_room(server)
     {

@@ -157,10 +157,12 @@ fn passes_brake(core: &Core, client: &Client, connection: &Connection) -> bool {
         && is_largest(core, client, connection)
 }
 
-/// Ends the waits of the uploads that may go on.
+/// Ends the waits of the uploads that may go on. In a nearly full container that is one in each turn, because each may have a
+/// whole request in its buffer.
 pub fn end_waits(core: &Core, connections: &Connections, waits: &mut Waits) {
     let line = waits.line(Until::UploadHasRoom).map(|wait| wait.client);
-    let clients: Vec<ClientRef> = line.filter(|client| may_go_on(core, connections, *client)).collect();
+    let count = if core.memory.is_container_nearly_full() { 1 } else { usize::MAX };
+    let clients: Vec<ClientRef> = line.filter(|client| may_go_on(core, connections, *client)).take(count).collect();
     clients.into_iter().for_each(|client| waits.end(client.id));
 }
 

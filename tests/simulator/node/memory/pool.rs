@@ -201,6 +201,29 @@ fn a_full_container_leaves_the_rest_of_many_uploads_in_their_sockets() {
 }
 
 #[test]
+fn waiting_writers_go_on_one_by_one_only_in_a_nearly_full_container() {
+    for (waste_mib, is_gradual) in [(108, true), (0, false)] {
+        let mut cache = node_in(1, 128);
+        cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
+        let clients = cache.connect(10);
+        cache.node.set_resident_waste_bytes(120 << 20);
+        cache.node.advance(Duration::from_millis(50));
+        clients.iter().for_each(|client| cache.node.send(*client, "SET key value"));
+        cache.run();
+        cache.node.set_resident_waste_bytes(waste_mib << 20);
+        let mut most_count = 0;
+        let mut left = clients;
+        for _ in 0..100 {
+            cache.node.jump(Duration::from_millis(1));
+            cache.node.step(0);
+            let count = left.extract_if(.., |client| cache.node.try_frame(*client).is_some()).count();
+            most_count = most_count.max(count);
+        }
+        assert!(left.is_empty() && (most_count == 1) == is_gradual, "{waste_mib} MiB: {most_count}");
+    }
+}
+
+#[test]
 fn a_request_that_is_larger_than_the_container_closes_its_client() {
     for (value_mib, is_closed) in [(50, false), (70, true)] {
         let mut cache = node_in(1, 64);

@@ -208,8 +208,10 @@ fn waiting_writers_go_on_one_by_one_only_in_a_nearly_full_container() {
         let clients = cache.connect(10);
         cache.node.set_resident_waste_bytes(120 << 20);
         cache.node.advance(Duration::from_millis(50));
+        cache.must("PING");
         clients.iter().for_each(|client| cache.node.send(*client, "SET key value"));
         cache.run();
+        assert!(clients.iter().all(|client| cache.node.frames(*client).is_empty()));
         cache.node.set_resident_waste_bytes(waste_mib << 20);
         let mut most_count = 0;
         let mut left = clients;

@@ -85,6 +85,8 @@ pub struct Contact {
     pub last_process: LastProcess,
     /// Its last ping or pong said that this node has the flag FAIL there.
     pub sees_me_failed: bool,
+    /// Its last ping or pong said that it has no keys. This node's own entry has that fact too.
+    pub is_empty: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
     /// A packet has come from it since this node's start, so the kind of server is known.

@@ -113,9 +113,7 @@ impl Membership {
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
         let (mut file, stored) = NodesFile::open(name)?;
-        if config.is_in_group() {
-            file.hide_from_others();
-        }
+        file.hide_from_others();
         // An editor may have saved the file. One with the zeros of a power loss, or with only blanks, stays as it is.
         let mut content =
             text::normalize(&stored).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| stored.clone());
@@ -128,7 +126,7 @@ impl Membership {
             tracing::warn!("The cluster config file {name} is incomplete, as after a power loss. Using {name}.synced");
             content = synced;
         }
-        let state = if content.is_empty() {
+        let mut state = if content.is_empty() {
             let state = ClusterState::new(HexId::random(random), HexId::random(random), settings);
             tracing::info!("No cluster configuration found, I'm {}", state.myself().id);
             state
@@ -145,6 +143,8 @@ impl Membership {
             tracing::info!("Node configuration loaded, I'm {}", state.myself().id);
             state
         };
+        let mut auth = Authenticator::new(&seed);
+        state.node_key = auth.missing_key(&state).or(state.node_key.take());
         // An older version's file, or one whose announced address is another one now, is brought up to date.
         let text = nodes_conf::format(&state);
         let is_outdated = file.is_unsynced() || text.as_bytes() != stored;
@@ -165,7 +165,7 @@ impl Membership {
         }
         let mut membership = Membership {
             machine,
-            auth: Authenticator::new(&seed),
+            auth,
             replica_tickets: Vec::new(),
             bus_port: ClusterSettings::bus_port(config),
             store: Store::new(file),
@@ -375,7 +375,7 @@ impl Membership {
     /// As [`Machine::signs_of_life`].
     pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
         let mut packets = self.machine.signs_of_life(now(clock));
-        packets.retain(|(link, _)| self.auth.may_send(self.machine.state(), *link));
+        packets.retain(|(link, _)| self.auth.may_send(*link));
         packets
     }
 
@@ -470,7 +470,7 @@ impl Membership {
             self.log_health();
         }
         let view = (std::mem::take(&mut self.orders.must_reopen) || ready.is_unpublished).then(|| self.publish());
-        Step { actions: self.auth.filter(&self.machine, ready.actions), view }
+        Step { actions: self.auth.filter(&mut self.machine, ready.actions), view }
     }
 
     /// Logs each change of the group's state. The reason why a group does not form may change without a new view.

@@ -26,6 +26,7 @@ pub mod membership;
 pub mod message;
 pub mod migration;
 pub mod node;
+pub mod node_key;
 pub mod nodes_conf;
 mod queries;
 pub mod replies;

@@ -9,6 +9,7 @@ use std::fmt;
 use super::announced::{Announced, ClientKind};
 pub use super::contact::{Acquaintance, Contact, Meeting, SyncContact};
 use super::core_ports::CorePorts;
+use super::node_key::PublicKey;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::leadership::DataCopy;
@@ -177,6 +178,8 @@ pub struct ClusterNode {
     pub human_name: String,
     /// Its zone, and its addresses for clients.
     pub announced: Announced,
+    /// The key by which another member of a cluster proves its id. `None` if it has shown none.
+    pub key: Option<PublicKey>,
     /// Fields of nodes.conf (`name=value`) that this version does not know; kept for whoever does.
     pub unknown_fields: Vec<String>,
     flags: NodeFlags,
@@ -209,6 +212,7 @@ impl ClusterNode {
             hostname: String::new(),
             human_name: String::new(),
             announced: Announced::default(),
+            key: None,
             unknown_fields: Vec::new(),
             flags: flags.without(NodeFlags::ROLES).and(flags.role()),
             primary: None,

@@ -12,6 +12,7 @@ use super::group_key::{GROUP_KEY_VARIABLE, GroupKey};
 use super::group_users::GroupUsers;
 use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
+use super::node_key::{self, StoredKeys};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
 use super::standing::StoredData;
 use super::state::{ClusterState, NODES_MAX};
@@ -63,6 +64,7 @@ pub fn format(state: &ClusterState) -> String {
         text.push_str(&format!(" {OUTLIVED} 1"));
     }
     text.push_str(&state.clones.variables());
+    text.push_str(&node_key::variables(state));
     if let Some(key) = &state.group_key {
         text.push_str(&format!(" {GROUP_KEY_VARIABLE} {}", key.text()));
     }
@@ -179,6 +181,7 @@ struct NodesConfReader {
     unclaimed: Unclaimed,
     data: StoredData,
     clones: StoredClones,
+    keys: StoredKeys,
     group_key: Option<GroupKey>,
     group_users: GroupUsers,
     sync: StoredSync,
@@ -226,7 +229,7 @@ impl NodesConfReader {
                 self.data.is_outlived = *value != b"0";
             } else if name.eq_ignore_ascii_case(GROUP_KEY_VARIABLE.as_bytes()) {
                 self.group_key = Some(GroupKey::parse(value).ok_or("the value of group-key is damaged")?);
-            } else if self.group_users.read_variable(name, value).is_none() {
+            } else if self.group_users.read_variable(name, value).and(self.keys.read_variable(name, value)).is_none() {
                 return Err(format!("the value of {} is damaged", shown(name)));
             } else if self.clones.read_variable(name, value).and(self.sync.read_variable(name, value)).is_none() {
                 return Err(format!("'{}' is no value of {}", shown(value), shown(name)));
@@ -381,6 +384,7 @@ impl NodesConfReader {
         let own = state.myself().slots().cloned().unwrap_or_default();
         (state.data, state.group_users) = (self.data, self.group_users);
         state.clones = self.clones;
+        self.keys.apply(&mut state);
         state.group_key = self.group_key;
         state.sync = self.sync;
         state.unclaimed = self.unclaimed.clone();

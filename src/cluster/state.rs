@@ -16,6 +16,7 @@ pub use super::health::{Health, Outage};
 pub use super::node::table::NODES_MAX;
 use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
+use super::node_key::NodeKey;
 use super::settings::ClusterSettings;
 use super::standing::StoredData;
 use super::sync::StoredSync;
@@ -73,6 +74,8 @@ pub struct ClusterState {
     pub group_users: GroupUsers,
     /// `None` in a cluster, and until another member has sent it.
     pub(super) group_key: Option<GroupKey>,
+    /// `None` in a group, and until `auth` has drawn a new one.
+    pub(super) node_key: Option<NodeKey>,
     pub(super) clones: StoredClones,
     /// Slots of this node that another may have taken without this one having heard of it. It does not serve them.
     pub(super) uncertain: SlotSet,
@@ -105,6 +108,7 @@ impl ClusterState {
             data: StoredData::default(),
             group_users: GroupUsers::default(),
             group_key: None,
+            node_key: None,
             clones: StoredClones::default(),
             uncertain: SlotSet::new(),
             epochs,
@@ -367,6 +371,7 @@ impl ClusterState {
         self.data = StoredData::default();
         self.group_users = GroupUsers::default();
         self.group_key = None;
+        self.node_key = None;
         self.clones = StoredClones::default();
         self.former_view = None;
         self.sync = StoredSync::default();

@@ -146,6 +146,7 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigError> {
     let aclfile_rows = config.rows_of_aclfile()?;
     let users = config.users_with(&aclfile_rows, Dialect::TRUSTING.check_command)?;
     config.find_own_password(&passwords, &users[DEFAULT_USER]);
+    config.plain_passwords = config.plain_passwords_with(&aclfile_rows);
     warnings.extend(finish(&mut config, &users)?);
     warnings.extend(config.warnings_about_users(&aclfile_rows, &users));
     Ok(Loaded { config, users, aclfile_rows, warnings })

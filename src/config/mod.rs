@@ -32,7 +32,7 @@ mod words;
 
 use crate::base::glob;
 
-pub use accounts::DefaultLine;
+pub use accounts::{DefaultLine, Login, RereadUsers};
 pub use args::Arguments;
 pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, DuplicatePolicy, EndpointType, IoBackend,

@@ -19,7 +19,7 @@ use super::notify::{NotifyFlags, NotifyKind};
 use super::time_series::{ChunkSize, CompactionPolicy, CompactionRules, Distance};
 use super::value::*;
 use super::words::*;
-use super::{Applies, Directive, FileRow, Flags, LineOrigin};
+use super::{Applies, Directive, FileRow, Flags, LineOrigin, Login};
 use crate::acl::User;
 use crate::base::words::is_bare;
 use Applies::{Later, Never, Now, Refused};
@@ -64,6 +64,9 @@ macro_rules! directives {
             pub origins: Vec<(&'static str, LineOrigin)>,
             /// The default user at the start, for the node's own tools. `None` if `requirepass` says all about it.
             pub default_user: Option<User>,
+            /// Of a cluster's node: passwords that the lines of its users have in plain text. The start keeps only a few, of users
+            /// that may replicate.
+            pub plain_passwords: Vec<Login>,
             /// The directives of the command line, which stand behind every file at the next start, too.
             pub options: Vec<u8>,
             /// The last `requirepass` among them.
@@ -88,6 +91,7 @@ macro_rules! directives {
                     file_rows: Vec::new(),
                     origins: Vec::new(),
                     default_user: None,
+                    plain_passwords: Vec::new(),
                     options: Vec::new(),
                     option_password: None,
                     started_in: working_directory(),

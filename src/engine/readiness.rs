@@ -59,7 +59,7 @@ impl fmt::Display for ProbeFailure {
             Self::Rejoining => write!(out, "the node is rejoining its cluster"),
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
             Self::EarlierRelease => {
-                write!(out, "most other nodes run a slotcore before 0.11. Upgrade all to 0.13 first")
+                write!(out, "most other nodes run a slotcore before 0.15. Upgrade all to 0.15 first")
             }
             Self::Refused => {
                 write!(out, "the node fails the authentication on the bus, and reaches no other node")
@@ -200,7 +200,8 @@ fn is_among_earlier_releases(node: &Node) -> bool {
     let Some(cluster) = node.cluster.as_deref() else { return false };
     let state = cluster.state();
     let has_answered = |one: &&ClusterNode| state.is_voter(one) && (one.is_myself() || one.contact.answered_ms != 0);
-    cluster.auth_status().is_some_and(|status| status.refusals.iter().any(|it| it.cause == Cause::EarlierRelease))
+    let is_earlier = |refusal: &Refusal| refusal.is_member && refusal.cause == Cause::EarlierRelease;
+    cluster.auth_status().is_some_and(|status| status.refusals.iter().any(is_earlier))
         && state.nodes().iter().filter(has_answered).count() < state.quorum()
 }
 
@@ -208,11 +209,8 @@ fn is_among_earlier_releases(node: &Node) -> bool {
 fn is_refused_by_all(node: &Node) -> bool {
     let Some(cluster) = node.cluster.as_deref() else { return false };
     let others = &cluster.state().nodes()[1..];
-    let is_at =
-        |one: &ClusterNode, refusal: &Refusal| one.address.ip == refusal.ip && one.address.bus_port == refusal.bus_port;
-    let is_of_member = |refusal: &Refusal| others.iter().any(|one| is_at(one, refusal));
     others.iter().all(|one| !one.is_connected || one.is_unreachable() || one.contact.answered_ms == 0)
-        && cluster.auth_status().is_some_and(|status| status.refusals.iter().any(is_of_member))
+        && cluster.auth_status().is_some_and(|status| status.refusals.iter().any(|refusal| refusal.is_member))
 }
 
 fn machine_of(node: &Node) -> Option<&Machine> {

@@ -347,6 +347,11 @@ impl Keyspace {
         (0..self.databases.len()).filter(|db| self.databases[*db].is_used()).collect()
     }
 
+    /// Whether any database has keys on this core, hidden ones included.
+    pub fn has_keys(&self) -> bool {
+        self.databases.iter().any(Database::is_used)
+    }
+
     /// Whether a database other than 0 has keys on this core.
     pub fn uses_other_databases(&self) -> bool {
         self.databases.iter().skip(1).any(Database::is_used)

@@ -66,6 +66,7 @@ use crate::base::version::{COMMIT, VERSION};
 use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::config::{Config, Cores, Primary};
+use crate::engine::accounts;
 use crate::engine::group_users;
 use crate::engine::memory_limit;
 use crate::engine::relocation::room::auto_cores_count;
@@ -140,6 +141,8 @@ pub fn start(
     if let Some(group) = membership.as_deref_mut().filter(|_| config.is_in_group()) {
         group_users::start(group, &Clock::read(), &mut users, &mut config);
     }
+    let plain_passwords = std::mem::take(&mut config.plain_passwords);
+    config.plain_passwords = accounts::replication::passwords_to_keep(plain_passwords, &users, &config);
     let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
     if !metrics_listeners.is_empty() {
         setup.metrics = Some(features::metrics::serve(metrics_listeners, cores_count)?);

@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use slotcore::runtime::check_aof::{self, WithoutCopy};
 
 use crate::admin::cluster;
-use crate::cluster::nodes::{node, wait_until_loaded};
+use crate::cluster::nodes::{LIMIT, node, state, wait_until_loaded};
 use crate::modules;
 use crate::streams::newer::check_state;
 use crate::support::server::fresh_dir;
@@ -518,4 +518,26 @@ fn the_files_of_format_21_open_whole() {
         drop(server);
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }
+}
+
+/// Format 22 has the keys of a cluster's members. Nothing else admits these two: their ports and passwords are new.
+#[test]
+fn the_files_of_format_22_open_whole() {
+    let (dir, mut nodes) = (dir_with("format-22"), Vec::<Server>::new());
+    for name in ["first", "second"] {
+        let file = dir.join(format!("appendonlydir/{name}.conf"));
+        // No node dials a fixed port.
+        let other = nodes.first().map_or(":0@0".to_owned(), |first| format!(":{}@{}", first.port, first.port + 10_000));
+        let text = fs::read_to_string(&file).expect("the fixture has it");
+        fs::write(&file, text.replace(":7001@17001", &other).replace(":7002@17002", ":0@0")).expect("a file");
+        let file = file.to_str().expect("a path of text");
+        nodes.push(node(Kind::Slotcore, &["--cluster-config-file", file, "--requirepass", name]));
+    }
+    for (node, name) in nodes.iter().zip(["first", "second"]) {
+        let client = &mut node.connect();
+        client.must(&format!("AUTH {name}"));
+        assert!(holds_within(LIMIT, || state(client) == "ok"), "{}", node.log());
+    }
+    drop(nodes);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
 }

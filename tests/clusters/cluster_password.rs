@@ -1,7 +1,8 @@
 //! Who may join a cluster with a password. Only the user `copy` may replicate, so the tests themselves need no password.
 
 use crate::cluster::script::sleep_ms;
-use crate::cluster::{Cluster, Node, PORT, tool, wait_until};
+use crate::cluster::{Cluster, Node, tool, wait_until};
+use crate::healing::meet;
 use crate::run::simulate;
 
 fn field(node: &Node, name: &str) -> String {
@@ -30,10 +31,6 @@ fn wait_until_protected(cluster: &Cluster) {
     wait_until("all ask for the password", || {
         cluster.nodes().iter().all(|node| field(node, "cluster_unproven_nodes") == "0")
     });
-}
-
-fn meet(from: &Node, to: &Node) {
-    from.must(&format!("CLUSTER MEET {} {PORT}", to.host.ip()));
 }
 
 #[test]
@@ -141,21 +138,5 @@ fn members_stay_in_through_a_first_password_other_passwords_and_none() {
         for log in cluster.nodes().iter().map(|node| node.process().output()) {
             assert!(!log.contains("Refusing") && !log.contains("as failing"));
         }
-    });
-}
-
-#[test]
-fn a_node_with_a_members_id_at_another_address_needs_the_password() {
-    simulate(1, |_| {
-        let cluster = protected_cluster();
-        let (member, moved) = (cluster.node(0), cluster.node(2));
-        moved.kill();
-        moved.change_address();
-        // It starts without a password.
-        moved.start();
-        sleep_ms(3000);
-        assert!(!member.must("CLUSTER NODES").text().contains(&format!(" {}@", moved.address())));
-        set_passwords(&moved, "word", "word");
-        cluster.wait_until_settled();
     });
 }

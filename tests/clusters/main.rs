@@ -24,6 +24,7 @@ mod groups;
 #[path = "../support/guards.rs"]
 mod guards;
 mod handovers;
+mod healing;
 mod host_names;
 mod interrupted_moves;
 mod large;
@@ -54,6 +55,7 @@ mod slow_replicas;
 mod slow_scripts;
 mod stand_ins;
 mod standalone;
+mod strangers;
 mod sync_availability;
 mod sync_mode;
 mod tails;

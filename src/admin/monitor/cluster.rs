@@ -85,7 +85,7 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
 fn is_shut_out(report: &Report) -> bool {
     let lines = || report.view.iter().flat_map(View::settled);
     let suspected_count = lines().filter(|line| line.has_failed || line.may_have_failed).count();
-    report.stats.bus.refused_count > 0 && 2 * suspected_count > lines().count()
+    report.stats.fails_authentication() && 2 * suspected_count > lines().count()
 }
 
 fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Member<'a>> {

@@ -248,6 +248,7 @@ impl Info {
             ip: printable(item(line, "ip").as_bytes()),
             bus_port: count(line, "bus_port"),
             is_by_peer: item(line, "refused_by") == "peer",
+            is_member: item(line, "member") != "0",
             cause: printable(item(line, "cause").as_bytes()),
         };
         self.numbered("refused").into_iter().take(BUS_REFUSALS_MAX).map(refusal).collect()

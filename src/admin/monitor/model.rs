@@ -302,6 +302,11 @@ pub struct GuardActions {
 }
 
 impl Stats {
+    /// Whether the node and a member refuse each other on the bus. A node that names no address may mean a member.
+    pub fn fails_authentication(&self) -> bool {
+        self.bus.refused_count > 0 && self.failures.bus_refusals.first().is_none_or(|refusal| refusal.is_member)
+    }
+
     /// The memory that the node compares with `maxmemory`.
     pub fn counted_bytes(&self) -> Option<f64> {
         Some(
@@ -392,6 +397,8 @@ pub struct BusRefusal {
     pub bus_port: u64,
     /// The other node has refused this one.
     pub is_by_peer: bool,
+    /// The other node is a member.
+    pub is_member: bool,
     /// The word in INFO, such as `other-secret`.
     pub cause: String,
 }

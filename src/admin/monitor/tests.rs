@@ -393,6 +393,20 @@ fn in_a_group_a_refused_node_and_an_unproven_member_are_warnings() {
 }
 
 #[test]
+fn a_refused_stranger_is_not_given_as_the_cause_of_a_failure() {
+    let of_others = SIX.map(|line| line.replace("6 slave", "6 slave,fail"));
+    for (member, is_cause) in [(0, false), (1, true)] {
+        let mut tracker = six_nodes();
+        (1..=5).for_each(|node| tell(&mut tracker, node, 1, "", &of_others.each_ref().map(String::as_str)));
+        let line = format!("refused0:ip=10.0.0.1,bus_port=16379,member={member},refused_by=myself,cause=not-invited");
+        tell(&mut tracker, 6, 1, &format!("cluster_refused_nodes:1 {line}"), &SIX);
+        let finding = &tracker.snapshot().findings[0];
+        assert_eq!(finding.title, "10.0.0.6:6379 has failed");
+        assert_eq!(finding.advice.contains("authentication"), is_cause, "{}", finding.advice);
+    }
+}
+
+#[test]
 fn a_node_with_a_wrong_secret_is_the_only_one_that_the_findings_name() {
     let mut tracker = six_nodes();
     let of_others = SIX.map(|line| line.replace("6 slave", "6 slave,fail"));

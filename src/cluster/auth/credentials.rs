@@ -6,7 +6,7 @@ use super::message::{GroupHello, Proof};
 use super::session::{Direction, PASSWORD_BYTES_MAX, Subject};
 use crate::acl::{DEFAULT_USER, PasswordDigest};
 use crate::cluster::group_key::GroupKey;
-use crate::config::{Config, TlsAuthClients, TlsClientUser};
+use crate::config::{Config, Login, TlsAuthClients, TlsClientUser};
 use crate::tls;
 
 /// A longer name of a user is not sent. It would not fit into a packet beside the others.
@@ -25,12 +25,16 @@ pub struct BusCredentials {
     masteruser: Vec<u8>,
     masterauth: Vec<u8>,
     requirepass: Vec<u8>,
+    /// As [`Config::plain_passwords`].
+    plain_passwords: Vec<Login>,
     users: ReplicaUsers,
     tls: Option<tls::Credentials>,
     /// The field by which a certificate logs a replica in. `None` if it does not.
     certificate_field: Option<TlsClientUser>,
     replicates_with_tls: bool,
     is_in_group: bool,
+    /// This node of a cluster refuses clients from other hosts, and has neither a secret nor TLS on its bus.
+    pub(super) is_protected: bool,
 }
 
 /// What a proof has shown.
@@ -38,6 +42,7 @@ pub struct BusCredentials {
 pub(super) struct Evidence {
     /// The value of `cluster-secret` that both ends have.
     pub secret: Option<Vec<u8>>,
+    /// It has the group's key, or the key that this node has stored for its id.
     pub has_key: bool,
     /// It has the password or the certificate of a user that may replicate.
     pub has_login: bool,
@@ -50,22 +55,30 @@ pub(super) struct Evidence {
 }
 
 impl BusCredentials {
-    pub fn new(config: &Config, users: ReplicaUsers, tls: Option<&tls::Credentials>) -> BusCredentials {
+    /// `refuses_clients` is true if protected mode lets only local clients in.
+    pub fn new(
+        config: &Config,
+        users: ReplicaUsers,
+        tls: Option<&tls::Credentials>,
+        refuses_clients: bool,
+    ) -> BusCredentials {
         BusCredentials {
             secrets: config.cluster_secret.clone(),
             masteruser: config.masteruser.clone(),
             masterauth: config.masterauth.clone(),
             requirepass: config.requirepass.clone(),
+            plain_passwords: config.plain_passwords.clone(),
             users,
             tls: tls.cloned(),
             certificate_field: certificate_field(config),
             replicates_with_tls: config.tls_replication,
             is_in_group: config.is_in_group(),
+            is_protected: is_protected(config, refuses_clients),
         }
     }
 
     /// Whether these were made from the same settings and certificates. The caller must watch the users.
-    pub fn are_of(&self, config: &Config, tls: Option<&tls::Credentials>) -> bool {
+    pub fn are_of(&self, config: &Config, tls: Option<&tls::Credentials>, refuses_clients: bool) -> bool {
         let is_same_tls = match (&self.tls, tls) {
             (Some(own), Some(other)) => own.has_same_files(other),
             (own, other) => own.is_none() && other.is_none(),
@@ -74,6 +87,8 @@ impl BusCredentials {
             && self.masteruser == config.masteruser
             && self.masterauth == config.masterauth
             && self.requirepass == config.requirepass
+            && self.plain_passwords == config.plain_passwords
+            && self.is_protected == is_protected(config, refuses_clients)
             && self.certificate_field == certificate_field(config)
             && self.replicates_with_tls == config.tls_replication
             && is_same_tls
@@ -84,10 +99,21 @@ impl BusCredentials {
         let user = if self.masteruser.is_empty() { DEFAULT_USER } else { &self.masteruser };
         let as_replica = (user, &self.masterauth[..]);
         let as_default = Some((DEFAULT_USER, &self.requirepass[..])).filter(|login| *login != as_replica);
-        let fits = |(user, password): &(&[u8], &[u8])| {
-            user.len() <= USER_BYTES_MAX && (1..=PASSWORD_BYTES_MAX).contains(&password.len())
-        };
         std::iter::once(as_replica).chain(as_default).filter(fits)
+    }
+
+    /// The users and passwords that this node shows: its logins, and those of its users' lines that are still valid.
+    fn passwords(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let is_valid =
+            |(user, password): &(&[u8], &[u8])| self.digests_of(user).contains(&PasswordDigest::of(password));
+        let in_lines = self.plain_passwords.iter().map(|login| (&login.user[..], &login.password[..]));
+        self.logins()
+            .chain(in_lines.filter(fits).filter(is_valid).filter(|one| self.logins().all(|login| login != *one)))
+    }
+
+    /// Whether this node asks for a password, and a node with the same settings would not admit it as a new node.
+    pub(super) fn proves_nothing(&self) -> bool {
+        self.wants_password() && self.passwords().next().is_none() && !self.wants_certificate(false)
     }
 
     /// The users of [`GroupHello::users`].
@@ -135,7 +161,7 @@ impl BusCredentials {
         let proof = Proof { process: outgoing.tag(Subject::Process), secrets, ..Proof::default() };
         let Some(peer) = peer else { return proof };
         if let Some(key) = key.filter(|key| Some(key.id()) == peer.key) {
-            return Proof { key: Some(outgoing.tag(Subject::Key(key))), ..proof };
+            return Proof { group_key: Some(outgoing.tag(Subject::Key(key))), ..proof };
         }
         let digests = peer.users.iter().flat_map(|user| self.digests_of(user));
         let digests = digests.map(|digest| outgoing.tag(Subject::Digest(digest))).collect();
@@ -148,7 +174,7 @@ impl BusCredentials {
         let certificate = signer.and_then(|tls| tls.sign(&outgoing.message_to_sign()));
         Proof {
             passwords: self
-                .logins()
+                .passwords()
                 .map(|(user, password)| (user.to_vec(), outgoing.mask_password(password)))
                 .collect(),
             certificate: certificate
@@ -160,7 +186,7 @@ impl BusCredentials {
     /// Checks a peer's proof. `None` if it was not made for this link and this direction.
     pub(super) fn examine(&self, incoming: &Direction, key: Option<&GroupKey>, proof: &Proof) -> Option<Evidence> {
         incoming.is_among(Subject::Process, &[proof.process]).then_some(())?;
-        let has_key = key.is_some_and(|key| incoming.is_among(Subject::Key(key), proof.key.as_slice()));
+        let has_key = key.is_some_and(|key| incoming.is_among(Subject::Key(key), proof.group_key.as_slice()));
         let has_password = proof
             .passwords
             .iter()
@@ -189,6 +215,15 @@ impl BusCredentials {
     fn digests_of(&self, user: &[u8]) -> &[PasswordDigest] {
         self.users.get(user).and_then(Option::as_deref).unwrap_or_default()
     }
+}
+
+/// Whether a user and its password fit into a proof.
+fn fits((user, password): &(&[u8], &[u8])) -> bool {
+    user.len() <= USER_BYTES_MAX && (1..=PASSWORD_BYTES_MAX).contains(&password.len())
+}
+
+fn is_protected(config: &Config, refuses_clients: bool) -> bool {
+    refuses_clients && config.cluster_enabled && config.cluster_secret.is_empty() && !config.tls_cluster
 }
 
 fn certificate_field(config: &Config) -> Option<TlsClientUser> {

@@ -2,35 +2,20 @@
 
 use bytes::Bytes;
 
+use super::credentials::Evidence;
+use super::facts::{Remote, is_member, stored_key};
 use super::message::{AuthMessage, GroupHello, Hello, Proof};
 use super::rules::{self, Basis, Peer};
-use super::{Admission, Authenticator, Cause, Exchange, Reached, Refusal, Stage, Waiting, is_member};
-use crate::base::member::CopyId;
+use super::side::Side;
+use super::{Admission, Authenticator, Cause, Exchange, Reached, Refusal, Stage, Waiting};
+use crate::base::hex::HexId;
 use crate::cluster::group_key::{GroupKey, KeyId};
-use crate::cluster::machine::{Action, Event, LinkId, Machine, Now};
-use crate::cluster::message::{Body, Header, Message};
+use crate::cluster::machine::{Action, Event, Fact, LinkId, Machine, Now};
+use crate::cluster::message::{Body, Message};
 use crate::cluster::state::ClusterState;
 
 /// The processes at so many addresses are remembered: more than a cluster has nodes.
 const REACHED_MAX: usize = 4096;
-
-/// The other end of a link, as the log and `group-members` name it.
-struct Remote {
-    link: LinkId,
-    is_dialled: bool,
-    ip: String,
-    /// The port that was dialled, or else the one that the peer has named. 0 if it has named none.
-    bus_port: u16,
-}
-
-impl Remote {
-    fn of(machine: &Machine, link: LinkId, named_port: u16) -> Remote {
-        let known = machine.peers().link(link);
-        let dialled_port = known.and_then(|link| link.dialled_port);
-        let ip = known.map(|link| link.ends.peer_ip.clone()).unwrap_or_default();
-        Remote { link, is_dialled: dialled_port.is_some(), ip, bus_port: dialled_port.unwrap_or(named_port) }
-    }
-}
 
 impl Authenticator {
     /// Begins the handshake on a link that this node has dialled.
@@ -42,18 +27,21 @@ impl Authenticator {
     /// Handles a message of the handshake, or what claims to be one.
     pub(super) fn handle_handshake(&mut self, machine: &mut Machine, now: Now, link: LinkId, bytes: &Bytes) {
         let message = AuthMessage::parse(bytes);
-        let named_port = match (&message, self.links.get(&link)) {
-            (_, Some(Stage::Proving(exchange, _))) => exchange.peer.bus_port,
-            (_, Some(Stage::Admitted(admission))) => admission.bus_port,
-            (Some(AuthMessage::Hello(hello)), _) => hello.bus_port,
-            _ => 0,
+        let named = |hello: &Hello| Remote::named(machine, link, &hello.node, hello.bus_port, hello.key);
+        let remote = match (&message, self.links.get(&link)) {
+            (_, Some(Stage::Proving(exchange, _))) => named(&exchange.peer),
+            (_, Some(Stage::Admitted(admission))) => admission.remote.clone(),
+            (Some(AuthMessage::Hello(hello)), _) => named(hello),
+            _ => Remote::of(machine, link),
         };
-        let remote = Remote::of(machine, link, named_port);
         let stage = self.links.insert(link, Stage::Ended);
         match (message, stage) {
             (_, Some(Stage::Ended)) => {}
             (Some(AuthMessage::Refusal { cause, is_provisional }), _) => {
-                self.note_refusal(machine, now, &remote, (cause, is_provisional), true);
+                // A member of a group refuses the hello of a cluster's node, and does not say who it is.
+                if cause != Cause::OtherGroup || !self.leave_stranger(machine, now, &remote, None) {
+                    self.note_refusal(machine, now, &remote, (cause, is_provisional), true);
+                }
             }
             (Some(AuthMessage::Hello(peer)), None) if !remote.is_dialled => {
                 self.handle_hello(machine, now, &remote, (peer, bytes), None);
@@ -62,7 +50,7 @@ impl Authenticator {
                 self.handle_hello(machine, now, &remote, (peer, bytes), Some((own_hello, waiting)));
             }
             (Some(AuthMessage::Proof(proof)), Some(Stage::Proving(exchange, waiting))) => {
-                self.handle_proof(machine, now, &remote, (*exchange, waiting), &proof);
+                self.handle_proof(machine, now, remote, (*exchange, waiting), proof);
             }
             (Some(AuthMessage::Key { id, masked }), Some(Stage::Admitted(admission))) => {
                 self.take_key(machine, &admission, id, masked);
@@ -81,9 +69,15 @@ impl Authenticator {
         (peer, peer_hello): (Hello, &[u8]),
         greeted: Option<(Bytes, Waiting)>,
     ) {
+        if self.leave_stranger(machine, now, remote, Some(&peer.node)) {
+            return;
+        }
         let state = machine.state();
         if !state.is_own_group(peer.group.as_ref().map(|group| (&group.name[..], group.origin))) {
             return self.refuse(machine, now, remote, Cause::OtherGroup, false);
+        }
+        if peer.is_earlier_release {
+            return self.note_refusal(machine, now, remote, (Cause::EarlierRelease, false), false);
         }
         let (own_hello, waiting) = greeted.unwrap_or_else(|| (self.send_hello(state, remote.link), Waiting::default()));
         let Some(session) = self.process.session(&peer.process, &own_hello, peer_hello, remote.is_dialled) else {
@@ -97,7 +91,7 @@ impl Authenticator {
         let shows_only_key = key.is_some() && key == key_of(&peer) && self.credentials.secrets.is_empty();
         let mut exchange = Exchange { peer, session, has_sent_proof: false };
         if remote.is_dialled || shows_only_key {
-            self.send_proof(state, remote, &mut exchange);
+            self.send_proof(state, remote.link, &mut exchange, remote.is_dialled);
         }
         self.links.insert(remote.link, Stage::Proving(Box::new(exchange), waiting));
     }
@@ -106,17 +100,16 @@ impl Authenticator {
         &mut self,
         machine: &mut Machine,
         now: Now,
-        remote: &Remote,
+        remote: Remote,
         (mut exchange, waiting): (Exchange, Waiting),
-        proof: &Proof,
+        proof: Proof,
     ) {
         let state = machine.state();
-        let Some(evidence) = self.credentials.examine(&exchange.session.incoming, state.group_key.as_ref(), proof)
-        else {
-            return self.refuse(machine, now, remote, Cause::BadHandshake, false);
+        let Some(evidence) = self.examine(state, &exchange, &proof) else {
+            return self.refuse(machine, now, &remote, Cause::BadHandshake, false);
         };
-        let own = self.own_facts(state);
-        let peer = self.peer_facts(machine, remote, &exchange.peer);
+        let own = self.own_facts(state, &remote);
+        let peer = self.peer_facts(machine, &remote, &exchange.peer);
         let verdict = match exchange.peer.process == self.process.public {
             true => Ok(Basis::Myself),
             false => rules::judge(own, peer, &evidence, self.credentials.would_follow(&evidence)),
@@ -124,100 +117,109 @@ impl Authenticator {
         let basis = match verdict {
             Ok(basis) => basis,
             Err(cause) => {
-                return self.refuse(machine, now, remote, cause, rules::is_provisional(own, peer, is_inviting(state)));
+                return self.refuse(machine, now, &remote, cause, rules::is_provisional(own, peer, is_inviting(state)));
             }
         };
         if !exchange.has_sent_proof {
-            self.send_proof(state, remote, &mut exchange);
+            // The dialler may have an outdated key of this node. It gets no password that it has not shown first.
+            let shows_logins = !state.is_in_group() && evidence.has_login && !evidence.has_key;
+            self.send_proof(state, remote.link, &mut exchange, shows_logins);
         }
-        let node = exchange.peer.node;
-        let asks_nobody =
-            self.credentials.wants_password() && !exchange.peer.wants_password && !exchange.peer.has_secret;
-        match own.has_secret && evidence.secret.is_none() || asks_nobody {
-            true => self.unproven.insert(node),
-            false => self.unproven.remove(&node),
+        let Exchange { peer: hello, session, .. } = exchange;
+        let asks_nobody = !own.is_in_group && !hello.wants_password && !hello.has_secret;
+        // A copy of a member may have opened any other link.
+        if remote.is_dialled {
+            match own.has_secret && evidence.secret.is_none() || asks_nobody {
+                true => self.unproven.insert(hello.node),
+                false => self.unproven.remove(&hello.node),
+            };
+        }
+        if peer.is_invited {
+            // The machine closes the link of a meeting that finds a member.
+            machine.note(Fact::MemberKey(hello.node, hello.key));
+        }
+        let admission = Admission {
+            node: hello.node,
+            remote,
+            basis,
+            has_login: evidence.has_login || evidence.open_user.is_some() && !peer.is_witness,
+            secret: evidence.secret,
+            session: Some(session),
+            group_key: key_of(&hello),
+            node_key: hello.key,
+            side: proof.side,
+            is_side_accepted: false,
         };
-        let (key, session) = (key_of(&exchange.peer), Some(exchange.session));
-        let has_login = evidence.has_login || evidence.open_user.is_some() && !peer.is_witness;
-        let admission =
-            Admission { node, bus_port: remote.bus_port, basis, secret: evidence.secret, session, key, has_login };
-        self.admit(remote, admission, waiting);
+        self.admit(admission, waiting);
     }
 
-    /// Ends a link on which a slotcore before 0.11 has spoken. It lacks rules on which failovers rely.
-    pub(super) fn refuse_earlier_release(&mut self, machine: &mut Machine, now: Now, link: LinkId, header: &Header) {
-        let remote = Remote::of(machine, link, header.bus_port);
-        self.note_refusal(machine, now, &remote, (Cause::EarlierRelease, false), false);
-    }
-
-    /// Whether this node has dialled an address where it has just refused such a release. A ping would keep that node from
-    /// finding this one failing, so the link begins with a hello, which has no sender.
-    pub(super) fn leads_to_earlier_release(&self, machine: &Machine, link: LinkId) -> bool {
-        !self.refusals.is_empty() && {
-            let remote = Remote::of(machine, link, 0);
-            remote.is_dialled && self.refusals.cause_at(&remote.ip, remote.bus_port) == Some(Cause::EarlierRelease)
+    /// Checks a peer's proof. `None` if it was not made for this link, or not with the key that the hello has named.
+    fn examine(&self, state: &ClusterState, exchange: &Exchange, proof: &Proof) -> Option<Evidence> {
+        let Exchange { peer, session, .. } = exchange;
+        let mut evidence = self.credentials.examine(&session.incoming, state.group_key.as_ref(), proof)?;
+        if let Some(key) = &peer.key {
+            self.process.is_node_tag(session, key, &proof.node_key?).then_some(())?;
+            evidence.has_key |= stored_key(state, &peer.node) == Some(*key);
         }
+        Some(evidence)
     }
 
     /// Handles a packet that has come in place of the peer's hello. Redis and Valkey answer the hello with a PONG.
     pub(super) fn handle_plain_answer(&mut self, machine: &mut Machine, now: Now, link: LinkId, message: &Message) {
-        let (state, header) = (machine.state(), &message.header);
-        let remote = Remote::of(machine, link, 0);
+        let header = &message.header;
+        let remote = Remote::named(machine, link, &header.sender, 0, None);
         let Some(Stage::Greeted(_, waiting)) = self.links.insert(link, Stage::Ended) else { return };
-        let peer = Peer { is_member: is_member(state, &header.sender), is_at_address: true, ..Peer::default() };
+        if self.leave_stranger(machine, now, &remote, Some(&header.sender)) {
+            return;
+        }
+        let state = machine.state();
+        let peer = Peer { is_at_address: true, ..self.member_facts(state, &header.sender) };
         let verdict = match message.body {
             Body::Pong(_) if header.kin.is_none() && state.is_in_group() => Err(Cause::OtherGroup),
-            Body::Pong(_) if header.kin.is_none() => rules::check_without_secret(self.own_facts(state), peer),
+            Body::Pong(_) if header.kin.is_none() => rules::check_without_secret(self.own_facts(state, &remote), peer),
             _ => Err(Cause::BadHandshake),
         };
-        match verdict {
+        let mut admission = Admission::without_handshake(header.sender, remote, Basis::Lasting);
+        // The MEET has not left yet, so that server has learned nothing.
+        match verdict.and(self.accept_side(machine, &mut admission, message).then_some(()).ok_or(Cause::OtherCluster)) {
             Ok(()) => {
                 self.unproven.insert(header.sender);
-                self.admit(&remote, Admission::without_handshake(header, Basis::Lasting), waiting);
+                self.admit(admission, waiting);
             }
-            Err(cause) => self.note_refusal(machine, now, &remote, (cause, false), false),
+            Err(cause) => self.note_refusal(machine, now, &admission.remote, (cause, false), false),
         }
     }
 
     /// Judges a link that another node has opened, and whose first packet is no hello.
     pub(super) fn handle_first_packet(&mut self, machine: &mut Machine, now: Now, link: LinkId, message: &Message) {
         let (state, header) = (machine.state(), &message.header);
-        let remote = Remote::of(machine, link, header.bus_port);
-        let own = self.own_facts(state);
+        let remote = Remote::named(machine, link, &header.sender, header.bus_port, None);
+        let (own, peer) = (self.own_facts(state, &remote), self.member_facts(state, &header.sender));
         let cause = match &message.body {
             // The members of a group always begin with a hello, so this is a recording.
             Body::Ping(gossip) if gossip.extensions.group.is_some() => Cause::BadHandshake,
             _ if own.is_in_group => Cause::OtherGroup,
-            _ if rules::admits_without_handshake(own, self.unproven.contains(&header.sender)) => {
-                let admission = Admission::without_handshake(header, Basis::NoHandshake);
-                return self.admit(&remote, admission, Waiting::default());
+            _ if rules::admits_without_handshake(own, peer) => {
+                let admission = Admission::without_handshake(header.sender, remote, Basis::NoHandshake);
+                return self.admit(admission, Waiting::default());
             }
-            _ if own.has_secret => Cause::NoSecret,
-            _ => Cause::NotInvited,
+            _ => own.cause_for_stranger(),
         };
-        let peer = Peer { is_member: is_member(state, &header.sender), ..Peer::default() };
         let is_provisional = rules::is_provisional(own, peer, is_inviting(state)) || header.is_anonymous();
-        match header.kin {
-            Some(_) => self.refuse(machine, now, &remote, cause, is_provisional),
-            None => self.note_refusal(machine, now, &remote, (cause, is_provisional), false),
-        }
+        self.refuse_sender(machine, now, &remote, message, (cause, is_provisional));
     }
 
-    fn peer_facts(&self, machine: &Machine, remote: &Remote, hello: &Hello) -> Peer {
-        let addresses = || self.reached.iter().filter(|reached| reached.process == hello.process);
-        let is_met = |reached: &Reached| {
-            let mut met = machine.state().nodes().iter().filter(|node| node.is_in_handshake());
-            met.any(|node| node.address.ip == reached.ip && node.address.bus_port == reached.bus_port)
-        };
-        Peer {
-            is_invited: !machine.state().is_in_group() && (remote.is_dialled || addresses().any(is_met)),
-            is_member: is_member(machine.state(), &hello.node),
-            is_at_address: remote.is_dialled || addresses().next().is_some(),
-            is_listed: addresses().any(|reached| machine.group().lists(&reached.ip, reached.bus_port)),
-            has_secret: hello.has_secret,
-            has_joined: hello.group.as_ref().is_some_and(|group| group.origin != CopyId::NONE),
-            is_witness: hello.group.as_ref().is_some_and(|group| group.is_witness),
+    /// Ends a link that this node of a cluster has dialled to find a member, if the node `answerer` is none. That is no refusal:
+    /// the member has left the address, and neither end wants anything of the other. Returns false for any other link.
+    fn leave_stranger(&mut self, machine: &mut Machine, now: Now, remote: &Remote, answerer: Option<&HexId>) -> bool {
+        let state = machine.state();
+        let seeks_member = remote.is_dialled && !state.is_in_group() && !remote.is_being_met(machine);
+        let is_stranger = seeks_member && !answerer.is_some_and(|id| is_member(state, id));
+        if is_stranger {
+            self.refusals.end(&remote.ip, remote.bus_port);
+            machine.handle(now, Event::Stranger(remote.link));
         }
+        is_stranger
     }
 
     fn note_reached(&mut self, reached: Reached) {
@@ -248,33 +250,55 @@ impl Authenticator {
             group,
             wants_password: self.credentials.wants_password(),
             wants_certificate: self.credentials.wants_certificate(false),
+            key: state.node_key.as_ref().map(|key| key.public),
+            is_earlier_release: false,
         };
         let bytes = AuthMessage::Hello(hello).encode();
         self.send_bytes(link, bytes.clone());
         bytes
     }
 
-    fn send_proof(&mut self, state: &ClusterState, remote: &Remote, exchange: &mut Exchange) {
+    /// Sends this node's proof. With `shows_logins`, it has the passwords that the peer can use.
+    fn send_proof(&mut self, state: &ClusterState, link: LinkId, exchange: &mut Exchange, shows_logins: bool) {
         let Exchange { peer, session, .. } = exchange;
         let mut proof = self.credentials.prove(&session.outgoing, state.group_key.as_ref(), peer.group.as_ref());
-        // A node of a cluster admits whom it dials, so only a dialler shows its passwords. Beside the key, they earn a ticket.
-        let gives_tickets = proof.key.is_some() && peer.group.as_ref().is_some_and(|group| !group.is_witness);
-        if remote.is_dialled && (peer.wants_password || gives_tickets) {
+        // Beside the group's key, passwords earn a ticket.
+        let gives_tickets = proof.group_key.is_some() && peer.group.as_ref().is_some_and(|group| !group.is_witness);
+        if shows_logins && (peer.wants_password || gives_tickets) {
             let wants_certificate = peer.group.as_ref().map_or(peer.wants_certificate, |group| group.wants_certificate);
             proof = self.credentials.with_logins(proof, &session.outgoing, wants_certificate);
         }
-        self.send(remote.link, &AuthMessage::Proof(proof));
+        if !state.is_in_group() {
+            proof.node_key = state.node_key.as_ref().and_then(|key| session.node_tag(key));
+            proof.side = Some(if is_member(state, &peer.node) { Side::default() } else { self.own_side(state) });
+        }
+        self.send(link, &AuthMessage::Proof(proof));
         exchange.has_sent_proof = true;
     }
 
-    fn admit(&mut self, remote: &Remote, admission: Admission, waiting: Waiting) {
-        let link = remote.link;
-        // A dialler may still refuse this node. The dialler has the last word, so only it knows that both ends agree.
-        if remote.is_dialled {
-            self.refusals.end(&remote.ip, remote.bus_port);
+    fn admit(&mut self, admission: Admission, waiting: Waiting) {
+        let Remote { link, is_dialled, ref ip, bus_port, .. } = admission.remote;
+        // A dialler may still refuse this node, so only the dialler knows that both ends agree.
+        if is_dialled {
+            self.refusals.end(ip, bus_port);
         }
         self.outbox.extend(waiting.packets.into_iter().map(|packet| Action::Send { link, packet }));
         self.links.insert(link, Stage::Admitted(Box::new(admission)));
+    }
+
+    /// Refuses the sender of a packet, and tells it why if it is a slotcore node.
+    pub(super) fn refuse_sender(
+        &mut self,
+        machine: &mut Machine,
+        now: Now,
+        remote: &Remote,
+        message: &Message,
+        (cause, is_provisional): (Cause, bool),
+    ) {
+        match message.header.kin {
+            Some(_) => self.refuse(machine, now, remote, cause, is_provisional),
+            None => self.note_refusal(machine, now, remote, (cause, is_provisional), false),
+        }
     }
 
     /// Refuses a peer that knows the handshake, and tells it why.
@@ -284,7 +308,7 @@ impl Authenticator {
     }
 
     /// Ends a link that one end has refused.
-    fn note_refusal(
+    pub(super) fn note_refusal(
         &mut self,
         machine: &mut Machine,
         now: Now,
@@ -293,10 +317,11 @@ impl Authenticator {
         is_by_peer: bool,
     ) {
         self.links.insert(remote.link, Stage::Ended);
-        let refusal = Refusal { ip: remote.ip.clone(), bus_port: remote.bus_port, cause, is_by_peer };
+        let Remote { ref ip, bus_port, is_member, .. } = *remote;
+        let refusal = Refusal { ip: ip.clone(), bus_port, cause, is_by_peer, is_member };
         let is_reported = self.refusals.note(now.ms, refusal, is_provisional);
         match cause {
-            Cause::OtherGroup => machine.handle(now, Event::OtherGroup(remote.link)),
+            Cause::OtherGroup | Cause::OtherCluster => machine.handle(now, Event::Stranger(remote.link)),
             _ if is_reported => machine.handle(now, Event::LinkRefused(remote.link, cause.explanation())),
             _ => {}
         }
@@ -304,14 +329,18 @@ impl Authenticator {
 }
 
 impl Admission {
-    fn without_handshake(header: &Header, basis: Basis) -> Admission {
+    fn without_handshake(node: HexId, remote: Remote, basis: Basis) -> Admission {
+        let (secret, session, group_key, node_key, side) = Default::default();
         Admission {
-            node: header.sender,
-            bus_port: header.bus_port,
+            node,
+            remote,
             basis,
-            secret: None,
-            session: None,
-            key: None,
+            secret,
+            session,
+            group_key,
+            node_key,
+            side,
+            is_side_accepted: false,
             has_login: false,
         }
     }

@@ -3,9 +3,10 @@
 //! The primary draws a key if no member has one. Each member sends its key to the voters that lack it, masked for their link.
 //! A group draws a second key only while all members with the first are away. The key with the lower id then stays.
 
+use super::facts::is_member;
 use super::message::AuthMessage;
 use super::rules::Basis;
-use super::{Admission, Authenticator, Stage, is_member};
+use super::{Admission, Authenticator, Stage};
 use crate::cluster::group_key::{GroupKey, KeyId};
 use crate::cluster::machine::{Fact, Machine};
 use crate::cluster::state::ClusterState;
@@ -15,7 +16,7 @@ impl Authenticator {
     /// Periodic work: draws the key, and sends it to members.
     pub(super) fn share_key(&mut self, machine: &mut Machine) {
         if machine.state().group_key.is_none() && machine.state().group_role() == GroupRole::Serving {
-            let has_key = |stage: &Stage| matches!(stage, Stage::Admitted(admission) if admission.key.is_some());
+            let has_key = |stage: &Stage| matches!(stage, Stage::Admitted(admission) if admission.group_key.is_some());
             if !self.links.values().any(has_key) {
                 machine.note(Fact::GroupKey(GroupKey(self.process.draw())));
             }
@@ -26,11 +27,11 @@ impl Authenticator {
         for (link, stage) in &mut self.links {
             if let Stage::Admitted(admission) = stage
                 && let Some(session) = &admission.session
-                && admission.key.is_none_or(|known| id < known)
+                && admission.group_key.is_none_or(|known| id < known)
                 && is_member(state, &admission.node)
                 && has_joined(state, admission)
             {
-                admission.key = Some(id);
+                admission.group_key = Some(id);
                 messages.push((*link, AuthMessage::Key { id, masked: session.outgoing.mask_key(key) }));
             }
         }

@@ -3,28 +3,33 @@
 //! ```text
 //! message     1 kind, then its fields. Bytes after the last field are for later releases, and are ignored
 //! hello       40 node id, 2 bus port, 32 process key, 16 nonce, flag: has a secret, optional group,
-//!             flag: wants a password, flag: wants a certificate for it. 0.13 ends before these two
+//!             flag: wants a password, flag: wants a certificate for it, optional 32 node key
 //!   group     text name, text origin, optional 16 key id, flag: witness, flag: wants a certificate, list of text users
-//! proof       32 process tag, optional 32 key tag, list of 32 secret tags, list of 32 digest tags,
-//!             list of (text user, text masked password), optional (list of text certificates, 2 scheme, text signature)
+//! proof       32 process tag, optional 32 group key tag, list of 32 secret tags, list of 32 digest tags,
+//!             list of (text user, text masked password), optional (list of text certificates, 2 scheme, text signature),
+//!             optional 32 node key tag, optional side
+//!   side      optional 2048 slots, flag: may have keys, text of 8 for each member
 //! refusal     1 cause, flag: provisional
 //! key         16 key id, 32 masked key
 //!
 //! flag: 0 or 1     optional: a flag, then the value     text: 4 length, bytes     list: 1 count, items
 //! ```
+//!
+//! In 0.15, the hello and the proof end before the node key.
 
 use bytes::{BufMut, Bytes};
 
 use super::refusals::Cause;
+use super::side::{MEMBERS_MAX, Side};
 use crate::base::hex::{HEX_ID_LEN, HexId};
 use crate::base::member::CopyId;
+use crate::base::slot::SlotSet;
 use crate::cluster::group_key::KeyId;
+use crate::cluster::node_key::PublicKey;
 use crate::tls::Signature;
 
 /// An HMAC-SHA-256.
 pub type Tag = [u8; 32];
-/// The X25519 public key of a process.
-pub type PublicKey = [u8; 32];
 
 /// No list has more items. That bounds the work which one message of a stranger can cause.
 pub const LIST_ITEMS_MAX: usize = 16;
@@ -64,6 +69,10 @@ pub struct Hello {
     /// Of a node of a cluster: a dialler must show a password, or with the second flag a certificate.
     pub wants_password: bool,
     pub wants_certificate: bool,
+    /// The key in the nodes.conf of a cluster's node.
+    pub key: Option<PublicKey>,
+    /// It is too old to be a member. This is not sent: the hello of such a release ends early.
+    pub is_earlier_release: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +93,7 @@ pub struct Proof {
     /// It has the private key of [`Hello::process`].
     pub process: Tag,
     /// It has the group's key.
-    pub key: Option<Tag>,
+    pub group_key: Option<Tag>,
     /// One for each value of its `cluster-secret`.
     pub secrets: Vec<Tag>,
     /// One for each password digest that it knows of [`GroupHello::users`].
@@ -92,6 +101,10 @@ pub struct Proof {
     /// Users with their passwords, each masked with its own digest.
     pub passwords: Vec<(Vec<u8>, Vec<u8>)>,
     pub certificate: Option<Signature>,
+    /// It has the private key of [`Hello::key`].
+    pub node_key: Option<Tag>,
+    /// The cluster that it belongs to. `None` in a group.
+    pub side: Option<Side>,
 }
 
 impl AuthMessage {
@@ -137,6 +150,7 @@ fn write_hello(hello: &Hello, out: &mut Vec<u8>) {
         write_list(&group.users, out, |user, out| write_text(user, out));
     });
     out.extend([u8::from(hello.wants_password), u8::from(hello.wants_certificate)]);
+    write_optional(hello.key, out, |key, out| out.put_slice(&key));
 }
 
 fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
@@ -156,15 +170,17 @@ fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
                 users: fields.list(Reader::text)?,
             })
         })?,
-        wants_password: fields.flag().unwrap_or(false),
-        wants_certificate: fields.flag().unwrap_or(false),
+        is_earlier_release: fields.0.is_empty(),
+        wants_password: fields.unless_ended(Reader::flag)?,
+        wants_certificate: fields.unless_ended(Reader::flag)?,
+        key: fields.unless_ended(|fields| fields.optional(Reader::array))?,
     })
 }
 
 fn write_proof(proof: &Proof, out: &mut Vec<u8>) {
     out.put_u8(PROOF);
     out.put_slice(&proof.process);
-    write_optional(proof.key, out, |tag, out| out.put_slice(&tag));
+    write_optional(proof.group_key, out, |tag, out| out.put_slice(&tag));
     write_list(&proof.secrets, out, |tag, out| out.put_slice(tag));
     write_list(&proof.digests, out, |tag, out| out.put_slice(tag));
     write_list(&proof.passwords, out, |(user, masked), out| {
@@ -176,12 +192,18 @@ fn write_proof(proof: &Proof, out: &mut Vec<u8>) {
         out.put_u16(signature.scheme);
         write_text(&signature.bytes, out);
     });
+    write_optional(proof.node_key, out, |tag, out| out.put_slice(&tag));
+    write_optional(proof.side.as_ref(), out, |side, out| {
+        write_optional(side.slots.as_ref(), out, |slots, out| out.put_slice(&slots.to_bytes()));
+        out.put_u8(side.may_have_keys.into());
+        write_text(&Vec::from_iter(side.members.iter().take(MEMBERS_MAX).flat_map(|member| member.to_be_bytes())), out);
+    });
 }
 
 fn read_proof(fields: &mut Reader<'_>) -> Option<Proof> {
     Some(Proof {
         process: fields.array()?,
-        key: fields.optional(Reader::array)?,
+        group_key: fields.optional(Reader::array)?,
         secrets: fields.list(Reader::array)?,
         digests: fields.list(Reader::array)?,
         passwords: fields.list(|fields| Some((fields.text()?, fields.text()?)))?,
@@ -189,6 +211,16 @@ fn read_proof(fields: &mut Reader<'_>) -> Option<Proof> {
             let chain = fields.list(Reader::text)?;
             Some(Signature { chain, scheme: u16::from_be_bytes(fields.array()?), bytes: fields.text()? })
         })?,
+        node_key: fields.unless_ended(|fields| fields.optional(Reader::array))?,
+        side: fields.unless_ended(|fields| fields.optional(read_side))?,
+    })
+}
+
+fn read_side(fields: &mut Reader<'_>) -> Option<Side> {
+    Some(Side {
+        slots: fields.optional(|fields| Some(Box::new(SlotSet::from_bytes(&fields.array()?))))?,
+        may_have_keys: fields.flag()?,
+        members: fields.text()?.as_chunks().0.iter().take(MEMBERS_MAX).map(|hash| u64::from_be_bytes(*hash)).collect(),
     })
 }
 
@@ -237,6 +269,11 @@ impl Reader<'_> {
 
     fn optional<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
         if self.flag()? { read(self).map(Some) } else { Some(None) }
+    }
+
+    /// A field that an earlier release does not send.
+    fn unless_ended<T: Default>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        if self.0.is_empty() { Some(T::default()) } else { read(self) }
     }
 
     fn list<T>(&mut self, read: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {

@@ -1,4 +1,4 @@
-//! Authentication of the links of the bus: in a failover group, and in a cluster with a password or `cluster-secret`.
+//! Authentication of the links of the bus, in a cluster and in a failover group.
 //!
 //! The [`Authenticator`] stands between the sockets and the machine. The machine gets no packet of a link before its other end
 //! is admitted, and its own packets wait until then. Nothing is encrypted, and packets are not signed: that needs `tls-cluster`.
@@ -12,27 +12,30 @@
 //! packets, or refusal     ->
 //! ```
 //!
-//! Each message travels in a PING without a sender. A server that does not know the handshake answers the hello with a PONG,
-//! which names it. A refused link is closed with the next tick, and the machine dials again.
+//! This node begins each link that it dials with a hello, also if it asks for no proof. Each message travels in a PING without a
+//! sender. A server that does not know the handshake answers the hello with a PONG, which names it. A refused link is closed with the next tick, and the machine dials again.
 //!
 //! | File | Contains |
 //! |---|---|
 //! | `message` | The messages, and their parser |
 //! | `session` | The cryptography |
 //! | `credentials` | What this node proves, and what a proof shows |
-//! | `rules` | Who is admitted |
+//! | `rules`, `facts` | Who is admitted |
+//! | `side` | Which two clusters must not meet |
 //! | `handshake` | The steps on one link |
 //! | `key_exchange` | How the members of a group get its key |
 //! | `tickets` | How a member replicates by that key |
 //! | `refusals` | Causes, the log, and INFO |
 
 mod credentials;
+mod facts;
 mod handshake;
 mod key_exchange;
 pub mod message;
 mod refusals;
 mod rules;
 mod session;
+mod side;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -45,16 +48,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::group_key::KeyId;
-use super::machine::{Action, Event, LinkId, Machine, Now};
+use super::machine::{Action, Event, Fact, LinkId, Machine, Now};
 use super::message::{Body, Header, Message};
-use super::node::ClusterNode;
+use super::node_key::{NodeKey, PublicKey};
 use super::standing::REVISION;
 use super::state::ClusterState;
 use crate::base::hex::HexId;
-use message::{AuthMessage, Hello, PublicKey};
+use facts::{Remote, is_member};
+use message::{AuthMessage, Hello};
 use refusals::Refusals;
-use rules::{Basis, Own};
+use rules::Basis;
 use session::{ProcessKey, Session};
+use side::Side;
 
 /// A link is closed if more than this waits for the end of its handshake.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -66,11 +71,11 @@ const HANDSHAKE_MIN_MS: u64 = 1000;
 pub struct Authenticator {
     process: ProcessKey,
     credentials: BusCredentials,
-    /// A link without an entry has carried no packet yet, or this node asks for no proof.
+    /// A link without an entry has carried no packet yet.
     links: BTreeMap<LinkId, Stage>,
     /// The process that has last answered at each dialled address, the oldest first.
     reached: Vec<Reached>,
-    /// The nodes that have answered at their address, and are admitted without the secret, or ask nobody for the password.
+    /// The nodes that have answered at their address, and lack this node's secret or ask nobody for a proof.
     unproven: BTreeSet<HexId>,
     /// This node had joined its group at the end of the last step.
     has_joined: bool,
@@ -99,15 +104,20 @@ struct Exchange {
 struct Admission {
     /// Packets with another sender do not count.
     node: HexId,
-    /// The port by which the log names the peer.
-    bus_port: u16,
+    remote: Remote,
     basis: Basis,
     /// The value of `cluster-secret` that both ends have proved.
     secret: Option<Vec<u8>>,
     /// `None` without a handshake.
     session: Option<Session>,
     /// The group's key that the peer has, or was sent.
-    key: Option<KeyId>,
+    group_key: Option<KeyId>,
+    /// The key that a peer in a cluster has proved. Other servers have none.
+    node_key: Option<PublicKey>,
+    /// What a peer that was no member has said or shown of its cluster.
+    side: Option<Side>,
+    /// This node has let a packet of that cluster in.
+    is_side_accepted: bool,
     /// The peer could have logged in as a replica when the link began.
     has_login: bool,
 }
@@ -133,7 +143,7 @@ pub struct AuthStatus {
     pub unproven_count: usize,
     /// The address of one of them.
     pub first_unproven: Option<String>,
-    /// The refusals of the last minute, one for each address.
+    /// The refusals of the last minute, one for each address. Those between members come first.
     pub refusals: Vec<Refusal>,
 }
 
@@ -161,6 +171,14 @@ impl Authenticator {
     pub fn set_credentials(&mut self, machine: &Machine, credentials: BusCredentials) {
         let before = std::mem::replace(&mut self.credentials, credentials);
         self.end_links_of_newcomers(machine.state());
+        let has_keys = machine.state().nodes().iter().any(|node| node.key.is_some());
+        if self.credentials.proves_nothing() && !before.proves_nothing() && !has_keys {
+            tracing::warn!(
+                "This node asks other nodes for a password, but has neither a plain-text password nor a certificate to show them. \
+                 It can join a cluster only if a member invites it, and redis-cli --cluster create would wait for ever. Set \
+                 masteruser and masterauth, or use slotcore cluster"
+            );
+        }
         let secrets = &self.credentials.secrets;
         if before.secrets == *secrets && before.wants_password() == self.credentials.wants_password() {
             return;
@@ -192,45 +210,47 @@ impl Authenticator {
         if machine.peers().link(link).is_none() {
             return;
         }
-        if message.header.kin.is_some_and(|kin| kin.revision < REVISION) {
-            return self.refuse_earlier_release(machine, now, link, &message.header);
+        let header = &message.header;
+        if header.kin.is_some_and(|kin| kin.revision < REVISION) {
+            let remote = Remote::named(machine, link, &header.sender, header.bus_port, None);
+            return self.note_refusal(machine, now, &remote, (Cause::EarlierRelease, false), false);
         }
         if let Body::Auth(bytes) = &message.body {
             return self.handle_handshake(machine, now, link, bytes);
         }
         match self.links.get(&link) {
-            None if !self.asks_for_proof(machine.state()) => {
-                return machine.handle(now, Event::Packet { link, message });
-            }
             None => self.handle_first_packet(machine, now, link, &message),
             Some(Stage::Greeted(..)) => return self.handle_plain_answer(machine, now, link, &message),
             Some(Stage::Admitted(_)) => {}
             Some(Stage::Proving(..) | Stage::Ended) => _ = self.links.insert(link, Stage::Ended),
         }
-        let Some(Stage::Admitted(admission)) = self.links.get(&link) else { return };
-        if self.counts(machine.state(), admission, &message) {
-            machine.handle(now, Event::Packet { link, message });
-        } else {
-            self.links.insert(link, Stage::Ended);
+        let Some(Stage::Admitted(mut admission)) = self.links.insert(link, Stage::Ended) else { return };
+        if !self.counts(machine.state(), &admission, &message) {
+            return;
         }
+        if !self.accept_side(machine, &mut admission, &message) {
+            return self.refuse_sender(machine, now, &admission.remote, &message, (Cause::OtherCluster, false));
+        }
+        machine.handle(now, Event::Packet { link, message });
+        store_key(machine, &admission);
+        self.links.insert(link, Stage::Admitted(admission));
     }
 
     /// Returns the actions of a step with the handshake's own packets, and without those that must wait.
-    pub fn filter(&mut self, machine: &Machine, actions: Vec<Action>) -> Vec<Action> {
+    pub fn filter(&mut self, machine: &mut Machine, actions: Vec<Action>) -> Vec<Action> {
+        if let Some(key) = self.missing_key(machine.state()) {
+            machine.note(Fact::NodeKey(key));
+        }
         let has_joined = machine.state().map().is_group();
         if std::mem::replace(&mut self.has_joined, has_joined) != has_joined {
             self.end_links_of_newcomers(machine.state());
-        }
-        let asks_for_proof = self.asks_for_proof(machine.state());
-        if !asks_for_proof && self.links.is_empty() && self.outbox.is_empty() && self.refusals.is_empty() {
-            return actions;
         }
         for action in actions {
             let Action::Send { link, packet } = action else {
                 self.outbox.push(action);
                 continue;
             };
-            if !self.links.contains_key(&link) && (asks_for_proof || self.leads_to_earlier_release(machine, link)) {
+            if !self.links.contains_key(&link) {
                 self.greet(machine.state(), link);
             }
             match self.links.get_mut(&link) {
@@ -248,8 +268,13 @@ impl Authenticator {
     }
 
     /// Whether a packet may leave over a link at once.
-    pub fn may_send(&self, state: &ClusterState, link: LinkId) -> bool {
-        self.links.get(&link).map_or(!self.asks_for_proof(state), |stage| matches!(stage, Stage::Admitted(_)))
+    pub fn may_send(&self, link: LinkId) -> bool {
+        matches!(self.links.get(&link), Some(Stage::Admitted(_)))
+    }
+
+    /// A new key, if this is a node of a cluster that has none: at its first start, after a reset, and as a duplicate.
+    pub fn missing_key(&mut self, state: &ClusterState) -> Option<NodeKey> {
+        (state.node_key.is_none() && !state.is_in_group()).then(|| NodeKey::new(self.process.draw()))
     }
 
     /// Periodic work: closes the links that have ended, no longer hold or take too long, and hands the group's key on.
@@ -275,7 +300,7 @@ impl Authenticator {
     }
 
     pub fn status(&self, state: &ClusterState) -> AuthStatus {
-        let members = || self.unproven.iter().filter(|id| is_member(state, id));
+        let members = || self.unproven.iter().filter(|id| self.asks_for_proof(state) && is_member(state, id));
         let first = members().find_map(|id| state.find(id)).map(|index| &state.node(index).address);
         AuthStatus {
             unproven_count: members().count(),
@@ -284,29 +309,9 @@ impl Authenticator {
         }
     }
 
-    /// Whether this node's own links begin with the handshake.
+    /// Whether this node is a member of a group, or has a password or a secret.
     pub fn asks_for_proof(&self, state: &ClusterState) -> bool {
         state.is_in_group() || !self.credentials.secrets.is_empty() || self.credentials.wants_password()
-    }
-
-    /// Whether a password would keep nobody out, because a member that answers asks for none. Or this node is new, and has nothing to lose.
-    fn is_open_to_strangers(&self, state: &ClusterState) -> bool {
-        let is_linked = |node: &ClusterNode| {
-            matches!(node.contact.link.and_then(|link| self.links.get(&link)), Some(Stage::Admitted(_)))
-        };
-        let answers = |node: &ClusterNode| !node.is_in_handshake() && (!node.is_unreachable() || is_linked(node));
-        self.unproven.iter().filter_map(|id| state.find(id)).any(|index| answers(state.node(index)))
-            || state.myself().slots_count() == 0 && state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
-    }
-
-    fn own_facts(&self, state: &ClusterState) -> Own {
-        Own {
-            has_secret: !self.credentials.secrets.is_empty(),
-            is_in_group: state.is_in_group(),
-            has_joined: state.map().is_group(),
-            is_witness: state.settings.group.as_ref().is_some_and(|group| group.is_witness),
-            wants_password: self.credentials.wants_password() && !self.is_open_to_strangers(state),
-        }
     }
 
     /// Whether the reason for an admission still holds.
@@ -315,7 +320,10 @@ impl Authenticator {
             Basis::Lasting | Basis::Myself => true,
             Basis::Open(user) => self.credentials.is_open(user),
             Basis::NoHandshake => {
-                rules::admits_without_handshake(self.own_facts(state), self.unproven.contains(&admission.node))
+                let remote = &admission.remote;
+                rules::admits_without_handshake(self.own_facts(state, remote), self.member_facts(state, &admission.node))
+                    // Only its answer to this node's hello shows the release of a node that sends none itself.
+                    && self.refusals.cause_at(&remote.ip, remote.bus_port) != Some(Cause::EarlierRelease)
             }
         }
     }
@@ -336,10 +344,13 @@ impl Authenticator {
     }
 }
 
-/// Whether this is the id of a member. In a group these are the voters, so only the primary can make a node a member.
-fn is_member(state: &ClusterState, id: &HexId) -> bool {
-    match state.map().is_group() {
-        true => state.map().group.contains(id),
-        false => state.find(id).is_some_and(|index| !state.node(index).is_in_handshake()),
+/// Stores the key of a link's other end, if the machine takes that process for the member. So a duplicate cannot replace the key.
+fn store_key(machine: &mut Machine, admission: &Admission) {
+    let state = machine.state();
+    let Some(node) = state.find(&admission.node).map(|index| state.node(index)) else { return };
+    if node.key != admission.node_key
+        && [node.contact.link, node.contact.inbound].contains(&Some(admission.remote.link))
+    {
+        machine.note(Fact::MemberKey(admission.node, admission.node_key));
     }
 }

@@ -23,10 +23,12 @@ pub enum Cause {
     NoSecret = 5,
     OtherSecret = 6,
     NotInvited = 7,
+    OtherCluster = 8,
+    ProtectedMode = 9,
 }
 
 /// Each cause with its word in INFO, and its explanation.
-const CAUSES: [(Cause, &str, &str); 8] = [
+const CAUSES: [(Cause, &str, &str); 10] = [
     (Cause::BadHandshake, "bad-handshake", "the handshake is not valid"),
     (Cause::OtherGroup, "other-group", "the two nodes belong to different groups, or to a group and a cluster"),
     (
@@ -42,15 +44,27 @@ const CAUSES: [(Cause, &str, &str); 8] = [
     (
         Cause::EarlierRelease,
         "earlier-release",
-        "it runs a slotcore before 0.11. Upgrade all nodes to 0.13 first, or stop all of them and then upgrade",
+        "it runs a slotcore before 0.15. Upgrade all nodes to 0.15 first, or stop all of them and then upgrade",
     ),
     (Cause::NoSecret, "no-secret", "only one of the two nodes has a cluster-secret"),
     (Cause::OtherSecret, "other-secret", "the two nodes have different values of cluster-secret"),
     (
         Cause::NotInvited,
         "not-invited",
-        "a new node, or a member at a new address, needs the cluster's password as masterauth or requirepass. Or, only if it \
+        "a new node, or a copy of a member, needs the cluster's password in plain text, such as masterauth. Or, only if it \
          belongs to this cluster, send a member CLUSTER MEET with its address",
+    ),
+    (
+        Cause::OtherCluster,
+        "other-cluster",
+        "the two nodes belong to different clusters that claim the same slots, so their meeting could erase keys. Check the \
+         address of CLUSTER MEET. To move the node, empty it and run CLUSTER RESET first",
+    ),
+    (
+        Cause::ProtectedMode,
+        "protected-mode",
+        "a node in protected mode admits no new node from another host. Give all nodes a password, or send that node CLUSTER \
+         MEET with the new node's address",
     ),
 ];
 
@@ -78,13 +92,16 @@ pub struct Refusal {
     pub cause: Cause,
     /// The other node has refused this one.
     pub is_by_peer: bool,
+    /// The other node is a member, as far as it has said. Otherwise the refusal says nothing about this node's health.
+    pub is_member: bool,
 }
 
 /// The value of a line of INFO.
 impl fmt::Display for Refusal {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let refuser = if self.is_by_peer { "peer" } else { "myself" };
-        write!(out, "ip={},bus_port={},refused_by={refuser},cause={}", self.ip, self.bus_port, self.cause.name())
+        let (ip, port, member, cause) = (&self.ip, self.bus_port, u8::from(self.is_member), self.cause.name());
+        write!(out, "ip={ip},bus_port={port},member={member},refused_by={refuser},cause={cause}")
     }
 }
 
@@ -136,10 +153,6 @@ impl Refusals {
         self.entries.retain(|entry| now_ms < entry.last_ms + if entry.is_reported { SHOWN_MS } else { PROVISIONAL_MS });
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// Why the last link with this address was refused, if that was within the last minute.
     pub fn cause_at(&self, ip: &str, bus_port: u16) -> Option<Cause> {
         self.entries
@@ -149,8 +162,10 @@ impl Refusals {
             .map(|it| it.cause)
     }
 
+    /// Those between members come first.
     pub fn reported(&self) -> Vec<Refusal> {
-        self.entries.iter().filter(|entry| entry.is_reported).map(|entry| entry.refusal.clone()).collect()
+        let all = || self.entries.iter().filter(|entry| entry.is_reported).map(|entry| &entry.refusal);
+        all().filter(|it| it.is_member).chain(all().filter(|it| !it.is_member)).cloned().collect()
     }
 
     fn take(&mut self, ip: &str, bus_port: u16) -> Option<Entry> {

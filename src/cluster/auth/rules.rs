@@ -1,22 +1,18 @@
-//! Who is admitted on a link. Pure: `mod.rs` gathers the facts.
+//! Who is admitted on a link. Pure: `facts` gathers what the rules need.
+//!
+//! A group asks for a proof. So does a cluster with a password, and a node in protected mode if the peer is on another host.
+//!
+//! | A peer is admitted if it | So that |
+//! |---|---|
+//! | Has its key: the group's, or its own that this node has stored | Addresses and passwords can change |
+//! | May replicate: by a password, by a certificate, or because anybody may | New nodes join |
+//! | Is a member, and one end lacks the key. It must answer at its address, or in a cluster be silent there | Redis stays in |
+//! | Answers at the address of a `CLUSTER MEET`, or is a witness at a listed address | It needs no password |
+//! | Comes to a new node: one that is alone without slots, or that would follow this member of a group | An invitation works |
+//! | Comes to a cluster with a password, while a member asks for none | Mixed clusters work |
 //!
 //! An address counts only if this node has dialled it. The source address of a connection says nothing behind a NAT, or
 //! on a host with several nodes.
-//!
-//! | In a group, a peer is admitted if it | So that |
-//! |---|---|
-//! | Has the key, or a password or certificate that may replicate | |
-//! | Is a voter, and has answered at its address | Members get their first key |
-//! | Is a witness, and has answered at a listed address | A witness needs no password |
-//! | Has joined a group, and this new node would follow it | A new node needs no users of its own |
-//! | May replicate without a password | A group without a password admits everybody |
-//!
-//! | In a cluster with a password, a peer is admitted if it | So that |
-//! |---|---|
-//! | Has a password or certificate that may replicate | |
-//! | Is a member, and has answered at its address | Passwords can change |
-//! | Was dialled by this node, or has answered at the address of a `CLUSTER MEET` | Members can invite any node |
-//! | Comes while a member asks for no proof, or while this node is alone and has no slots | Mixed clusters work, and so does an invitation |
 //!
 //! With `cluster-secret`, a peer must also have that secret. A member that has none stays in while it answers at its
 //! address, so that the secret can be turned on and off node by node.
@@ -24,7 +20,7 @@
 use super::credentials::Evidence;
 use super::refusals::Cause;
 
-/// What this node is.
+/// What this node is, for one link.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Own {
     pub has_secret: bool,
@@ -33,19 +29,43 @@ pub(super) struct Own {
     pub is_witness: bool,
     /// It is a node of a cluster that asks strangers for a password now.
     pub wants_password: bool,
+    /// It is a node of a cluster in protected mode, and the peer is on another host.
+    pub is_protected: bool,
+}
+
+impl Own {
+    /// Whether it is a node of a cluster that refuses strangers.
+    fn guards_cluster(self) -> bool {
+        self.wants_password || self.is_protected
+    }
+
+    /// Why this node of a cluster refuses a stranger.
+    pub fn cause_for_stranger(self) -> Cause {
+        match () {
+            () if self.has_secret => Cause::NoSecret,
+            () if self.wants_password => Cause::NotInvited,
+            () => Cause::ProtectedMode,
+        }
+    }
 }
 
 /// What this node knows of the other end, and what that claims.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Peer {
-    /// Its id is that of a voter. Outside of a formed group, that of any known node.
+    /// Its id is that of a voter, or outside of a formed group that of any known node. And it shows no other key than the stored one.
     pub is_member: bool,
+    /// In a cluster: this node has stored no key of that member.
+    pub is_keyless: bool,
+    /// That member does not answer at its address.
+    pub is_silent: bool,
     /// It has answered on a link that this node has dialled.
     pub is_at_address: bool,
     /// That address is in `group-members`.
     pub is_listed: bool,
-    /// In a cluster: this node has dialled it on this link, or is meeting that address.
+    /// In a cluster: this node is meeting that address.
     pub is_invited: bool,
+    /// That member has answered at its address, and asks nobody for a proof. Its own links may lack the handshake.
+    pub is_unproven: bool,
     pub has_secret: bool,
     pub has_joined: bool,
     pub is_witness: bool,
@@ -73,29 +93,32 @@ pub(super) fn judge(own: Own, peer: Peer, evidence: &Evidence, would_follow: boo
     if evidence.secret.is_none() {
         check_without_secret(own, peer)?;
     }
-    let is_trusted_by_new_node = !own.has_joined && (own.is_witness || peer.has_joined && would_follow);
+    let is_trusted_by_new_node =
+        own.is_in_group && !own.has_joined && (own.is_witness || peer.has_joined && would_follow);
     let is_known = peer.is_member || peer.is_invited || peer.is_witness && peer.is_listed || is_trusted_by_new_node;
-    let is_entitled = evidence.has_key || evidence.has_login;
-    if !(own.is_in_group || own.wants_password) || is_entitled || peer.is_at_address && is_known {
+    let is_entitled = evidence.has_key || evidence.has_login || peer.is_keyless && peer.is_silent;
+    if !(own.is_in_group || own.guards_cluster()) || is_entitled || peer.is_at_address && is_known {
         return Ok(Basis::Lasting);
     }
     let cause = match () {
-        () if !own.is_in_group => Cause::NotInvited,
+        () if !own.is_in_group => own.cause_for_stranger(),
         () if peer.is_witness => Cause::UnlistedWitness,
         () => Cause::NoPassword,
     };
-    evidence.open_user.clone().map(Basis::Open).ok_or(cause)
+    evidence.open_user.clone().filter(|_| !own.is_protected).map(Basis::Open).ok_or(cause)
 }
 
-/// Whether the packets of a link that a node of a cluster has opened count without a handshake. `is_unproven_peer` is true if
-/// this node has dialled their sender, and has admitted it without a proof.
-pub(super) fn admits_without_handshake(own: Own, is_unproven_peer: bool) -> bool {
-    if own.has_secret { is_unproven_peer } else { !own.wants_password }
+/// Whether the packets of a link that a node of a cluster has opened count without a handshake.
+pub(super) fn admits_without_handshake(own: Own, peer: Peer) -> bool {
+    match own.has_secret {
+        true => peer.is_unproven,
+        false => !own.guards_cluster() || peer.is_keyless && (peer.is_silent || peer.is_unproven),
+    }
 }
 
 /// Whether a refusal may end as soon as this node has dialled the peer. `is_inviting` is true during a `CLUSTER MEET`.
 pub(super) fn is_provisional(own: Own, peer: Peer, is_inviting: bool) -> bool {
-    let expects_strangers = own.is_in_group && !own.has_joined || own.wants_password && is_inviting;
+    let expects_strangers = own.is_in_group && !own.has_joined || own.guards_cluster() && is_inviting;
     !peer.is_at_address && (peer.is_member || peer.is_witness || expects_strangers)
 }
 

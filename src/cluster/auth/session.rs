@@ -6,9 +6,10 @@
 use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
 use aws_lc_rs::{constant_time, hmac};
 
-use super::message::{PublicKey, Tag};
+use super::message::Tag;
 use crate::acl::PasswordDigest;
 use crate::cluster::group_key::{GroupKey, KeyId};
+use crate::cluster::node_key::{NodeKey, PublicKey};
 
 /// A masked password has a multiple of this length, which hides its own.
 const PASSWORD_BLOCK_BYTES: usize = 64;
@@ -27,10 +28,8 @@ impl ProcessKey {
     /// `seed` must be secret and random.
     pub fn new(seed: &[u8; 32]) -> ProcessKey {
         let seed = hmac::Key::new(hmac::HMAC_SHA256, seed);
-        let private = PrivateKey::from_private_key(&X25519, &tag_of(&seed, &[b"process key"]));
-        let private = private.expect("any 32 bytes are a key of X25519");
-        let public = private.compute_public_key().ok().and_then(|public| public.as_ref().try_into().ok());
-        ProcessKey { seed, draws_count: 0, private, public: public.expect("a key of X25519 has 32 bytes") }
+        let key = NodeKey::new(tag_of(&seed, &[b"process key"]));
+        ProcessKey { seed, draws_count: 0, private: key.private(), public: key.public }
     }
 
     /// Random bytes that nobody can derive from earlier ones.
@@ -42,14 +41,18 @@ impl ProcessKey {
 
     /// The session with the process that has sent `peer_hello`. `None` if `peer` is no valid key.
     pub fn session(&self, peer: &PublicKey, own_hello: &[u8], peer_hello: &[u8], is_dialler: bool) -> Option<Session> {
-        let to_key = |shared: &[u8]| Ok(hmac::Key::new(hmac::HMAC_SHA256, shared));
-        let shared = agreement::agree(&self.private, UnparsedPublicKey::new(&X25519, peer), (), to_key).ok()?;
+        let shared = hmac::Key::new(hmac::HMAC_SHA256, &agree(&self.private, peer)?);
         let hellos = if is_dialler { [own_hello, peer_hello] } else { [peer_hello, own_hello] };
         let direction = |is_from_dialler: bool| {
             let key = tag_of(&shared, &[&[u8::from(is_from_dialler)], hellos[0], hellos[1]]);
             Direction(hmac::Key::new(hmac::HMAC_SHA256, &key))
         };
         Some(Session { peer: *peer, outgoing: direction(is_dialler), incoming: direction(!is_dialler) })
+    }
+
+    /// Whether `tag` is the [`Session::node_tag`] of the peer, made with the private half of `key`.
+    pub fn is_node_tag(&self, session: &Session, key: &PublicKey, tag: &Tag) -> bool {
+        agree(&self.private, key).is_some_and(|shared| session.incoming.is_among(Subject::NodeKey(&shared), &[*tag]))
     }
 }
 
@@ -61,11 +64,20 @@ pub struct Session {
     pub incoming: Direction,
 }
 
+impl Session {
+    /// Shows the peer that this node has the private half of `key`: only the two of them can compute it.
+    pub fn node_tag(&self, key: &NodeKey) -> Option<Tag> {
+        Some(self.outgoing.tag(Subject::NodeKey(&agree(&key.private(), &self.peer)?)))
+    }
+}
+
 /// What a tag shows that its sender has. The tags of different subjects have nothing in common.
 #[derive(Clone, Copy)]
 pub enum Subject<'a> {
     Process,
     Key(&'a GroupKey),
+    /// The secret that the sender's node key and the receiver's process key agree on.
+    NodeKey(&'a [u8]),
     Ticket(&'a GroupKey),
     Secret(&'a [u8]),
     Digest(&'a PasswordDigest),
@@ -79,6 +91,7 @@ impl Direction {
         match subject {
             Subject::Process => tag_of(&self.0, &[b"process"]),
             Subject::Key(key) => tag_of(&self.0, &[b"key", &key.0]),
+            Subject::NodeKey(shared) => tag_of(&self.0, &[b"node key", shared]),
             Subject::Ticket(key) => tag_of(&self.0, &[b"ticket", &key.0]),
             Subject::Secret(secret) => tag_of(&self.0, &[b"secret", secret]),
             Subject::Digest(digest) => tag_of(&self.0, &[b"digest", &digest.text()]),
@@ -136,6 +149,11 @@ impl Direction {
             block.iter_mut().zip(stream).for_each(|(byte, mask)| *byte ^= mask);
         }
     }
+}
+
+/// The shared secret of X25519. `None` if `public` is no valid key.
+fn agree(private: &PrivateKey, public: &PublicKey) -> Option<Vec<u8>> {
+    agreement::agree(private, UnparsedPublicKey::new(&X25519, public), (), |shared| Ok(shared.to_vec())).ok()
 }
 
 /// The HMAC of several fields. Each comes after its length, so that no two lists of fields have the same bytes.

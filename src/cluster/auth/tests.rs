@@ -6,6 +6,7 @@ use crate::acl::PasswordDigest;
 use crate::base::clock::UnixMillis;
 use crate::base::member::CopyId;
 use crate::base::random::Random;
+use crate::base::slot::SlotSet;
 use crate::cluster::group::GroupContact;
 use crate::cluster::group_key::GroupKey;
 use crate::cluster::machine::Ends;
@@ -29,6 +30,7 @@ fn credentials(own: &str, wanted: &str) -> BusCredentials {
         &Config { masterauth: own.into(), group_name: "jobs".to_owned(), ..Config::default() },
         users,
         None,
+        false,
     )
 }
 
@@ -70,7 +72,16 @@ fn a_key_is_unmasked_only_at_the_other_end_of_its_link() {
 }
 
 #[test]
-fn a_message_is_read_as_it_was_written_and_no_beginning_of_it_is_one() {
+fn a_node_key_counts_only_on_its_own_link_and_only_from_its_owner() {
+    let ((dialler, acceptor), key, verifier) = (sessions(1), NodeKey::new([7; 32]), ProcessKey::new(&[2; 32]));
+    let tag = dialler.node_tag(&key).unwrap();
+    assert!(verifier.is_node_tag(&acceptor, &key.public, &tag));
+    assert!(!verifier.is_node_tag(&sessions(2).1, &key.public, &tag), "replayed");
+    assert!(!verifier.is_node_tag(&acceptor, &key.public, &dialler.node_tag(&NodeKey::new([8; 32])).unwrap()));
+}
+
+#[test]
+fn a_message_is_read_as_it_was_written_and_may_end_only_before_an_optional_field() {
     let signature = crate::tls::Signature { chain: vec![vec![1, 2], vec![3]], scheme: 0x0403, bytes: vec![4] };
     let group = Some(GroupHello { key: Some(KeyId([3; 16])), ..new_member() });
     let hello = Hello {
@@ -82,18 +93,32 @@ fn a_message_is_read_as_it_was_written_and_no_beginning_of_it_is_one() {
         group,
         wants_password: true,
         wants_certificate: true,
+        key: Some([4; 32]),
+        is_earlier_release: false,
     };
+    let side = Some(Side { slots: Some(Box::new(SlotSet::full())), may_have_keys: true, members: vec![1, u64::MAX] });
     let proof = credentials("word", "word").prove(&sessions(1).0.outgoing, None, Some(&new_member()));
     for message in [
         AuthMessage::Hello(hello),
-        AuthMessage::Proof(Proof { key: Some([1; 32]), secrets: vec![[2; 32]], certificate: Some(signature), ..proof }),
+        AuthMessage::Proof(Proof {
+            group_key: Some([1; 32]),
+            secrets: vec![[2; 32]],
+            certificate: Some(signature),
+            node_key: Some([5; 32]),
+            side,
+            ..proof
+        }),
         AuthMessage::Refusal { cause: Cause::OtherSecret, is_provisional: true },
         AuthMessage::Key { id: KeyId([1; 16]), masked: [2; 32] },
     ] {
         let packet = Message { header: Header::anonymous(), body: Body::Auth(message.encode()) }.encode();
         let Body::Auth(bytes) = decode(&packet).unwrap().body else { panic!("{message:?}") };
-        let optional_bytes = if matches!(message, AuthMessage::Hello(_)) { 2 } else { 0 };
-        assert!((0..bytes.len() - optional_bytes).all(|length| AuthMessage::parse(&bytes[..length]).is_none()));
+        let optional_count = match message {
+            AuthMessage::Hello(_) => 3,
+            AuthMessage::Proof(_) => 2,
+            _ => 0,
+        };
+        assert_eq!((0..bytes.len()).filter_map(|length| AuthMessage::parse(&bytes[..length])).count(), optional_count);
         assert_eq!(AuthMessage::parse(&[&bytes[..], b"later"].concat()), Some(message));
     }
 }
@@ -137,7 +162,7 @@ impl Member {
         let link = self.machine.step(NOW, Event::Tick).actions.iter().find_map(is_dialled).unwrap();
         let ends = Ends { peer_ip: ip.to_owned(), own_ip: String::new() };
         let ready = self.machine.step(NOW, Event::LinkUp { link, ends });
-        assert_eq!(self.auth.filter(&self.machine, ready.actions).len(), 1, "only the hello leaves");
+        assert_eq!(self.auth.filter(&mut self.machine, ready.actions).len(), 1, "only the hello leaves");
         link
     }
 
@@ -145,7 +170,7 @@ impl Member {
     fn dial(&mut self, ip: &str, answer: Message) -> bool {
         let link = self.greet(ip);
         self.auth.receive(&mut self.machine, NOW, link, answer);
-        self.auth.may_send(self.machine.state(), link)
+        self.auth.may_send(link)
     }
 
     /// Accepts a link whose first packet is no hello. Returns whether it is admitted.
@@ -153,7 +178,7 @@ impl Member {
         let Body::Pong(gossip) = pong.body else { panic!("{pong:?}") };
         let link = self.machine.accepted(NOW, Ends::default());
         self.auth.receive(&mut self.machine, NOW, link, Message { body: Body::Ping(gossip), ..pong });
-        self.auth.may_send(self.machine.state(), link)
+        self.auth.may_send(link)
     }
 }
 
@@ -178,15 +203,45 @@ fn not_even_a_voter_at_its_address_counts_without_the_handshake() {
     }
 }
 
+/// A node of a cluster with a password, whose other member has this key in nodes.conf.
+fn guarded_cluster(key: Option<PublicKey>) -> Member {
+    let users = ReplicaUsers::from([(b"default".to_vec(), Some(vec![PasswordDigest::of(b"word")]))]);
+    let mut member = Member::of("", "", BusCredentials::new(&Config::default(), users, None, false));
+    member.machine.note(Fact::MemberKey(pong(None).header.sender, key));
+    member
+}
+
 #[test]
-fn a_cluster_without_a_password_sends_an_earlier_release_no_ping_after_its_refusal() {
+fn only_a_member_without_a_key_counts_by_its_id_at_another_address() {
+    assert!(guarded_cluster(None).accept(pong(None)));
+    assert!(!guarded_cluster(Some([1; 32])).accept(pong(None)));
+    let mut stranger = pong(None);
+    stranger.header.sender = HexId::parse(&[b'c'; 40]).unwrap();
+    assert!(!guarded_cluster(None).accept(stranger));
+}
+
+#[test]
+fn another_server_that_takes_over_a_members_folder_and_address_stays_in_without_its_key() {
+    let mut member = guarded_cluster(Some([1; 32]));
+    let link = member.greet("10.0.0.2");
+    (0..2).for_each(|_| member.auth.receive(&mut member.machine, NOW, link, pong(None)));
+    assert!(member.auth.may_send(link) && member.machine.state().nodes()[1].key.is_none());
+}
+
+#[test]
+fn a_release_with_a_short_hello_is_refused_on_both_links() {
     let mut member = Member::of("", "", BusCredentials::default());
     let inbound = member.machine.accepted(NOW, Ends { peer_ip: "10.0.0.2".to_owned(), own_ip: String::new() });
-    let mut ping = pong(Some(REVISION - 1));
-    ping.header.bus_port = 2;
-    member.auth.receive(&mut member.machine, NOW, inbound, ping);
-    let link = member.greet("10.0.0.2");
-    assert!(!member.auth.may_send(member.machine.state(), link));
+    let mut packet = pong(Some(REVISION));
+    packet.header.bus_port = 2;
+    packet.body = Body::Ping(Gossip::default());
+    member.auth.receive(&mut member.machine, NOW, inbound, packet.clone());
+    assert!(member.auth.may_send(inbound));
+    let short = [&[1], VOTER.as_bytes(), &[0, 2], &[9; 48], &[0, 0]].concat();
+    assert!(!member.dial("10.0.0.2", Message { header: Header::anonymous(), body: Body::Auth(short.into()) }));
+    member.auth.receive(&mut member.machine, NOW, inbound, packet);
+    assert!(!member.auth.may_send(inbound));
+    assert_eq!(member.auth.status(member.machine.state()).refusals[0].cause, Cause::EarlierRelease);
 }
 
 #[test]

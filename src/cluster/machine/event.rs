@@ -19,6 +19,7 @@ use crate::cluster::core_ports::CorePorts;
 use crate::cluster::group_key::GroupKey;
 use crate::cluster::group_users::UserEvent;
 use crate::cluster::message::Message;
+use crate::cluster::node_key::{NodeKey, PublicKey};
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::slot_changes::SlotChanges;
 
@@ -48,8 +49,8 @@ pub enum Event<'a> {
     LinkDamaged { link: LinkId, is_lost: bool },
     /// A link has failed the authentication, for this reason. [`Event::LinkUnwanted`] follows.
     LinkRefused(LinkId, &'static str),
-    /// The other end of a link belongs to another group, or one end to a group and the other to a cluster.
-    OtherGroup(LinkId),
+    /// The other end of a link is no member of this cluster or group, and cannot become one.
+    Stranger(LinkId),
     /// A link must be closed, because its other end is not admitted, or no longer.
     LinkUnwanted(LinkId),
     /// A client of this node has published a message.
@@ -134,6 +135,12 @@ pub enum Fact<'a> {
     ChangesCount(u64),
     /// This member has drawn the key of its group, or has been sent it.
     GroupKey(GroupKey),
+    /// This node of a cluster has drawn its key.
+    NodeKey(NodeKey),
+    /// The member with this id has proved this key, or has none.
+    MemberKey(HexId, Option<PublicKey>),
+    /// Whether this node has keys in any database.
+    HasKeys(bool),
     /// CONFIG RESETSTAT has run.
     StatsReset,
 }
@@ -158,7 +165,7 @@ impl Machine {
                     self.group.note_refusal(&self.state, index, explanation);
                 }
             }
-            Event::OtherGroup(link) => packets::handle_other_group(self, now, link),
+            Event::Stranger(link) => packets::handle_stranger(self, now, link),
             Event::LinkUnwanted(link) => self.apply(|scope| peers::close_link(scope, link)),
             Event::Published { channel, message, is_sharded } => {
                 self.apply(|scope| peers::publish(scope, channel, message, is_sharded))
@@ -246,6 +253,9 @@ impl Machine {
             Fact::FirstFiles(version) => self.apply(|scope| peers::note_first_files(scope, version)),
             Fact::ChangesCount(count) => self.peers.note_changes_count(count),
             Fact::GroupKey(key) => (self.state.group_key, self.outbox.is_unsaved) = (Some(key), true),
+            Fact::NodeKey(key) => (self.state.node_key, self.outbox.is_unsaved) = (Some(key), true),
+            Fact::MemberKey(id, key) => self.apply(|scope| peers::note_member_key(scope, &id, key)),
+            Fact::HasKeys(has_keys) => self.apply(|scope| peers::note_own_keys(scope, has_keys)),
             Fact::StatsReset => self.peers.reset_stats(),
         }
     }

@@ -85,7 +85,7 @@ fn handle_header(machine: &mut Machine, now: Now, link: LinkId, sender: NodeInde
 fn handle_ping(machine: &mut Machine, now: Now, link: LinkId, kind: PingKind, header: &Header, gossip: &Gossip) {
     if !group::is_of_own_group(&machine.state, gossip.extensions.group.as_ref()) {
         return match kind {
-            PingKind::Pong => handle_other_group(machine, now, link),
+            PingKind::Pong => handle_stranger(machine, now, link),
             _ => machine.apply(|scope| peers::turn_away(scope, link, kind)),
         };
     }
@@ -137,8 +137,8 @@ fn handle_ping(machine: &mut Machine, now: Now, link: LinkId, kind: PingKind, he
     }
 }
 
-/// A node of another group has answered on a link, or one end is in a group and the other in a cluster.
-pub(super) fn handle_other_group(machine: &mut Machine, now: Now, link: LinkId) {
+/// The other end of a link cannot be a member. A meeting with it ends, and a member that was expected there loses its address.
+pub(super) fn handle_stranger(machine: &mut Machine, now: Now, link: LinkId) {
     if let Some(index) = machine.peers.dialled_node(link) {
         machine.group.note_stranger(&machine.state, now, index);
     }

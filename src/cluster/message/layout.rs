@@ -52,6 +52,7 @@
 //!             0x5345 a member of a failover group: a text, see `group::GroupContact`
 //!             0x5346 a message of `auth`, as the only extension of a ping without nodes: 4 its length, the message
 //!             0x5347 the sender's clones: a text, see `clones::KnownClones`
+//!             0x5348 the sender has no keys: nothing
 //!             and zero bytes up to the end; a text has at least one
 //!
 //! fail                    40 id
@@ -117,6 +118,7 @@ pub(super) const EXTENSION_ORDERED: u16 = 0x5344;
 pub(super) const EXTENSION_GROUP: u16 = 0x5345;
 pub(super) const EXTENSION_AUTH: u16 = 0x5346;
 pub(super) const EXTENSION_CLONES: u16 = 0x5347;
+pub(super) const EXTENSION_EMPTY: u16 = 0x5348;
 
 /// An epoch, the first slot and the last, and a rest.
 pub(super) const ORDERED_BYTES: usize = 16;

@@ -248,6 +248,8 @@ pub struct Extensions {
     pub group: Option<GroupContact>,
     /// The processes that have run from copies of the sender's volume: from one slotcore node to another.
     pub clones: KnownClones,
+    /// The sender has no keys: from one slotcore node to another.
+    pub is_empty: bool,
 }
 
 /// Slots, from the first to the last, that were given to a node by hand.

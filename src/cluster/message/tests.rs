@@ -55,6 +55,7 @@ fn gossip() -> Gossip {
     };
     let extensions = Extensions {
         clones: KnownClones::default(),
+        is_empty: false,
         group: None,
         are_known: true,
         hostname: "host.b".to_owned(),
@@ -535,6 +536,7 @@ fn any_extensions() -> impl Strategy<Value = Extensions> {
         |(hostname, human_name, forgotten, shard, (core_ports, ordered), announced)| Extensions {
             group: None,
             clones: KnownClones::default(),
+            is_empty: shard.is_some(),
             announced,
             are_known: true,
             hostname,

@@ -2,7 +2,8 @@
 
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
-use crate::engine::accounts::check_rule;
+use crate::config::RereadUsers;
+use crate::engine::accounts::{check_rule, replication};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::group_users::{self, change_for, end_needless_requirepass};
@@ -122,18 +123,21 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     }
     let node = cx.core.node_mut();
     let config = node.config.clone();
-    let (loaded, default) = node.disk_waits.run(move || config.reread_users(check_rule))?.map_err(|error| {
-        let place = error
-            .file
-            .filter(|file| *file == cx.core.view.config.aclfile)
-            .map(|file| format!("{file}:{}: ", error.line));
-        CommandError::formatted(format!(
-            "ERR {}{}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed",
-            place.unwrap_or_default(),
-            error.reason
-        ))
-    })?;
-    group_users::load(&mut cx.core, loaded, default, &cx.caller)?;
+    let RereadUsers { users, default, plain_passwords } =
+        node.disk_waits.run(move || config.reread_users(check_rule))?.map_err(|error| {
+            let place = error
+                .file
+                .filter(|file| *file == cx.core.view.config.aclfile)
+                .map(|file| format!("{file}:{}: ", error.line));
+            CommandError::formatted(format!(
+                "ERR {}{}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed",
+                place.unwrap_or_default(),
+                error.reason
+            ))
+        })?;
+    let plain_passwords = replication::passwords_to_keep(plain_passwords, &users, &cx.core.view.config);
+    group_users::load(&mut cx.core, users, default, &cx.caller)?;
+    cx.core.node_mut().config.plain_passwords = plain_passwords;
     cx.reply.ok();
     Ok(())
 }

@@ -35,6 +35,21 @@ pub enum DefaultLine {
     WithPasswords,
 }
 
+/// A user with a password in plain text.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Login {
+    pub user: Vec<u8>,
+    pub password: Vec<u8>,
+}
+
+/// What ACL LOAD has read.
+pub struct RereadUsers {
+    pub users: Users,
+    pub default: DefaultLine,
+    /// As [`Config::plain_passwords`], with all of them.
+    pub plain_passwords: Vec<Login>,
+}
+
 impl Config {
     /// How rules are read with these settings.
     pub fn dialect(&self, check_command: CommandCheck) -> Dialect {
@@ -46,14 +61,14 @@ impl Config {
     /// # Errors
     /// The first line that is wrong, or the `aclfile` cannot be read again.
     pub fn users(&self, check_command: CommandCheck) -> Result<Users, ConfigError> {
-        self.reread_users(check_command).map(|(users, _)| users)
+        self.reread_users(check_command).map(|reread| reread.users)
     }
 
-    /// As [`Config::users`], and what the `aclfile` has for the default user.
+    /// As [`Config::users`], and what else their lines say.
     ///
     /// # Errors
     /// The same.
-    pub fn reread_users(&self, check_command: CommandCheck) -> Result<(Users, DefaultLine), ConfigError> {
+    pub fn reread_users(&self, check_command: CommandCheck) -> Result<RereadUsers, ConfigError> {
         if self.aclfile_is_piped() {
             return Err(ConfigError::whole(&format!("'{}' is no file, and cannot be read again", self.aclfile)));
         }
@@ -67,7 +82,18 @@ impl Config {
             Some(_) => DefaultLine::WithPasswords,
             None => DefaultLine::Absent,
         };
-        Ok((users, default))
+        Ok(RereadUsers { users, default, plain_passwords: self.plain_passwords_with(&rows) })
+    }
+
+    /// The passwords after `>` in the `user` lines and in these valid lines of the `aclfile`. None outside of a cluster.
+    pub(super) fn plain_passwords_with(&self, in_file: &[FileRow]) -> Vec<Login> {
+        let mut logins = Vec::new();
+        for row in self.user_rows().chain(in_file).filter(|_| self.cluster_enabled) {
+            let [_, user, rules @ ..] = &row.words[..] else { continue };
+            let passwords = rules.iter().filter_map(|rule| rule.strip_prefix(b">"));
+            logins.extend(passwords.map(|password| Login { user: user.clone(), password: password.to_vec() }));
+        }
+        logins
     }
 
     /// The users of the configuration and of these lines of the `aclfile`. The default user is always among them: without

@@ -6,6 +6,7 @@
 mod commands;
 pub mod log;
 mod patterns;
+pub mod replication;
 pub mod rights;
 
 use std::collections::BTreeMap;

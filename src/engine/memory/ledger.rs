@@ -202,6 +202,12 @@ pub trait Ledger {
     /// The earliest such time of all cores. `None` before the first one.
     fn earliest_promise_ms(&self) -> Option<u64>;
 
+    /// Enters whether this core has keys.
+    fn offer_keys(&self, has_any: bool);
+
+    /// Whether any core has keys, as of the last time that each entered its own.
+    fn has_keys(&self) -> bool;
+
     /// Enters whether this core has keys outside of database 0.
     fn offer_other_databases(&self, uses_any: bool);
 

@@ -81,6 +81,7 @@ struct CoreLine {
     tracked_keys: AtomicU64,
     /// When its next sign of life is due, in monotonic milliseconds. 0 before the first one.
     life_due_ms: AtomicU64,
+    has_keys: AtomicBool,
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
     module_kinds: AtomicU16,
@@ -534,6 +535,14 @@ impl Ledger for CoreLedger {
 
     fn earliest_promise_ms(&self) -> Option<u64> {
         self.node.cores.iter().map(|line| line.life_due_ms.load(Ordering::Relaxed)).filter(|due_ms| *due_ms > 0).min()
+    }
+
+    fn offer_keys(&self, has_any: bool) {
+        self.line(self.id).has_keys.store(has_any, Ordering::Relaxed);
+    }
+
+    fn has_keys(&self) -> bool {
+        self.node.cores.iter().any(|line| line.has_keys.load(Ordering::Relaxed))
     }
 
     fn offer_other_databases(&self, uses_any: bool) {

@@ -14,6 +14,7 @@ mod faults;
 mod flushes;
 mod given_away;
 mod handover;
+mod healing;
 mod imports;
 mod known;
 mod leaving;

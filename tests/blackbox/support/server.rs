@@ -341,6 +341,15 @@ impl Server {
         }
     }
 
+    /// As [`Server::restart`], on another port. Returns the lease of the old one, so that no other test takes it.
+    pub fn restart_elsewhere(&mut self) -> Option<Lease> {
+        self.stop();
+        let old = self.lease.take();
+        self.port = self.lease.insert(Lease::next()).port;
+        self.restart();
+        old
+    }
+
     /// False once the test has seen the server end.
     pub fn is_started(&self) -> bool {
         self.child.is_some()

@@ -26,6 +26,8 @@ pub struct Node {
 
 struct State {
     options: String,
+    /// What the test's clients send with AUTH. Empty for nothing.
+    password: String,
     /// The latest process, which may have ended.
     process: Option<Process>,
     is_retired: bool,
@@ -36,7 +38,12 @@ impl Node {
     pub fn new(index: usize, options: &str) -> Node {
         let last_byte = u8::try_from(index + 1).expect("at most 254 nodes");
         let host = Host::new(&format!("node-{index}"), Ipv4Addr::new(10, 0, 1, last_byte));
-        let state = State { options: format!("--port {PORT} {options}"), process: None, is_retired: false };
+        let state = State {
+            options: format!("--port {PORT} {options}"),
+            password: String::new(),
+            process: None,
+            is_retired: false,
+        };
         Node { index, host, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -73,6 +80,20 @@ impl Node {
     /// Adds options for the next starts. They win against the earlier ones.
     pub fn add_options(&self, options: &str) {
         self.state.lock().unwrap().options += &format!(" {options}");
+    }
+
+    /// Makes all later connections of the test log in with this password, unless it is empty.
+    pub fn log_in_with(&self, password: &str) {
+        password.clone_into(&mut self.state.lock().unwrap().password);
+    }
+
+    fn connect(&self, timeout: Duration) -> io::Result<Client> {
+        let (mut client, password) =
+            (Client::connect(self.address(), timeout)?, self.state.lock().unwrap().password.clone());
+        if !password.is_empty() {
+            client.try_ask(&format!("AUTH {password}"))?;
+        }
+        Ok(client)
     }
 
     /// Starts the process, with the files that the host has. Does not wait for it.
@@ -134,7 +155,7 @@ impl Node {
 
     /// A new connection from the current host, whose replies may take 30 seconds.
     pub fn client(&self) -> Client {
-        Client::connect(self.address(), WAIT_LIMIT).unwrap_or_else(|error| panic!("{self} is not there: {error}"))
+        self.connect(WAIT_LIMIT).unwrap_or_else(|error| panic!("{self} is not there: {error}"))
     }
 
     /// Sends one command over a new connection.
@@ -147,12 +168,12 @@ impl Node {
 
     /// As [`ask`](Self::ask), but gives up after 200 ms.
     pub fn try_ask(&self, command: &str) -> io::Result<Value> {
-        Client::connect(self.address(), GLANCE_LIMIT)?.try_ask(command)
+        self.connect(GLANCE_LIMIT)?.try_ask(command)
     }
 
     /// As [`try_ask`](Self::try_ask), for a pipeline.
     pub fn try_ask_all(&self, commands: &[&str]) -> io::Result<Vec<Value>> {
-        let mut client = Client::connect(self.address(), GLANCE_LIMIT)?;
+        let mut client = self.connect(GLANCE_LIMIT)?;
         client.send(commands)?;
         commands.iter().map(|_| client.receive()).collect()
     }

@@ -53,14 +53,14 @@ fn describe_refusals(node: &Node, refused_count: usize) -> (String, String) {
     (format!("Authentication on the bus fails between {address} and {addresses}"), advice.join(" "))
 }
 
-fn describe(BusRefusal { ip, bus_port, is_by_peer, cause }: &BusRefusal) -> String {
+fn describe(BusRefusal { ip, bus_port, is_by_peer, cause, .. }: &BusRefusal) -> String {
     let verb = if *is_by_peer { "is refused by" } else { "refuses" };
     format!("{verb} {ip}, bus port {bus_port}: {cause}")
 }
 
 /// Returns why a node that answers the monitor does not reach the other nodes, if authentication is the cause.
 pub(super) fn refusal_of(node: &Node) -> Option<String> {
-    let stats = node.stats.as_ref().filter(|stats| stats.bus.refused_count > 0)?;
+    let stats = node.stats.as_ref().filter(|stats| stats.fails_authentication())?;
     let cause = stats.failures.bus_refusals.first().map_or("", |refusal| &refusal.cause);
     Some(format!("It answers here, but its authentication on the bus fails. {}", remedy(cause)))
 }
@@ -71,11 +71,18 @@ fn remedy(cause: &str) -> &'static str {
         "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
         "not-invited" => {
-            "If that node is not meant to join, do nothing: one with slots of its own can erase the cluster. Otherwise \
-             give it the cluster's password, or send a member CLUSTER MEET with its address."
+            "If that node is not meant to join, do nothing. Otherwise give it the cluster's password, or send a member \
+             CLUSTER MEET with its address."
+        }
+        "protected-mode" => {
+            "If that node is not meant to join, do nothing. Otherwise give all nodes a password, or send the node in \
+             protected mode CLUSTER MEET with its address."
+        }
+        "other-cluster" => {
+            "A CLUSTER MEET has named a node of another cluster with the same slots. Nothing has changed. Check the address."
         }
         "other-group" => "Correct group-name or group-members.",
-        "earlier-release" => "Upgrade all nodes to 0.13 first, or stop all of them and then upgrade.",
+        "earlier-release" => "Upgrade all nodes to 0.15 first, or stop all of them and then upgrade.",
         "bad-handshake" => "Find out what else uses the bus port.",
         _ => "The logs of both nodes explain the cause.",
     }

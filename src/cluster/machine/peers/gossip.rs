@@ -122,6 +122,7 @@ fn extensions_for(reader: Reader<'_, Peers>, contact: &Contact, ordered: &[Order
         ordered: if contact.is_kin { ordered.to_vec() } else { Vec::new() },
         group: group::own_group_contact(reader.state),
         clones,
+        is_empty: myself.contact.is_empty && contact.is_kin,
     }
 }
 
@@ -248,6 +249,7 @@ pub(super) fn address_of(state: &ClusterState, header: &Header, peer_ip: &str) -
 pub fn handle_extensions(scope: &mut Scope<'_, Peers>, sender: NodeIndex, extensions: &Extensions) {
     let node = scope.state.node_mut(sender);
     node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
+    node.contact.is_empty = extensions.is_empty;
     if node.contact.group != extensions.group {
         node.contact.group.clone_from(&extensions.group);
         (scope.outbox.is_unjudged, scope.outbox.is_unpublished) = (true, true);

@@ -178,6 +178,15 @@ pub fn tick_group_meetings(scope: &mut Scope<'_, Peers>, now: Now, listed: Vec<N
     }
 }
 
+/// Notes whether this node has keys. The members refuse to meet another cluster by that, so they hear of its first keys at once.
+/// Later changes travel with the pings, because a queue may run empty many times a second.
+pub fn note_own_keys(scope: &mut Scope<'_, Peers>, has_keys: bool) {
+    let was_empty = std::mem::replace(&mut scope.state.myself_mut().contact.is_empty, !has_keys);
+    if was_empty && has_keys && !std::mem::replace(&mut scope.own.has_announced_keys, true) {
+        scope.outbox.has_news = true;
+    }
+}
+
 /// Notes whether a node that was met is still alone.
 pub(super) fn note_company(state: &mut ClusterState, sender: NodeIndex, header: &Header, gossip: &Gossip) {
     if let Acquaintance::Met(meeting) = &mut state.node_mut(sender).contact.acquaintance {

@@ -33,10 +33,10 @@ pub(super) use links::{
     close as close_link, close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, reconnect,
     redial, relink, remove_node, show_life, tick_links,
 };
-pub(super) use meetings::{meet, tick_group_meetings, tick_meetings};
+pub(super) use meetings::{meet, note_own_keys, tick_group_meetings, tick_meetings};
 pub(super) use packets::{
-    PingKind, accept_packet, confirm_identity, handle_request, is_late, note_header, note_inbound, note_sender,
-    turn_away,
+    PingKind, accept_packet, confirm_identity, handle_request, is_late, note_header, note_inbound, note_member_key,
+    note_sender, turn_away,
 };
 pub(super) use presence::{is_rejoining, tick_presence};
 pub(super) use sending::{publish, send_packets};
@@ -77,6 +77,8 @@ pub(super) struct Peers {
     shown_life_ms: u64,
     /// When the grace period after a partition ends, in monotonic milliseconds.
     grace_until_ms: Option<u64>,
+    /// All members have been told once that this node is no longer empty.
+    has_announced_keys: bool,
     /// Counts pings, so that no ping names the same node twice.
     pings: u64,
     /// Random, so that the nodes of a cluster ping different nodes first.
@@ -138,6 +140,7 @@ impl Peers {
             ticked_ms: now.ms,
             shown_life_ms: 0,
             grace_until_ms: None,
+            has_announced_keys: false,
             pings: first_ping,
             ping_phase: first_ping,
             stats: BusStats::default(),

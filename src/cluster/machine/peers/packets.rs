@@ -4,11 +4,13 @@ use std::net::IpAddr;
 
 use super::Peers;
 use super::{faults, gossip, grace, links, meetings};
+use crate::base::hex::HexId;
 use crate::cluster::machine::outbox::Outbox;
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, LinkId, Now};
 use crate::cluster::message::{Body, Gossip, Header, Message, OrderedSlots};
 use crate::cluster::node::{Acquaintance, NodeFlags, NodeIndex};
+use crate::cluster::node_key::PublicKey;
 use crate::cluster::standing::Standing;
 use crate::cluster::state::ClusterState;
 
@@ -76,6 +78,13 @@ pub fn note_header(state: &mut ClusterState, outbox: &mut Outbox, now: Now, send
     outbox.is_unpublished |= (contact.offset != 0) != (standing.shown_offset() != 0);
     outbox.is_unjudged |= contact.standing.stands_back != standing.stands_back;
     (contact.standing, contact.offset) = (standing, standing.shown_offset());
+}
+
+/// Stores the key that another member has proved, or that it has none.
+pub fn note_member_key(scope: &mut Scope<'_, Peers>, id: &HexId, key: Option<PublicKey>) {
+    if let Some(member) = scope.state.find(id).filter(|member| *member != NodeIndex::MYSELF) {
+        scope.outbox.is_unsaved |= std::mem::replace(&mut scope.state.node_mut(member).key, key) != key;
+    }
 }
 
 /// Handles a PING or MEET before its sender is believed: learns this node's address from it, and answers a stranger.

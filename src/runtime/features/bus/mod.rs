@@ -470,6 +470,7 @@ fn tick(host: &mut impl FirstHost) {
     emit_on_first(host, NodeEvent::ClusterTick);
     host.first_core().tell_cluster_of_core_ports();
     host.node_mut().tell_cluster_of_settings();
+    progress::report_keys(&mut host.first_core());
     let changes_count = host.core().memory.ledger().changes();
     run_step(host, |cluster, clock| {
         cluster.note(Fact::ChangesCount(changes_count));
@@ -557,6 +558,7 @@ fn readable(host: &mut impl FirstHost, number: u32) {
     let flow = on_bus.sockets().receive(id, is_known, &mut messages);
     if !messages.is_empty() {
         let bytes = on_bus.sockets().take_received_bytes(id);
+        progress::report_keys(&mut host.first_core());
         run_step(host, |cluster, clock| ((), cluster.receive(clock, id, bytes, messages.drain(..))));
     }
     if let Some(on_bus) = &mut state_mut(host).on_bus {

@@ -2,7 +2,7 @@
 
 use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
-use crate::cluster::machine::{Acknowledgement, DataFacts, Event, UpstreamFacts};
+use crate::cluster::machine::{Acknowledgement, DataFacts, Event, Fact, UpstreamFacts};
 use crate::cluster::membership::Step;
 use crate::config::Config;
 use crate::engine::core::FirstCore;
@@ -42,6 +42,14 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
         }
     };
     cluster.note_data(data, lacks_data, is_disk_failing)
+}
+
+/// Tells the machine of a cluster's node whether it has keys. Those of the other cores count as of their last tick.
+pub fn report_keys(core: &mut FirstCore<'_>) {
+    if core.view.config.cluster_enabled {
+        let has_keys = core.keyspace.has_keys() || core.memory.ledger().has_keys();
+        core.node_mut().cluster.iter_mut().for_each(|cluster| cluster.note(Fact::HasKeys(has_keys)));
+    }
 }
 
 /// Tells the cluster's machine what the replicas have acknowledged. The caller must carry out the step.

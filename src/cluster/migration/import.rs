@@ -33,7 +33,7 @@ impl Job {
                 }
             }
             (Event::Heard(word), _) => self.source_says(now, word, stalls, acts),
-            (Event::Data | Event::Securing, _) => self.heard_ms = now.ms,
+            (Event::Data, _) => self.heard_ms = now.ms,
             (Event::Lost, _) => {
                 self.is_linked = false;
                 self.fail_import(now, LOST, acts);

@@ -201,7 +201,7 @@ pub enum Event {
     Heard(Word),
     /// Bytes of the source have come. Valkey says no word while it sends the keys.
     Data,
-    /// On the source: the target is still making the keys safe. On the target: the source waits as long as it hears that.
+    /// The target is still making the keys safe.
     Securing,
     /// The source is connected to the target.
     Connected,

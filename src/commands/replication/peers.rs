@@ -183,7 +183,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 None => break Err(CommandError::quoting("ERR Unknown node ", value, "")),
             },
             // Valkey's replicas say it. So do those of slotcore and its import, after their capabilities.
-            b"version" if !facts.slot_states && facts.dialect.is_none() && is_valkey_9(value) => {
+            b"version" if facts.dialect.is_none() && is_valkey_9(value) => {
                 (facts.dialect, facts.kind) = (Some(Dialect::Valkey9), ReplicaKind::Valkey9);
             }
             b"version" => {}

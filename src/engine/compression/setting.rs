@@ -1,6 +1,6 @@
 //! How `value-compression` travels with the data (core 0). A node with the value `auto` does what its data say.
 //!
-//! Other servers and earlier releases pass over each of these forms:
+//! Other servers pass over each of these forms:
 //!
 //! | Where | Form |
 //! |---|---|

@@ -8,7 +8,7 @@ use ReplicaKind::{Redis7, Redis8, Redis74, Valkey9};
 /// What a replica can apply, as far as its REPLCONF shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaKind {
-    /// Redis 7, Valkey before 9, an earlier slotcore, and any other that shows no sign of more.
+    /// Redis 7, Valkey before 9, and any other that shows no sign of more.
     #[default]
     Redis7,
     /// One of these while `rdb-dialect` is `redis`.

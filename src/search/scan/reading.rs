@@ -178,8 +178,6 @@ fn passes_filters(plan: &Plan, key: &[u8], row: &Row, document: &dyn Document, d
     for (column, source) in plan.early.iter().chain(&plan.late).filter(|_| !plan.checks.is_empty()) {
         let value = match source {
             Source::Key => key.into(),
-            // A node of an earlier release sends no values, or not all.
-            Source::Score | Source::Distance(_) if row.values.len() <= *column => return true,
             Source::Score | Source::Distance(_) => row.get(*column).clone(),
             source => value_of(source, document, definition),
         };

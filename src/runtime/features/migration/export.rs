@@ -144,7 +144,6 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
         Ok(client) => {
             state_mut(host).traffic.connected(job, client);
             step(host, job, Event::Established);
-            safeguard::offer_patience(host, job);
             tell_capabilities(host, job);
             if !rest.is_empty() {
                 host.handle_input(client.index, &rest);

@@ -50,7 +50,7 @@ const STALLED_LIMIT_MS: u64 = 20_000;
 const SNAPSHOTS_MAX: u64 = 3;
 /// The source of whole slots is told so often that the target is still at work.
 const PROGRESS_EVERY_MS: u64 = 1_000;
-/// What follows CLUSTER SYNCSLOTS then. A source says the same once: without that, a target of 0.13 awaits no snapshot.
+/// What follows CLUSTER SYNCSLOTS then.
 pub(super) const PROGRESS: [&[u8]; 2] = [b"CAPA", b"securing"];
 
 /// Who waits for the keys to be safe.
@@ -88,13 +88,6 @@ struct Progress {
     reached: (u64, u64),
     /// When that last grew, or the wait for the replicas ended. In monotonic milliseconds.
     at_ms: u64,
-}
-
-/// The source has connected. Tells a slotcore target that this node waits for as long as it hears of progress (core 0).
-pub(super) fn offer_patience(host: &mut impl FirstHost, job: HexId) {
-    if is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
-        say_words(host, job, &PROGRESS);
-    }
 }
 
 /// Whether the node `id` may be a slotcore node.

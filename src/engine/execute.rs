@@ -20,7 +20,7 @@ use super::routing;
 use super::row::{Handler, Run, handler_of};
 use super::running;
 use super::slot_usage::SlotCost;
-use super::spec::{CommandResult, Flags, Group, Part};
+use super::spec::{CommandResult, Flags, Group, Part, Trait};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::account::Account;
@@ -203,6 +203,9 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
         }
         return;
     }
+    if call.command.spec().has(Trait::LoadsFunctions) {
+        return import_library(core, call, output);
+    }
     let mark = output.mark();
     let failed_before = core.stats.of(call.command).failed;
     let outer = begin_repeated(core, call.caller.origin);
@@ -211,6 +214,19 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     if core.stats.of(call.command).failed != failed_before {
         end_import(core, call);
     }
+    output.truncate_to(mark);
+}
+
+/// Loads a library of a migration's source, within the time that a client's library gets. A failure, such as a name
+/// that is taken, leaves this node's libraries as they are, and the migration goes on.
+fn import_library(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    let mark = output.mark();
+    timed(core, call, 0, output, true, |core, call, output, remarks| {
+        handle(core, call, output, remarks).inspect_err(|error| {
+            let reason = user_data::command_error(error.text().as_bytes());
+            tracing::warn!("Slot migration: a library of functions stays behind: {reason}");
+        })
+    });
     output.truncate_to(mark);
 }
 

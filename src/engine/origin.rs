@@ -18,7 +18,7 @@ pub enum Origin {
     File,
     FileScript,
     /// The other node of a slot migration. It enters through `commands::cluster::migration::judge`, which admits only
-    /// commands about keys of the slots that move, and no script.
+    /// commands about keys of the slots that move, and new libraries of functions. It admits no script.
     Migration,
 }
 

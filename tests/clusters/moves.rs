@@ -1,6 +1,7 @@
 //! Slots that move while nodes fail.
 
 mod exclusion;
+mod functions;
 mod ownership;
 
 use std::thread::sleep;

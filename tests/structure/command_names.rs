@@ -60,6 +60,7 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ("runtime/features/loading/reader.rs", "incr", "a kind of file"),
     ("runtime/features/migration/export.rs", "CLUSTER", "a request that it sends"),
     ("runtime/features/migration/import.rs", "CLUSTER", "a request that it sends"),
+    ("runtime/features/migration/libraries.rs", "FUNCTION", "a request that it sends"),
     ("runtime/features/migration/mod.rs", "CLUSTER DISCARD", "a request that it sends, and a word of SYNCSLOTS"),
     ("runtime/features/migration/ownership.rs", "CLUSTER", "a request that it sends"),
     ("runtime/features/migration/request.rs", "CLUSTER", "a request that it sends"),

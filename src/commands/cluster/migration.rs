@@ -34,7 +34,7 @@ use crate::engine::origin::{Check, Origin};
 use crate::engine::placement::RunsOn;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Trait};
-use crate::engine::table::table;
+use crate::engine::table::{CommandId, table};
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
 
@@ -462,7 +462,7 @@ pub fn finish_refusal(core: &FirstCore<'_>, args: &Args<'_>) -> CommandError {
 }
 
 /// Passes judgement on what the other end of a migration sends: words of the dialogue, and from a source, commands that write to the
-/// slots that are on their way here.
+/// slots that are on their way here or that add a library of functions.
 pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     // The core that runs a command checks for a load (`gate::late`).
     const { assert!(Origin::Migration.enters_with(&[Check::Rights, Check::ReadOnly, Check::Loading, Check::MaxMemory])) };
@@ -501,6 +501,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
+    // A fourth word could replace libraries.
+    if spec.has(Trait::LoadsFunctions) && args.len() == 3 {
+        return judge_library(core, index, command, args);
+    }
     // A source sends the effects of its scripts. A script could write to any slot.
     if !spec.run.is_for_owner() || spec.is_publish() || spec.runs_script() {
         return refusal(refused("ERR not a command about a key"));
@@ -527,6 +531,24 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Wait(Awaited::RoomInSnapshot);
     }
     run(RunsOn::Core(core.view.owners.owner(slot)), Some(slot))
+}
+
+/// Judges a source's FUNCTION LOAD. Without the right to it, the library stays behind and the move goes on.
+fn judge_library(core: &mut Core, index: u32, command: CommandId, args: &Args<'_>) -> Verdict {
+    let caller = core.clients[index as usize].caller(core.view.id);
+    let request = Request::new(command, *args, caller.db, &core.view.config);
+    if access::admit(core, &caller, &request, RefusalContext::Alone).is_err() {
+        tracing::warn!("Slot migration: a library of functions stays behind. The source's user needs +function|load");
+        return Verdict::Dropped;
+    }
+    if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, command.spec().flags) {
+        return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
+    }
+    if core.scripting.parked.is_busy() {
+        return Verdict::Wait(Awaited::EndOfScript);
+    }
+    let run = Verdict::Run { command, place: RunsOn::Core(CoreId::FIRST), slot: None, is_slot_open: false };
+    gate::or_barrier(core, index, run)
 }
 
 const NOT_IMPORTED: CommandError = CommandError::text_static("ERR not a key of the slots that are imported");

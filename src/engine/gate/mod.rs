@@ -68,6 +68,8 @@ pub enum Awaited {
     RoomForWrites,
     /// A snapshot, which must first save some of the old values that it keeps.
     RoomInSnapshot,
+    /// The end of a script that stands still, and keeps its Lua machine meanwhile.
+    EndOfScript,
     /// The end of the client's earlier requests, whose buffers count as used memory.
     EarlierRequests,
 }
@@ -192,7 +194,7 @@ fn end_long_transaction(core: &mut Core, index: u32) -> Verdict {
 }
 
 /// Lets an accepted request wait for the barrier if it must run at one moment for all cores.
-fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
+pub fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let Verdict::Run { command, .. } = &verdict else { return verdict };
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());

@@ -215,7 +215,7 @@ impl CoreServer {
             Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
             Verdict::Wait(Awaited::EndOfPause) => Err(Until::PauseEnds),
             Verdict::Wait(Awaited::RoomForWrites) => Err(Until::WritesHaveRoom),
-            Verdict::Wait(Awaited::RoomInSnapshot) => Err(Until::NextTick),
+            Verdict::Wait(Awaited::RoomInSnapshot | Awaited::EndOfScript) => Err(Until::NextTick),
             Verdict::Wait(Awaited::EarlierRequests) => Err(Until::RequestsHaveRun),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
 use super::{
-    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, safeguard, say_words, state_mut, step,
-    tell_first,
+    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, libraries, publish, safeguard, say_words, state_mut,
+    step, tell_first,
 };
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -157,6 +157,7 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
 fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
     if safeguard::is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
         say_words(host, job, &bundle::OFFER);
+        libraries::offer(host, job);
         if host.core().view.config.compresses() {
             say_words(host, job, &compression::setting::MIGRATION_WORDS);
         }

@@ -11,6 +11,15 @@ use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::resp::Args;
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
 
+/// One core's state.
+#[derive(Default)]
+pub(super) struct Importing {
+    /// This core's clients that send slots, with the bytes that had come at the last tick.
+    sources: Vec<(ClientRef, u64)>,
+    /// Jobs whose keys this core has dropped. Core 0 hears of it when their removals have been reported.
+    dropped: Vec<HexId>,
+}
+
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 /// A source wants to send these slots, and its request `args` has been accepted.
@@ -110,7 +119,7 @@ pub(super) fn begin(host: &mut impl Host, client: ClientRef, job: HexId, slots: 
         Some(source) => {
             (source.reply_mode, source.migration) =
                 (ReplyMode::Off, Some(Box::new(MigrationEnd::Import { job, slots })));
-            state_mut(host).sources.push((client, 0));
+            state_mut(host).importing.sources.push((client, 0));
             send(host, client, b"+OK\r\n".into());
         }
         None => tell_first(host, Said::Left(client)),
@@ -119,11 +128,11 @@ pub(super) fn begin(host: &mut impl Host, client: ClientRef, job: HexId, slots: 
 
 /// Tells core 0 which sources have sent anything since the last tick.
 pub(super) fn report_data(host: &mut impl Host) {
-    for (client, before) in std::mem::take(&mut state_mut(host).sources) {
+    for (client, before) in std::mem::take(&mut state_mut(host).importing.sources) {
         let Some(bytes) = host.core_mut().own_client(client).map(|source| source.traffic.received_bytes) else {
             continue;
         };
-        state_mut(host).sources.push((client, bytes));
+        state_mut(host).importing.sources.push((client, bytes));
         if bytes != before {
             tell_first(host, Said::Data(client));
         }
@@ -132,17 +141,19 @@ pub(super) fn report_data(host: &mut impl Host) {
 
 pub(super) fn drop_keys(host: &mut impl Host, job: HexId, slots: &SlotSet) {
     drop_slots(host, slots);
-    state_mut(host).dropped.push(job);
+    state_mut(host).importing.dropped.push(job);
     report_dropped(host);
 }
 
 /// Tells core 0 of the jobs whose keys are gone, once their removals have been reported. Returns true if there were any.
 #[inline]
 pub fn report_dropped(host: &mut impl Host) -> bool {
-    if host.state::<MigrationDriver>().dropped.is_empty() || host.core().keyspace.has_leaving_slots() {
+    if host.state::<MigrationDriver>().importing.dropped.is_empty() || host.core().keyspace.has_leaving_slots() {
         return false;
     }
-    std::mem::take(&mut state_mut(host).dropped).into_iter().for_each(|job| tell_first(host, Said::Dropped(job)));
+    std::mem::take(&mut state_mut(host).importing.dropped)
+        .into_iter()
+        .for_each(|job| tell_first(host, Said::Dropped(job)));
     true
 }
 

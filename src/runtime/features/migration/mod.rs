@@ -7,6 +7,7 @@
 //! each core        when writes are held: sends every core `Mark`. When it has all marks, it sends the rest, and `Quiet`
 //! target           the connection is like a client's, on any core (`import`). Its words come to core 0 when all cores have
 //!                  run what came before them. Two of them then wait for the disk and the replicas (`safeguard`)
+//! functions        the source names its libraries, and sends those that the target lacks (`libraries`)
 //! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
 //! a new primary    deletes the keys that have moved to other nodes, if it still has any (`ownership`)
 //! key by key       a move that fails or is called off leaves no copies (`discards`) and no receipts (`revocations`)
@@ -17,6 +18,7 @@ mod claims;
 mod discards;
 pub mod export;
 pub mod import;
+mod libraries;
 mod link;
 mod ownership;
 mod request;
@@ -59,12 +61,9 @@ type Said = MigrationMessage<Uncounted, Box<MovingClient>>;
 #[derive(Default)]
 pub struct MigrationDriver {
     exporting: export::Exporting,
-    /// Jobs whose keys this core has dropped. Core 0 hears of it when their removals have been reported.
-    dropped: Vec<HexId>,
+    importing: import::Importing,
     /// The jobs of marks that have come in the middle of a script. Its other writes must still reach the target.
     early_marks: Vec<HexId>,
-    /// This core's clients that send slots, with the bytes that had come at the last tick.
-    sources: Vec<(ClientRef, u64)>,
     /// This core's clients that are about to move to core 0, with their ESTABLISH.
     departing: Vec<(ClientRef, ArgsBuf)>,
     /// Core 0 only.
@@ -73,6 +72,8 @@ pub struct MigrationDriver {
     requests: Vec<(HexId, link::TargetAttempt)>,
     /// Core 0 only.
     safeguards: Vec<safeguard::Safeguard>,
+    /// Core 0 only.
+    libraries: libraries::Exchanges,
     /// Core 0 only: the jobs that wait for nodes.conf.
     changes: Vec<(HexId, claims::Change)>,
     /// Core 0 only: the clients whose SECURE was refused, each with the monotonic time until which it may say DISCARD.
@@ -250,7 +251,9 @@ pub fn carry_out(host: &mut impl Host, order: MigrationEffect) {
 #[cold]
 pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>, has_running: bool) -> Verdict {
     let verdict = words::judge(host.core_mut(), index, args);
-    if has_running && matches!(verdict, Verdict::Refused { error: CommandError::OutOfMemory, .. }) {
+    let follows_earlier =
+        matches!(verdict, Verdict::Refused { error: CommandError::OutOfMemory, .. } | Verdict::Wait(Awaited::Barrier));
+    if has_running && follows_earlier {
         return Verdict::Wait(Awaited::EarlierRequests);
     }
     if let Verdict::Refused { error, .. } = &verdict {
@@ -322,7 +325,8 @@ fn hear_word(host: &mut impl FirstHost, client: ClientRef, words: &ArgsBuf) {
     let args = words.as_args();
     let said = args.get(2).unwrap_or_default();
     let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
-        (Some(job), Some(word @ (Word::SnapshotEof | Word::Paused))) => return safeguard::begin(host, job, word),
+        (Some(job), Some(Word::SnapshotEof)) => return libraries::on_snapshot_end(host, job),
+        (Some(job), Some(Word::Paused)) => return safeguard::begin(host, job, Word::Paused),
         (Some(job), Some(Word::RequestFailover)) => return export::target_asks(host, job),
         (Some(job), Some(word)) => return step(host, job, Event::Heard(word)),
         (None, Some(word)) => {
@@ -348,6 +352,8 @@ fn hear_word(host: &mut impl FirstHost, client: ClientRef, words: &ArgsBuf) {
         (Some(_), None) if args.iter().skip(2).eq(compression::setting::MIGRATION_WORDS) => {
             return super::packing::expect_compressed_slots(host);
         }
+        (Some(job), None) if libraries::is_listing(&args) => return libraries::hear(host, job, &args),
+        (Some(job), None) if args.iter().skip(2).eq(libraries::SENT) => return libraries::on_sent(host, job),
         // Nothing else that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
         (Some(job), None) => return step(host, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),
@@ -417,6 +423,7 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
 fn say(host: &mut impl FirstHost, job: HexId, word: Word) {
     match word {
         Word::FailoverGranted => return claims::grant(host, job),
+        Word::Paused => libraries::send_newer(host, job),
         Word::RequestFailover => _ = bus::step(host, ClusterEvent::GrantRequested(job)),
         _ => {}
     }
@@ -440,6 +447,7 @@ fn send(host: &mut impl Host, to: ClientRef, bytes: Vec<u8>) {
 fn close(host: &mut impl FirstHost, job: HexId) {
     export::cancel_attempt(host, job);
     safeguard::cancel(host, job);
+    libraries::forget(host, job);
     if state_mut(host).traffic.end_export(job) {
         MigrationDriver::send_to_all(host, || Said::Stop(job));
     }

@@ -68,7 +68,8 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
     outcome(entry, &findings)
 }
 
-fn warning_line(finding: &model::Finding) -> String {
+/// A finding as one line, with its advice and its command.
+pub fn warning_line(finding: &model::Finding) -> String {
     let risk = if finding.can_lose_data { " (can lose data)" } else { "" };
     format!("{}. {} Command{risk}: {}", finding.title, finding.advice, finding.command)
 }

@@ -3,10 +3,10 @@
 use super::Failure;
 use super::agreement::{Expected, bring_together, expected_by};
 use super::arguments::{NewRole, Settings};
-use super::check::must_be_in_order;
+use super::check::{must_be_in_order, warning_line};
 use super::client::{HostPort, Trouble};
 use super::members::{Cluster, Member, Missing};
-use super::monitor::Info;
+use super::monitor::{Info, once};
 use super::output::{Output, keys};
 use super::reply::Reply;
 use super::turns;
@@ -15,6 +15,7 @@ use crate::base::slot::Slot;
 use crate::base::verdict::Reason;
 
 /// Lets the empty node `new` join the cluster of `existing`, and waits until all know it and it serves clients.
+/// Warns if users, functions or directives differ between the nodes then.
 ///
 /// # Errors
 /// The cluster is not in order, the node is not empty, the primary is none, or nodes do not agree in time.
@@ -67,6 +68,9 @@ pub fn add(
     output.begin(&format!("Waiting until all nodes know {new} as {role}"));
     bring_together(&mut cluster.members, &expected, &replicas, settings.wait, output)?;
     output.line(&format!("[OK] {new} is part of the cluster: {role} ({id})."));
+    for finding in once::differences(&mut cluster.members, &settings.tls_options) {
+        output.warning(&warning_line(&finding));
+    }
     Ok(())
 }
 

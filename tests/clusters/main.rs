@@ -12,6 +12,7 @@ mod cluster_password;
 mod cluster_secret;
 mod cut_off;
 mod defragmentation;
+mod differences;
 mod discovery;
 mod failing_disks;
 mod failovers;

@@ -18,8 +18,9 @@ const GUARDS_MAX: usize = 128;
 /// A finding names so many refused addresses.
 const BUS_REFUSALS_MAX: usize = 3;
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
-const NOT_REQUESTS: [&str; 10] =
-    ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping"];
+const NOT_REQUESTS: [&str; 12] = [
+    "info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping", "acl", "function",
+];
 /// These error replies are normal in a cluster.
 const REDIRECTIONS: [&str; 3] = ["MOVED", "ASK", "REDIRECT"];
 /// So many codes of errors are kept of a node. Scripts can make up any number of them.

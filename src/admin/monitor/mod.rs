@@ -8,10 +8,11 @@
 //! |---|---|
 //! | `model` | The values that are shown |
 //! | `poller`, `info`, `moves`, `verdict` | What a node is asked each second, and how its replies are read |
+//! | `setup` | The users, functions and directives of a node, which should be alike on all |
 //! | `tracker`, `watched`, `takeovers` | The state: last reports, totals, history |
 //! | `cluster`, `standalone` | How reports become shards |
 //! | `findings` | What is wrong, and which command mends it |
-//! | `once` | The findings of one moment, for `slotcore cluster check` |
+//! | `once` | The findings of one moment, for `slotcore cluster check` and `add-node` |
 //! | `inspect`, `sample`, `hottest`, `first_keys` | What a node is asked on request |
 
 mod cluster;
@@ -25,6 +26,7 @@ mod moves;
 pub mod once;
 mod poller;
 pub mod sample;
+mod setup;
 mod standalone;
 mod takeovers;
 #[cfg(test)]

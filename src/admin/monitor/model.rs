@@ -5,6 +5,7 @@
 
 use serde::{Serialize, Serializer};
 
+use super::setup::Setup;
 use crate::admin::client::HostPort;
 use crate::admin::output::bytes;
 use crate::base::leadership::{Condition, DataCopy};
@@ -177,6 +178,9 @@ pub struct Node {
     pub sync: Option<SyncSet>,
     /// For a node that answers, and that has the directive `value-compression`.
     pub compression: Option<Compression>,
+    /// Empty while the node does not answer.
+    #[serde(skip)]
+    pub setup: Setup,
 }
 
 impl Node {

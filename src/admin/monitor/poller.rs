@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::info::{Counters, Info};
 use super::model::{Judgement, Stats};
 use super::moves::{MoveReader, NodeMoves};
+use super::setup::{Setup, SetupReader};
 use super::text::printable;
 use super::verdict;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
@@ -31,6 +32,16 @@ pub struct Report {
     /// `None` without cluster mode, and from a node that refuses CLUSTER NODES while it loads.
     pub view: Option<View>,
     pub moves: NodeMoves,
+    /// [`Session::poll`] leaves it empty.
+    pub setup: Setup,
+}
+
+impl Report {
+    /// Asks for the setup of the node that has given this report. `client` may be broken afterwards.
+    pub fn with_setup(self, reader: &mut SetupReader, client: &mut Client) -> Report {
+        let is_shard_primary = self.view.as_ref().is_some_and(|view| !view.myself().is_replica);
+        Report { setup: reader.read(client, &self.info, is_shard_primary), ..self }
+    }
 }
 
 /// Why a poll has brought no report.
@@ -86,6 +97,8 @@ pub struct Source {
     /// The start of the monitor.
     started: Instant,
     connection: Option<(Client, Session)>,
+    /// It outlasts a connection, so that a listing which has taken too long is not asked for again at once.
+    setup: SetupReader,
 }
 
 /// What holds only for one connection, since the next one may lead to another process.
@@ -100,7 +113,7 @@ pub struct Session {
 impl Source {
     /// Does not connect yet.
     pub fn new(address: HostPort, credentials: Credentials, started: Instant) -> Source {
-        Source { address, credentials, started, connection: None }
+        Source { address, credentials, started, connection: None, setup: SetupReader::default() }
     }
 
     fn run(mut self, stopped: &Receiver<()>, outcomes: &Sender<(HostPort, Outcome)>) {
@@ -143,7 +156,8 @@ impl Source {
             }
         };
         let report = session.poll(&mut client, self.started.elapsed().as_secs())?;
-        self.connection = Some((client, session));
+        let report = report.with_setup(&mut self.setup, &mut client);
+        self.connection = (!client.is_broken()).then_some((client, session));
         Ok(report)
     }
 }
@@ -176,7 +190,7 @@ impl Session {
             stats.bus = self.judge.cluster_info(client)?.bus_authentication();
         }
         let verdict = self.judge.judge(client, &pong, &info, view.as_ref())?;
-        Ok(Report { second, info, stats, verdict, view, moves })
+        Ok(Report { second, info, stats, verdict, view, moves, setup: Setup::default() })
     }
 }
 

@@ -44,7 +44,7 @@ fn report(node: u8, second: u64, fields: &str, lines: &[&str]) -> Report {
     let facts = verdict::Facts { is_cluster_down: info.text("cluster_state") == "fail", ..Default::default() };
     let verdict = verdict::stated(&info).unwrap_or_else(|| verdict::inferred(b"PONG", &info, &facts));
     let verdict = Judgement { verdict, is_inferred: false };
-    Report { second, stats: info.stats(), verdict, info, view, moves: NodeMoves::default() }
+    Report { second, stats: info.stats(), verdict, info, view, ..Report::default() }
 }
 
 fn tell(tracker: &mut Tracker, node: u8, second: u64, fields: &str, lines: &[&str]) {

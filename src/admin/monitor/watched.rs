@@ -84,6 +84,7 @@ impl Watched {
                 .map(|report| replication(report, address, primary)),
             sync: current.and_then(|report| report.info.sync_set()),
             compression: current.and_then(|report| report.info.compression()),
+            setup: current.map(|report| report.setup.clone()).unwrap_or_default(),
         }
     }
 

@@ -261,8 +261,8 @@ fn a_node_joins_gets_chosen_slots_and_leaves() {
 fn the_rights_that_the_manual_names_are_enough() {
     let servers = form_cluster(&[Kind::Slotcore; 3], "0");
     let section = Section::of("guides/dashboard.md", "Access");
-    let [stats, hot_keys] = ["+cluster|slot-stats", "+hotkeys"].map(|start| section.quote(start));
-    let rules = format!("{} {stats} {hot_keys}", section.block("+ping").replace('\n', " "));
+    let further = ["+cluster|slot-stats", "+hotkeys", "+acl|list"].map(|start| section.quote(start)).join(" ");
+    let rules = format!("{} {further}", section.block("+ping").replace('\n', " "));
     servers.iter().for_each(|server| _ = server.connect().must(&format!("ACL SETUSER watcher on >word {rules}")));
     servers[0].connect().must("SET b 1");
     let dashboard = Dashboard::start(&servers[0], &["--user", "watcher", "-a", "word"]);
@@ -276,6 +276,68 @@ fn the_rights_that_the_manual_names_are_enough() {
         .into_iter()
         .for_each(|what| _ = dashboard.post(&format!("/api/{what}/{id}"), "").json());
     assert!(servers[0].connect().must("ACL LOG").items().is_empty());
+}
+
+/// The calls of a command that have run, or with `rejected_calls` those that were refused.
+fn calls_count(server: &Server, command: &str, field: &str) -> u64 {
+    let info = server.connect().must("INFO commandstats").text();
+    let line = info.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:"))).unwrap_or_default();
+    line.split(',').find_map(|item| item.strip_prefix(&format!("{field}="))?.parse().ok()).unwrap_or(0)
+}
+
+fn wait_for_polls(server: &Server, count: u64) {
+    let before = calls_count(server, "cluster|nodes", "calls");
+    assert!(holds_within(LIMIT, || calls_count(server, "cluster|nodes", "calls") >= before + count));
+}
+
+#[test]
+fn users_and_functions_are_listed_again_only_when_they_change() {
+    let third = if Kind::Valkey.is_there("the dashboard beside Valkey") { Kind::Valkey } else { Kind::Redis };
+    let servers = form_cluster(&[Kind::Slotcore, Kind::Redis, third], "0");
+    let load = |server: &Server, result: u32| {
+        let code = format!("#!lua name=shop\nredis.register_function('f', function() return {result} end)");
+        server.connect().cmd(&[b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code.as_bytes()]);
+    };
+    for server in &servers {
+        server.connect().must("ACL SETUSER webshop on >word ~shop:* +get");
+        load(server, 1);
+    }
+    let dashboard = Dashboard::start(&servers[0], &[]);
+    let says = |state: &Json, text: &str| state.at("snapshot.findings").text().contains(text);
+    let listings = |server| ["acl|list", "function|list"].map(|command| calls_count(server, command, "calls"));
+    for server in &servers {
+        wait_for_polls(server, 2);
+        let before = listings(server);
+        wait_for_polls(server, 2);
+        assert!(before == listings(server) && !before.contains(&0), "{before:?}");
+        assert!(!says(&dashboard.wait_for("three nodes up", |state| statuses(state) == ["up"; 3]), " differ"));
+        server.connect().must("ACL SETUSER webshop +set");
+        load(server, 2);
+        let details = ["other rules or passwords for 'webshop'", "other code in 'shop'"];
+        let texts = details.map(|detail| format!("On {}: {detail}.", server.address()));
+        dashboard.wait_for("both findings", |state| texts.iter().all(|text| says(state, text)));
+        server.connect().must("ACL SETUSER webshop reset on >word ~shop:* +get");
+        load(server, 1);
+        assert!(holds_within(LIMIT, || listings(server).iter().zip(before).all(|(now, then)| *now >= then + 2)));
+    }
+}
+
+#[test]
+fn a_listing_that_a_node_refuses_is_not_asked_for_with_each_poll() {
+    let server = Server::slotcore(&[]);
+    server.connect().must("ACL SETUSER watcher on >word +@all -acl");
+    let dashboard = Dashboard::start(&server, &["--user", "watcher", "-a", "word"]);
+    let wait_for_polls = || {
+        let before = calls_count(&server, "ping", "calls");
+        assert!(holds_within(LIMIT, || calls_count(&server, "ping", "calls") >= before + 2));
+    };
+    let refusals = || ["acl|list", "acl|users"].map(|command| calls_count(&server, command, "rejected_calls"));
+    wait_for_polls();
+    let before = refusals();
+    server.connect().must("ACL SETUSER other");
+    wait_for_polls();
+    assert!(before == refusals() && !before.contains(&0), "{before:?}");
+    dashboard.wait_for("the node up", |state| statuses(state) == ["up"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The rules that turn a picture of a cluster into findings, each with the command that mends it. Pure.
 
 mod bus;
+mod differences;
 mod group;
 mod guards;
 mod outages;
@@ -44,6 +45,13 @@ pub fn find_for_check(snapshot: &Snapshot, tls: &str, checked: &[String]) -> Vec
     apply_rules(Findings { snapshot, tls, checked: Some(checked), found: Vec::new() })
 }
 
+/// Returns only the findings about users, functions and directives that differ between nodes.
+pub fn find_differences(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
+    let mut findings = Findings { snapshot, tls, checked: None, found: Vec::new() };
+    findings.check_differences();
+    findings.found
+}
+
 fn apply_rules(mut findings: Findings<'_>) -> Vec<Finding> {
     let snapshot = findings.snapshot;
     // Within one severity, findings keep this order. A node that is down comes first, as the cause of the others.
@@ -64,6 +72,7 @@ fn apply_rules(mut findings: Findings<'_>) -> Vec<Finding> {
             }
         }
     }
+    findings.check_differences();
     findings.check_hosts();
     findings.check_zones();
     findings.found.compact_sort_by_key(|finding| finding.severity);

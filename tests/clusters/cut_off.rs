@@ -145,6 +145,11 @@ impl Shard {
         client
     }
 
+    /// Whether the primary has a replica as failed.
+    fn has_failed_replica(&self) -> bool {
+        self.primary.view().unwrap().iter().any(|member| member.has_flag("slave") && member.has_flag("fail"))
+    }
+
     fn pings_count(&self) -> u64 {
         self.primary.field("CLUSTER INFO", "cluster_stats_messages_ping_sent").unwrap().parse().unwrap()
     }
@@ -549,6 +554,36 @@ fn no_write_waits_if_no_replica_would_stand() {
         shard.write_for(NODE_TIMEOUT_MS);
         shard.cut_with(&[]);
         shard.write_unhindered_for(5_000);
+    });
+}
+
+#[test]
+fn no_write_waits_for_a_replica_that_has_failed() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_cluster(seed, 3, 1, "");
+        shard.replicas[0].host.lose_power();
+        wait_until("the replica has failed", || shard.has_failed_replica());
+        shard.voters.iter().for_each(Node::shut_down);
+        shard.write_unhindered_for(6_000);
+    });
+}
+
+#[test]
+fn a_replica_that_has_failed_counts_again_when_it_acknowledges() {
+    simulate(4, |seed| {
+        let mut shard = Shard::in_cluster(seed, 3, 1, "");
+        let (replica, stays_failed) = (shard.replicas[0].clone(), seed % 2 == 1);
+        if stays_failed {
+            // It answers no ping when it is back.
+            replica.must("DEBUG DROP-CLUSTER-PACKET-FILTER 0");
+        }
+        replica.process().pause();
+        wait_until("the replica has failed", || shard.has_failed_replica());
+        replica.process().resume();
+        shard.write_unhindered_for(3_000);
+        assert_eq!(shard.has_failed_replica(), stays_failed);
+        shard.cut_with(&[]);
+        shard.write_until_held();
     });
 }
 

@@ -147,16 +147,19 @@ fn replicas(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
     state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index))
 }
 
-/// Whether a replica would stand for election, as far as this node knows. One that has failed may be back.
+/// Whether a replica would stand for election, as far as this node knows.
 fn could_be_elected(state: &ClusterState, now: Now, node: &ClusterNode, progress: Progress) -> bool {
     let contact = &node.contact;
     // A replica does not announce that it has synchronised, so an acknowledgement outdates its last packet.
-    let has_acknowledged_since = progress.offset.is_some() && progress.heard_ms > contact.data_ms;
-    let stands_back = contact.lifecycle.is_leaving || contact.standing.stands_back && !has_acknowledged_since;
+    let has_acknowledged_since = |at_ms: u64| progress.offset.is_some() && progress.heard_ms > at_ms;
+    let stands_back =
+        contact.lifecycle.is_leaving || contact.standing.stands_back && !has_acknowledged_since(contact.data_ms);
+    // The flag stays until the replica answers on the bus, which may be later than its first acknowledgement.
+    let has_failed = node.has_failed() && !has_acknowledged_since(contact.failed_ms);
     // The link of another server may be there, with an address that this node does not recognise.
     let is_recognised = contact.is_kin || progress.offset.is_some();
     let is_outdated = state.settings.validity().is_exceeded_by(now.ms.saturating_sub(progress.heard_ms));
-    !(node.flags().has(NodeFlags::NO_FAILOVER) || stands_back || is_recognised && is_outdated)
+    !(node.flags().has(NodeFlags::NO_FAILOVER) || stands_back || has_failed || is_recognised && is_outdated)
 }
 
 /// Pings the voters that have not answered lately, if they are enough to elect a replica. Returns whether they are.

@@ -49,7 +49,7 @@ pub struct Contact {
     pub pinged_ms: u64,
     /// Of the last ping that it has answered: when that was sent.
     pub answered_ms: u64,
-    /// When its last answer to this node has come.
+    /// When its last answer to this node has come: a pong, or a receipt while it is busy.
     pub replied_ms: Option<u64>,
     /// How long its answers take.
     pub(super) round_trips: RoundTrips,

@@ -20,7 +20,7 @@ use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
 use super::group_users::UserEvent;
-use super::machine::{Action, BusBytes, DataFacts, Draft, Event, Fact, LinkId, Machine, Now, Ready};
+use super::machine::{Action, BusBytes, DataFacts, Draft, Event, Fact, LifeSign, LinkId, Machine, Now, Ready};
 use super::message::{Damage, Message};
 use super::node::{ClusterNode, Epoch};
 use super::nodes_conf;
@@ -373,8 +373,8 @@ impl Membership {
     }
 
     /// As [`Machine::signs_of_life`].
-    pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
-        let mut packets = self.machine.signs_of_life(now(clock));
+    pub fn signs_of_life(&mut self, clock: &Clock, sign: LifeSign<'_>) -> Vec<(LinkId, Bytes)> {
+        let mut packets = self.machine.signs_of_life(now(clock), sign);
         packets.retain(|(link, _)| self.auth.may_send(*link));
         packets
     }

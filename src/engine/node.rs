@@ -16,7 +16,7 @@ use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
 use crate::cluster::group::PortFigures;
-use crate::cluster::machine::{Event as ClusterEvent, LinkId};
+use crate::cluster::machine::{Event as ClusterEvent, LifeSign, LinkId};
 use crate::cluster::membership::{Membership, Step};
 use crate::cluster::migration::{Jobs, Limits};
 use crate::config::Config;
@@ -48,23 +48,32 @@ pub struct Node {
     pub search: NodeSearch,
 }
 
-/// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.
+/// Speaks for this node on the cluster bus while a script keeps core 0 from its turns.
 pub struct Lifeline {
-    send: Box<SendPackets>,
-    /// When packets were last made, and when the links were last written to, in monotonic milliseconds.
-    sent_ms: u64,
+    links: Box<dyn BusLinks>,
+    /// When pongs and receipts were last made, and when the links were last written to, in monotonic milliseconds.
+    pongs_ms: u64,
+    receipts_ms: u64,
     flushed_ms: u64,
 }
 
 /// How often the links are written to, because earlier packets may wait in them.
 const FLUSH_EVERY_MS: u64 = 10;
+/// How often the links are checked for new input. That takes a system call for each primary.
+const RECEIPTS_EVERY_MS: u64 = 100;
 
-/// Queues packets on links of the cluster bus, and writes what the sockets take.
-type SendPackets = dyn Fn(Vec<(LinkId, Bytes)>);
+/// The links of the cluster bus, as core 0 can use them within a turn.
+pub trait BusLinks {
+    /// Queues packets, and writes what the sockets take.
+    fn send(&self, packets: Vec<(LinkId, Bytes)>);
+
+    /// Whether bytes have arrived since the last call or the last read. They stay unread.
+    fn has_new_input(&self, link: LinkId) -> bool;
+}
 
 impl Lifeline {
-    pub fn new(send: Box<SendPackets>) -> Lifeline {
-        Lifeline { send, sent_ms: 0, flushed_ms: 0 }
+    pub fn new(links: Box<dyn BusLinks>) -> Lifeline {
+        Lifeline { links, pongs_ms: 0, receipts_ms: 0, flushed_ms: 0 }
     }
 }
 
@@ -111,8 +120,8 @@ impl Node {
             && self.cluster.as_deref().is_some_and(|group| !group.machine().group().takes_replicaof())
     }
 
-    /// Tells the other nodes that this one is alive, five times per node timeout. `turn` is the time at which core 0 last
-    /// had its turn.
+    /// Tells the other nodes that this one is alive, five times per node timeout, and tells primaries that it hears them.
+    /// `turn` is the time at which core 0 last had its turn.
     pub(super) fn show_life(&mut self, turn: &Clock, now: Clock) {
         let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };
         let now_ms = now.monotonic_us() / 1000;
@@ -121,11 +130,16 @@ impl Node {
             return;
         }
         let mut packets = Vec::new();
-        if since(lifeline.sent_ms) > self.config.cluster_node_timeout / 5 {
-            (packets, lifeline.sent_ms) = (cluster.signs_of_life(&now), now_ms);
+        if since(lifeline.pongs_ms) > self.config.cluster_node_timeout / 5 {
+            lifeline.pongs_ms = now_ms;
+            packets.extend(cluster.signs_of_life(&now, LifeSign::Pongs));
+        }
+        if since(lifeline.receipts_ms) >= RECEIPTS_EVERY_MS {
+            lifeline.receipts_ms = now_ms;
+            packets.extend(cluster.signs_of_life(&now, LifeSign::Receipts(&|link| lifeline.links.has_new_input(link))));
         }
         lifeline.flushed_ms = now_ms;
-        (lifeline.send)(packets);
+        lifeline.links.send(packets);
     }
 
     /// Lets the cluster take over changed settings.

@@ -8,6 +8,7 @@ use crate::cluster::{Client, Cluster, Node, wait_until};
 use crate::guards::{Guard, assert_acted, assert_silent};
 use crate::linux::{self, Link};
 use crate::run::simulate;
+use crate::slow_scripts::SPIN;
 
 /// The default, in milliseconds.
 const NODE_TIMEOUT_MS: u64 = 15_000;
@@ -145,6 +146,16 @@ impl Shard {
         client
     }
 
+    /// Begins a script that only reads on each replica, and returns their clients.
+    fn keep_replicas_busy(&self, duration_ms: u64) -> Vec<Client> {
+        linux::preempt_busy_threads();
+        linux::set_reading_time(Duration::from_micros(200));
+        let mut readers: Vec<Client> = self.replicas.iter().map(Node::client).collect();
+        let script = format!("EVAL_RO \"{SPIN} return 1\" 0 {duration_ms}");
+        readers.iter_mut().for_each(|reader| reader.send(&[&script]).unwrap());
+        readers
+    }
+
     /// Whether the primary has a replica as failed.
     fn has_failed_replica(&self) -> bool {
         self.primary.view().unwrap().iter().any(|member| member.has_flag("slave") && member.has_flag("fail"))
@@ -216,6 +227,21 @@ fn a_cut_in_one_direction_holds_writes_too() {
         match seed / 2 % 2 {
             0 => Shard::cut_one_way(&inside, &outside),
             _ => Shard::cut_one_way(&outside, &inside),
+        }
+        shard.write_until_held();
+    });
+}
+
+#[test]
+fn voters_in_a_slow_script_hide_no_cut_in_either_direction() {
+    simulate(2, |seed| {
+        let mut shard = Shard::in_group(seed, 3, 0, "--busy-reply-threshold 10000");
+        let _readers = shard.keep_replicas_busy(6_000);
+        shard.write_unhindered_for(2_500);
+        let inside = [shard.primary.clone()];
+        match seed % 2 {
+            0 => Shard::cut_one_way(&inside, &shard.replicas),
+            _ => Shard::cut_one_way(&shard.replicas, &inside),
         }
         shard.write_until_held();
     });
@@ -457,6 +483,17 @@ fn no_write_waits_while_all_members_of_a_group_repeat_a_slow_command() {
         shard.assert_never_found_cut_off();
         shard.cut_with(&[]);
         shard.write_until_held();
+    });
+}
+
+#[test]
+fn no_write_waits_while_all_replicas_of_a_group_run_a_slow_script() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_group(seed, 3, 0, "");
+        let readers = shard.keep_replicas_busy(4_500);
+        shard.write_unhindered_for(5_000);
+        readers.into_iter().for_each(|mut reader| assert_eq!(reader.receive().unwrap(), ":1"));
+        shard.replicas.iter().for_each(|replica| replica.wait_for_data_of(&shard.primary));
     });
 }
 

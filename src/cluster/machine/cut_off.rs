@@ -6,16 +6,21 @@
 //! the node timeout ends                      -> the cluster is down, and the writes get its error
 //! ```
 //!
+//! A voter that runs a slow script reads no ping. It sends a receipt when bytes have arrived, which counts as its answer here
+//! and nowhere else.
+//!
 //! It sends nothing while all such replicas acknowledge. It only decides: the guard `cut_off` holds the writes on each core.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Now;
 use super::outbox::Effect;
 use super::scope::Scope;
+use super::{LinkId, Now};
 use crate::base::hex::HexId;
+use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::state::{ClusterState, Health};
+use crate::cluster::sync::message::SyncMessage;
 
 /// An acknowledgement, or a voter's answer, counts for so long. Replicas acknowledge each second, or one tick later.
 const FRESH_MS: u64 = 1_150;
@@ -23,8 +28,8 @@ const FRESH_MS: u64 = 1_150;
 const PATIENCE_MS: u64 = 600;
 /// A late tick counts as no longer than this, so one more must follow. The answers may be here, unread, if this process was paused.
 const TICK_MAX_MS: u64 = 500;
-/// After a slow command of this node, its replicas run the same command. In a group they are the voters too, and nobody
-/// answers meanwhile. So after a gap of this length between two checks, no hold begins for so many times the gap.
+/// After a slow command of this node, its replicas run the same command. In a group they are the voters too, and only a
+/// script can stop for receipts. So after a gap of this length between two checks, no hold begins for so many times the gap.
 const SLOW_COMMAND_MS: u64 = 800;
 const SLOW_COMMAND_FACTOR: u64 = 3;
 /// While writes wait, the links to silent voters are opened again so often. TCP doubles its pauses, so an old link would stay
@@ -133,6 +138,24 @@ pub(super) fn check(scope: &mut Scope<'_, CutOff>, now: Now, acknowledgements: &
     }
 }
 
+/// Tells each primary whose link has new input that this busy voter hears it. The packets stay unread, so a pong would be
+/// wrong: it says that all earlier packets were handled. For the same reason the receipt tells nothing of this node.
+pub(super) fn send_receipts(scope: &mut Scope<'_, CutOff>, has_new_input: &dyn Fn(LinkId) -> bool) {
+    if !scope.state.votes() {
+        return;
+    }
+    let may_ask = |node: &&ClusterNode| node.contact.is_kin && node.is_primary() && node.slots_count() > 0;
+    let links = scope.state.nodes().iter().skip(1).filter(may_ask).filter_map(|node| node.contact.inbound);
+    for link in links.filter(|link| has_new_input(*link)).collect::<Vec<_>>() {
+        scope.send_anonymously(link, Body::Sync(Box::new(SyncMessage::Receipt)));
+    }
+}
+
+/// A receipt has come over the link that this node has opened to `voter`.
+pub(super) fn note_receipt(state: &mut ClusterState, now: Now, voter: NodeIndex) {
+    state.node_mut(voter).contact.replied_ms = Some(now.ms);
+}
+
 /// Whether this node acknowledges writes that a successor may lack. With an in-sync set, it acknowledges none.
 fn may_lose_writes(state: &ClusterState) -> bool {
     let serves = state.myself().is_primary() && state.myself().slots_count() > 0 && state.health() == Health::Ok;
@@ -178,9 +201,12 @@ fn ask_voters(scope: &mut Scope<'_, CutOff>, now: Now) -> bool {
         scope.own.dialled_ms = now.ms;
     }
     for index in silent {
+        let contact = &scope.state.node(index).contact;
+        // After a receipt, the ping still waits for its pong. Only another ping brings another receipt.
+        let is_asked = contact.ping_sent_ms.is_some() && contact.replied_ms < Some(contact.pinged_ms);
         if redials {
             scope.outbox.effects.push(Effect::Redial(now, scope.state.node(index).id));
-        } else if scope.state.node(index).contact.ping_sent_ms.is_none() {
+        } else if !is_asked {
             scope.ping(now, index);
         }
     }

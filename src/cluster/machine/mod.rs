@@ -65,7 +65,7 @@ pub use event::{Event, Fact};
 pub use failover::{FailoverKind, Heir};
 pub use group::GroupFailoverRefusal;
 pub use in_sync::{LeaveRefusal, ReplicaFacts, SyncObstacle, SyncProgress, SyncStatus};
-pub use orders::{ForgetRefusal, ReplicateRefusal};
+pub use orders::{ForgetRefusal, LifeSign, ReplicateRefusal};
 pub use ownership::{ClaimRefusal, Grant, SetSlot, SetSlotRefusal};
 pub use peers::{BusFaults, Link, MeetRefusal, PacketFilter, harmless_standstill_ms, standstill_ms};
 pub use step::Ready;

@@ -12,7 +12,8 @@ use super::in_sync::{LeaveRefusal, SyncState};
 use super::ownership::{ClaimRefusal, Ownership, SetSlot, SetSlotRefusal};
 use super::peers::{BusFaults, MeetRefusal, Peers};
 use super::{
-    Action, Ends, FailoverRefusal, LinkId, Machine, Now, drafts, failover, group, in_sync, maps, ownership, peers,
+    Action, Ends, FailoverRefusal, LinkId, Machine, Now, cut_off, drafts, failover, group, in_sync, maps, ownership,
+    peers,
 };
 use crate::base::hex::HexId;
 use crate::base::leadership::Condition;
@@ -23,6 +24,15 @@ use crate::cluster::queries::find_member;
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::state::{EpochRefusal, Reset, SlotOrder};
 use crate::cluster::sync::map::Shard;
+
+/// What a node sends while a script keeps it from reading the bus.
+#[derive(Clone, Copy)]
+pub enum LifeSign<'a> {
+    /// A PONG for every node, so that the others do not take it for failed.
+    Pongs,
+    /// A receipt for each primary whose link has new input by this function, so that it holds no writes.
+    Receipts(&'a dyn Fn(LinkId) -> bool),
+}
 
 /// Why CLUSTER FORGET is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -325,11 +335,13 @@ impl Machine {
         self.peers.accept_link(now, ends)
     }
 
-    /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
-    /// others do not take it for failed.
-    pub fn signs_of_life(&mut self, now: Now) -> Vec<(LinkId, Bytes)> {
+    /// Returns the packets of a sign of life, each with its link.
+    pub fn signs_of_life(&mut self, now: Now, sign: LifeSign<'_>) -> Vec<(LinkId, Bytes)> {
         let earlier = self.outbox.actions.len();
-        self.apply(|scope| peers::show_life(scope, now));
+        match sign {
+            LifeSign::Pongs => self.apply(|scope| peers::show_life(scope, now)),
+            LifeSign::Receipts(has_new_input) => self.apply(|scope| cut_off::send_receipts(scope, has_new_input)),
+        }
         let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
         self.outbox.actions.drain(earlier..).filter_map(packet).collect()
     }

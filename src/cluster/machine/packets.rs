@@ -7,7 +7,7 @@ use super::consensus::Consensus;
 use super::ownership::Ownership;
 use super::peers::{Peers, PingKind};
 use super::storing::Intention;
-use super::{Action, LinkId, Machine, Now, consensus, failover, group, in_sync, maps, ownership, peers};
+use super::{Action, LinkId, Machine, Now, consensus, cut_off, failover, group, in_sync, maps, ownership, peers};
 use crate::base::member::Member;
 use crate::cluster::group_users::SharedUsers;
 use crate::cluster::message::{Body, Gossip, Header, Message};
@@ -36,6 +36,11 @@ pub(super) fn handle_packet(machine: &mut Machine, now: Now, link: LinkId, messa
         (Body::Ping(gossip), _) => handle_ping(machine, now, link, PingKind::Ping, &header, &gossip),
         (Body::Pong(gossip), _) => handle_ping(machine, now, link, PingKind::Pong, &header, &gossip),
         (Body::Meet(gossip), _) => handle_ping(machine, now, link, PingKind::Meet, &header, &gossip),
+        (Body::Sync(message), None) if *message == SyncMessage::Receipt => {
+            if let Some(voter) = machine.peers.dialled_node(link) {
+                cut_off::note_receipt(&mut machine.state, now, voter);
+            }
+        }
         (_, None) | (Body::Module | Body::Auth(_) | Body::Unknown(_), _) => {}
         (Body::Fail(id), Some(sender)) => {
             if let Some(failing) = machine.state.find(&id) {
@@ -216,7 +221,7 @@ pub(super) fn handle_sync_message(
             let news = SharedUsers::from_history(&text, Some(header.sender));
             machine.apply(|scope| group::merge_users(scope, header.sender, news));
         }
-        SyncMessage::Map(_) | SyncMessage::Version => {}
+        SyncMessage::Map(_) | SyncMessage::Version | SyncMessage::Receipt => {}
         // `peers` has taken these before.
         SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}
         SyncMessage::GiveWay { .. } | SyncMessage::AskVacancy(_) | SyncMessage::Vacancy(_) => {}

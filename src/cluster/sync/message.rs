@@ -32,6 +32,8 @@ pub enum SyncMessage {
     Proposing,
     /// In both modes: an answer to the receiver waits for the sender's disk.
     Storing,
+    /// In all modes: the sender runs a slow script, and has unread input on this link. The packet is anonymous.
+    Receipt,
     /// In both modes: a candidate waits for disks, and may take over for `for_ms` more. With 0 it withdraws.
     AskTime {
         asked_ms: u64,
@@ -125,6 +127,7 @@ impl SyncMessage {
             ["proposing"] => SyncMessage::Proposing,
             ["stand-by", write_ms] => SyncMessage::StandBy(number(write_ms)?),
             ["storing"] => SyncMessage::Storing,
+            ["receipt"] => SyncMessage::Receipt,
             ["ask-time", asked_ms, for_ms] => {
                 SyncMessage::AskTime { asked_ms: number(asked_ms)?, for_ms: number(for_ms)? }
             }
@@ -172,6 +175,7 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Proposing => write!(out, "proposing"),
             SyncMessage::StandBy(write_ms) => write!(out, "stand-by {write_ms}"),
             SyncMessage::Storing => write!(out, "storing"),
+            SyncMessage::Receipt => write!(out, "receipt"),
             SyncMessage::AskTime { asked_ms, for_ms } => write!(out, "ask-time {asked_ms} {for_ms}"),
             SyncMessage::GrantTime { asked_ms, for_ms } => write!(out, "grant-time {asked_ms} {for_ms}"),
             SyncMessage::Outbid(ballot) => write!(out, "outbid {ballot}"),

@@ -33,6 +33,7 @@ fn messages_read_as_they_were_written() {
         "outbid 4",
         "proposing",
         "storing",
+        "receipt",
         "stand-by 12",
         "ask-time 10 1000",
         "grant-time 10 1000",

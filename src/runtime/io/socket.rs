@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::Shutdown;
-use std::os::fd::{BorrowedFd, IntoRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, IntoRawFd, OwnedFd, RawFd};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::SockRef;
@@ -112,6 +112,14 @@ pub static KERNEL_SOCKETS: SocketCalls = SocketCalls {
     duplicate: |descriptor| with_socket(descriptor, |socket| socket.try_clone_to_owned()),
     close: |descriptor| _ = nix::unistd::close(descriptor),
 };
+
+/// How many bytes have arrived in a socket of the kernel, and have not been read. 0 if the socket is broken.
+pub fn unread_bytes(socket: &impl AsRawFd) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request writes one int, or nothing if it fails.
+    unsafe { libc::ioctl(socket.as_raw_fd(), libc::FIONREAD, &raw mut bytes) };
+    usize::try_from(bytes).unwrap_or(0)
+}
 
 fn with_socket<T>(descriptor: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> io::Result<T>) -> io::Result<T> {
     if descriptor < 0 {

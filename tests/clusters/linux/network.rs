@@ -471,6 +471,11 @@ impl Kernel {
         socket.outgoing.bytes_count + socket.peer.map_or(0, |peer| self.sockets[peer].received.len())
     }
 
+    /// The bytes that have arrived in a socket, and that its program has not read.
+    pub fn received_bytes(&self, id: usize) -> usize {
+        self.sockets[id].received.len()
+    }
+
     /// As on Linux, a little room is not worth a wake-up.
     fn is_writable(&self, id: usize) -> bool {
         self.room_bytes(id) > self.link_of(id).window_bytes / 3

@@ -16,6 +16,7 @@
 
 mod credentials;
 mod file_versions;
+mod lifeline;
 pub mod links;
 mod progress;
 mod saving;
@@ -206,13 +207,7 @@ impl OnBus {
 /// Makes this core, core 0, serve the cluster bus.
 pub fn join(host: &mut impl FirstHost, bus: Bus) {
     let bus = Rc::new(RefCell::new(bus));
-    let shared = Rc::downgrade(&bus);
-    host.node_mut().lifeline = Some(Lifeline::new(Box::new(move |packets| {
-        let Some(bus) = shared.upgrade() else { return };
-        let mut bus = bus.borrow_mut();
-        packets.into_iter().for_each(|(link, packet)| bus.send(link, packet));
-        bus.flush_all();
-    })));
+    host.node_mut().lifeline = Some(Lifeline::new(Box::new(Rc::downgrade(&bus))));
     let (published, lost, lost_at_once, messages, users_version) = Default::default();
     state_mut(host).on_bus = Some(Box::new(OnBus {
         bus,

@@ -56,6 +56,9 @@ replace! {
             libc::TIOCOUTQ => {
                 kernel.socket_id(descriptor).map(|id| unsafe { *argument = kernel.unread_bytes(id) as c_int })
             }
+            libc::FIONREAD => {
+                kernel.socket_id(descriptor).map(|id| unsafe { *argument = kernel.received_bytes(id) as c_int })
+            }
             _ => Err(Errno::ENOTTY),
         }))
     }

@@ -32,6 +32,8 @@ pub struct BusSocket {
     pub received_bytes: BusBytes,
     /// How often the next turn reads, if the last one has left input behind. Otherwise 0.
     pub next_reads_count: usize,
+    /// How many bytes waited in the socket when a busy core last looked. 0 after a read.
+    pub unread_bytes: usize,
     /// The beginning of a packet.
     input: Vec<u8>,
 }
@@ -45,6 +47,7 @@ impl BusSocket {
             is_broken: false,
             received_bytes: BusBytes::default(),
             next_reads_count: 0,
+            unread_bytes: 0,
             input: Vec::new(),
         }
     }

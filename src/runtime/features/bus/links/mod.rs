@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::engine::core::Core;
 use crate::engine::node::LinkBuffers;
 use crate::runtime::io::backend::Operation;
+use crate::runtime::io::socket;
 use crate::runtime::net::arrivals::Arrivals;
 use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::listen::Listener;
@@ -254,10 +255,18 @@ impl Bus {
         self.links.values_mut().filter(|link| !link.is_broken).for_each(|link| _ = link.socket.flush_without_backend());
     }
 
+    /// Whether bytes have arrived on a link since the last call or the last read. They stay in the socket.
+    pub fn has_new_input(&mut self, id: LinkId) -> bool {
+        let Some(link) = self.links.get_mut(&number_of(id)) else { return false };
+        let unread_bytes = socket::unread_bytes(link.socket.stream());
+        std::mem::replace(&mut link.unread_bytes, unread_bytes) < unread_bytes
+    }
+
     /// Reads what has come over a link, and puts the messages into `into`, those that cannot be read among them. A stranger, who is
     /// not `is_known`, may not send packets of any length. After a [`Damage`] of which `is_lost` is true nothing more is read.
     pub fn receive(&mut self, id: LinkId, is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> Flow {
         let Some(link) = self.links.get_mut(&number_of(id)) else { return Flow::GoesOn };
+        link.unread_bytes = 0;
         let reads_count = std::mem::take(&mut link.next_reads_count).clamp(READS_MIN, READS_MAX);
         for number in 1..=reads_count {
             let count = match link.socket.read(&mut self.scratch) {

@@ -87,6 +87,10 @@ pub struct Contact {
     pub sees_me_failed: bool,
     /// Its last ping or pong said that it has no keys. This node's own entry has that fact too.
     pub is_empty: bool,
+    /// When the ping was sent whose answer has confirmed this node's slots. `None` if it has objected since.
+    pub confirmed_ms: Option<u64>,
+    /// Since its last answer, it has named another owner for slots that this node still claims.
+    pub has_corrected_me: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
     /// A packet has come from it since this node's start, so the kind of server is known.

@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use super::group::StartingRole;
-use super::node::{ClusterNode, NodeIndex};
+use super::node::{ClusterNode, NodeFlags, NodeIndex};
 use super::queries::{is_up, may_take_over};
 use super::state::ClusterState;
 use super::view::GroupRole;
@@ -13,7 +13,8 @@ use crate::base::slot::SLOTS_COUNT;
 
 /// A primary that comes back to its cluster serves nothing for so long, so that the others can tell it what it missed.
 pub(super) const RETURN_DELAY_MS: u64 = 2_000;
-/// A primary that was cut off with a minority waits for the node timeout, within these bounds, before it serves again.
+/// A primary that was cut off or stood still serves again when its slots are confirmed. If that does not happen, it waits for the
+/// node timeout within these bounds, as in Redis.
 const REJOIN_DELAY_MS: RangeInclusive<u64> = 500..=5_000;
 
 /// cluster_state.
@@ -76,7 +77,8 @@ pub(super) struct Outlook {
     size: usize,
     /// Whether this process has served slots before, in a cluster with others.
     returned: Option<Return>,
-    /// The last evaluation that saw a minority, while this node had slots that another could have been elected for.
+    /// The last evaluation that saw a minority, while this node had slots that another could have been elected for. `None` once
+    /// they are confirmed.
     cut_off_ms: Option<u64>,
     /// Since when this node may have missed what the others agreed on, until a majority has answered a ping that was sent later.
     doubted_ms: Option<u64>,
@@ -115,7 +117,7 @@ impl Outlook {
 pub(super) enum Doubt {
     /// As soon as a majority has answered.
     UntilAnswered,
-    /// When it has been in touch with a majority for a while.
+    /// When its slots are confirmed, or it has been in touch with a majority for a while.
     UntilRejoined,
 }
 
@@ -123,6 +125,12 @@ pub(super) enum Doubt {
 fn knows_successor(member: &ClusterNode, myself: &ClusterNode) -> bool {
     let primary = member.contact.group.as_ref().and_then(|group| group.primary);
     myself.slots_count() > 0 && primary.is_some_and(|(id, epoch)| id != myself.id && epoch > myself.config_epoch())
+}
+
+/// Whether a node is a replica of this one that could win an election.
+fn is_possible_successor(node: &ClusterNode) -> bool {
+    let is_own_replica = node.is_replica() && node.primary() == Some(NodeIndex::MYSELF);
+    is_own_replica && !node.has_failed() && !node.flags().has(NodeFlags::NO_FAILOVER)
 }
 
 impl ClusterState {
@@ -212,6 +220,42 @@ impl ClusterState {
         self.outlook.cut_off_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < delay_ms)
     }
 
+    /// The nodes that this primary must ask to confirm its slots. None while it lacks a majority, because their answers would
+    /// be too early.
+    pub(super) fn awaited_confirmers(&self, now_ms: u64) -> Vec<NodeIndex> {
+        let has_majority = || self.outlook.doubted_ms.is_none() && !self.is_in_minority();
+        if !(self.myself().is_primary() && self.is_rejoining(now_ms) && has_majority()) {
+            return Vec::new();
+        }
+        let counts = |node: &ClusterNode| self.is_telling_voter(node) || is_possible_successor(node);
+        let is_awaited = |index: &NodeIndex| counts(self.node(*index)) && !self.has_confirmed(self.node(*index));
+        self.indexes().skip(1).filter(is_awaited).collect()
+    }
+
+    /// Whether no election for this primary's slots has been won or is under way.
+    ///
+    /// Each majority that could elect a replica has a voter in common with the majority that has confirmed. The replicas must
+    /// confirm too. A voter may have missed the news of a win, or may have lost its memory of the vote in a restart. And a
+    /// replica that suspects this node may be about to stand, on reports that the voters have not withdrawn yet.
+    fn are_slots_confirmed(&self) -> bool {
+        let confirms = |node: &&ClusterNode| match node.is_myself() {
+            true => self.is_voter(node),
+            false => self.is_telling_voter(node) && self.has_confirmed(node),
+        };
+        self.nodes.iter().filter(confirms).count() >= self.quorum()
+            && self.nodes.iter().filter(|node| is_possible_successor(node)).all(|node| self.has_confirmed(node))
+    }
+
+    /// Whether a node is a voter that would tell this one of its failure. Redis and Valkey do not.
+    fn is_telling_voter(&self, node: &ClusterNode) -> bool {
+        self.is_voter(node) && node.contact.is_kin
+    }
+
+    fn has_confirmed(&self, node: &ClusterNode) -> bool {
+        let is_recent = node.contact.confirmed_ms.is_some_and(|at_ms| Some(at_ms) >= self.outlook.cut_off_ms);
+        is_recent && !node.is_unreachable() && !knows_successor(node, self.myself())
+    }
+
     /// Whether another node may have been elected in this one's place without this one having heard of it: a majority was out of reach
     /// until just now, or still is, or has not been heard since this node started or stood still.
     pub(super) fn may_be_replaced(&self, now_ms: u64) -> bool {
@@ -287,6 +331,9 @@ impl ClusterState {
             }
         } else {
             self.outlook.doubted_ms = None;
+            if self.is_rejoining(now_ms) && self.are_slots_confirmed() {
+                self.outlook.cut_off_ms = None;
+            }
             outage = self.is_about_to_be_replaced().then_some(Outage::Deposed).or(outage);
         }
         match (self.outlook.has_lost_data, self.own_set().is_some()) {
@@ -305,7 +352,6 @@ mod tests {
     use crate::base::hex::HexId;
     use crate::base::random::Random;
     use crate::base::slot::{Slot, SlotSet};
-    use crate::cluster::node::NodeFlags;
     use crate::cluster::settings::ClusterSettings;
     use crate::cluster::state::SlotOrder;
     use crate::cluster::view::Serving;
@@ -402,6 +448,24 @@ mod tests {
         state.node_mut(NodeIndex(1)).contact.answered_ms = 1_000;
         assert!(!state.evaluate(60_200) && state.may_be_replaced(60_200));
         assert!(state.evaluate(65_100) && state.health() == Health::Ok && !state.may_be_replaced(65_100));
+    }
+
+    #[test]
+    fn only_a_slotcore_voter_and_only_a_later_ping_shorten_the_wait_after_a_standstill() {
+        for (is_kin, pinged_ms, serves) in [(true, 1_000, true), (true, 999, false), (false, 1_000, false)] {
+            let mut state = state();
+            assign(&mut state, 0, 16382);
+            let id = HexId::parse(&[b'a'; 40]).unwrap();
+            let voter = state.add(ClusterNode::new(id, id, NodeFlags::PRIMARY)).unwrap();
+            state.set_owner(Slot::new(16383), Some(voter));
+            assert!(state.evaluate(0) && state.doubt(1_000, Doubt::UntilRejoined));
+            let contact = &mut state.node_mut(voter).contact;
+            (contact.is_kin, contact.answered_ms, contact.confirmed_ms) = (is_kin, 1_000, Some(pinged_ms));
+            assert_eq!(state.evaluate(1_100), serves);
+            assert_eq!(state.may_be_replaced(1_100), !serves);
+            state.evaluate(6_000);
+            assert_eq!(state.health(), Health::Ok);
+        }
     }
 
     #[test]

@@ -42,6 +42,7 @@ mod program;
 #[path = "../blackbox/support/random.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod random;
+mod rejoining;
 mod replication;
 mod resharding;
 mod restarts;

@@ -60,8 +60,9 @@ pub(super) fn handle_packet(machine: &mut Machine, now: Now, link: LinkId, messa
         (Body::Update { node, slots, .. }, Some(sender)) if node == machine.state.myself().id => {
             machine.ownership.handle_offer(&mut machine.state, now, sender, &slots);
         }
-        (Body::Update { node, config_epoch, slots }, Some(_)) => {
+        (Body::Update { node, config_epoch, slots }, Some(sender)) => {
             machine.apply(|scope| ownership::handle_update(scope, now, node, config_epoch, &slots));
+            peers::note_correction(&mut machine.state, sender, &slots);
         }
         (Body::ManualFailoverStart, Some(sender)) if machine.state.myself().primary() == Some(sender) => {
             machine.apply(|scope| failover::handle_takeover_request(scope, now, sender));
@@ -135,6 +136,7 @@ fn handle_ping(machine: &mut Machine, now: Now, link: LinkId, kind: PingKind, he
     if kind != PingKind::Pong {
         machine.apply::<Peers, _>(|scope| scope.answer_ping(link, sender));
     }
+    peers::note_confirmation(&mut machine.state, sender, header, &gossip.nodes, is_answer);
     machine.apply(|scope| peers::handle_member_gossip(scope, now, sender, gossip, is_first_answer));
     if !gossip.extensions.forgotten.is_empty() {
         let targets = machine.ownership.awaited_claimants(&machine.state);

@@ -135,6 +135,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.apply(|scope| failover::tick_failing_disk(scope, now));
     machine.apply(|scope| failover::tick_step_down(scope, now));
     machine.apply(|scope| peers::tick_presence(scope, now));
+    machine.apply(|scope| peers::tick_confirmations(scope, now));
     machine.apply(|scope| ownership::leave_sub_replica(scope, now));
     machine.apply(|scope| ownership::leave_shared_shard(scope, now));
     machine.apply(|scope| ownership::consider_migration(scope, now));

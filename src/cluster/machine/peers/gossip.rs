@@ -1,7 +1,7 @@
 //! What pings tell of other nodes, and what this node makes of what it is told.
 
 use super::Peers;
-use super::{Ban, failure, links, meetings, presence};
+use super::{Ban, confirmation, failure, links, meetings, presence};
 use crate::base::hex::HexId;
 use crate::cluster::announced::Announced;
 use crate::cluster::clones::KnownClones;
@@ -76,8 +76,12 @@ fn gossip_nodes(scope: &mut Scope<'_, Peers>, to: Option<NodeIndex>) -> Vec<Goss
     let suspected: Vec<NodeIndex> = scope.state.indexes().skip(1).filter(is_suspected).collect();
     // A slotcore node is told that it has the flag FAIL here, because it is not ready until that is cleared.
     named.extend(to.filter(|to| scope.state.node(*to).has_failed() && scope.state.node(*to).contact.is_kin));
+    // To a primary that this node has voted to replace, it shows PFAIL: it does not confirm its slots.
+    let replaced = to.filter(|to| scope.state.node(*to).contact.is_kin && confirmation::backs_successor(scope, *to));
+    let about = |index| gossip_about(scope.state, scope.state.node(index));
+    let warning = replaced.map(about).map(|told| GossipNode { flags: told.flags.and(NodeFlags::PFAIL), ..told });
     // The bus counts them in 16 bits, as this node counts nodes.
-    named.into_iter().chain(suspected).map(|index| gossip_about(scope.state, scope.state.node(index))).collect()
+    named.into_iter().chain(suspected).map(about).chain(warning).collect()
 }
 
 fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {

@@ -3,8 +3,10 @@
 //! `links` opens connections and pings, `packets` finds out who has sent a packet, and `sending` encodes those of this
 //! node. `meetings` and `gossip` add and remove members, and `failure` finds out which of them are down. `grace` delays
 //! that after a partition. `host_names` finds members at new addresses. `duplicates` keeps a second process with a member's id
-//! out, `vacancies` lets it in once the first has gone, and `stand_in` makes it give way again.
+//! out, `vacancies` lets it in once the first has gone, and `stand_in` makes it give way again. `confirmation` asks whether the
+//! slots of a returning primary are still its own.
 
+mod confirmation;
 mod duplicates;
 mod failure;
 mod faults;
@@ -23,6 +25,7 @@ pub use faults::{BusFaults, PacketFilter};
 pub use links::{harmless_standstill_ms, standstill_ms};
 pub use meetings::MeetRefusal;
 
+pub(super) use confirmation::{note_confirmation, note_correction, tick_confirmations};
 pub(super) use duplicates::{may_replicate, next_released_packet, note_new_id, screen_packet};
 pub(super) use failure::{handle_fail, note_pong, reports_count};
 pub(super) use faults::kill_links;

@@ -10,7 +10,7 @@ use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 
 /// A primary that takes this node for failed is pinged once in so many ticks, to learn soon when it no longer does.
-const TICKS_PER_INQUIRY: u64 = 3;
+pub(super) const TICKS_PER_INQUIRY: u64 = 3;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Presence {

@@ -1,10 +1,12 @@
-//! nodes.conf on disk: locked while the node runs, replaced whole.
+//! nodes.conf on disk: locked while the node runs, and replaced whole or appended to.
 //!
 //! Called when the node starts and whenever the cluster state has changed. Knows nothing of what the bytes mean. Most
 //! writes are rare (an operator's command, a change of the topology) and wait for the disk.
 //!
 //! A reshard makes thousands, which do not wait. A power loss may leave such a file empty or cut. So the last file that
 //! is known to be on disk stays under the name `nodes.conf.synced` until the next one is.
+//!
+//! A member of a group may have the users file `nodes.conf.users` beside it, which the same lock covers.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -21,6 +23,7 @@ const LOCK_ATTEMPTS: usize = 16;
 const LINKS_MAX: usize = 40;
 const DEFAULT_MODE: u32 = 0o666;
 const SYNCED_SUFFIX: &str = ".synced";
+const USERS_SUFFIX: &str = ".users";
 /// Only the process with the lock uses this name. It replaces what a killed one has left.
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
@@ -30,7 +33,11 @@ pub struct NodesFile {
     /// The permissions that the file had at the start. Its replacements get them, less the umask.
     mode: u32,
     /// Open so that the lock holds; always the file that stands under `path`.
-    _locked: File,
+    locked: File,
+    /// The length that this process has given the file. `None` before it has written one.
+    written_bytes: Option<u64>,
+    /// Whether the file has an end that may not be on the disk.
+    has_unsynced_end: bool,
     /// Whether the last synced file stands beside this one.
     has_synced_copy: bool,
 }
@@ -57,7 +64,16 @@ impl NodesFile {
                 let content =
                     read(&mut file).map_err(|error| format!("Loading the cluster node config from {name}: {error}"))?;
                 let mode = file.metadata().map_or(DEFAULT_MODE, |metadata| metadata.mode());
-                return Ok((NodesFile { path, mode, _locked: file, has_synced_copy: synced.exists() }, content));
+                let has_synced_copy = synced.exists();
+                let file = NodesFile {
+                    path,
+                    mode,
+                    locked: file,
+                    written_bytes: None,
+                    has_unsynced_end: false,
+                    has_synced_copy,
+                };
+                return Ok((file, content));
             }
         }
         Err(format!("Impossible to lock {name}: it is being replaced again and again"))
@@ -70,7 +86,7 @@ impl NodesFile {
 
     /// Whether the content may not be on the disk.
     pub fn is_unsynced(&self) -> bool {
-        self.has_synced_copy
+        self.has_synced_copy || self.has_unsynced_end
     }
 
     /// The content of the last synced file, if the node has ended between a `replace` and the next `save`.
@@ -115,6 +131,57 @@ impl NodesFile {
         Ok(())
     }
 
+    /// Whether [`NodesFile::append`] can take the place of a write of the whole content. It must have bytes to add or to sync,
+    /// and the file must be as this process has left it.
+    pub fn can_append(&self, bytes: &[u8], is_synced: bool) -> bool {
+        (!bytes.is_empty() || self.has_unsynced_end)
+            && !(is_synced && self.has_synced_copy)
+            && is_in_place(&self.locked, &self.path)
+            && self.locked.metadata().is_ok_and(|metadata| Some(metadata.len()) == self.written_bytes)
+    }
+
+    /// Adds bytes to the content. If `is_synced`, all of it is on disk when this returns. A crash may leave a part of them.
+    ///
+    /// # Errors
+    /// When the system says so. The next write must replace the file.
+    pub fn append(&mut self, bytes: &[u8], is_synced: bool) -> io::Result<()> {
+        let length = self.written_bytes.take().ok_or(io::ErrorKind::InvalidInput)?;
+        self.has_unsynced_end = true;
+        self.locked.write_all(bytes).inspect_err(|_| _ = self.locked.set_len(length))?;
+        if is_synced {
+            self.locked.sync_all()?;
+        }
+        self.has_unsynced_end = !is_synced;
+        self.written_bytes = Some(length + bytes.len() as u64);
+        Ok(())
+    }
+
+    /// The content of the users file, empty if there is none.
+    ///
+    /// # Errors
+    /// When there is such a file and it cannot be read.
+    pub fn read_users(&self) -> io::Result<Vec<u8>> {
+        match File::open(with_suffix(&self.path, USERS_SUFFIX)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            opened => read(&mut opened?),
+        }
+    }
+
+    /// Replaces the users file, or removes it. That is on disk after the next [`NodesFile::save`].
+    ///
+    /// # Errors
+    /// When the system says so; the old content stays.
+    pub fn save_users(&self, content: Option<&str>) -> io::Result<()> {
+        let (path, new) = (with_suffix(&self.path, USERS_SUFFIX), with_suffix(&self.path, TEMPORARY_SUFFIX));
+        let Some(content) = content else {
+            // A file that stays does no harm: only the lines that nodes.conf names count.
+            let _ = std::fs::remove_file(path);
+            return Ok(());
+        };
+        let written = write(&new, self.mode, content.as_bytes(), true).and_then(|_| std::fs::rename(&new, path));
+        written.inspect_err(|_| _ = std::fs::remove_file(&new))
+    }
+
     /// Writes the file `new`, and lets `install` give it the name of the file.
     fn put(
         &mut self,
@@ -125,7 +192,9 @@ impl NodesFile {
     ) -> io::Result<()> {
         let written =
             write(new, self.mode, content, is_synced).and_then(|file| install(new, &self.path).map(|()| file));
-        self._locked = written.inspect_err(|_| _ = std::fs::remove_file(new))?;
+        self.locked = written.inspect_err(|_| _ = std::fs::remove_file(new))?;
+        self.written_bytes = Some(content.len() as u64);
+        self.has_unsynced_end = false;
         Ok(())
     }
 }

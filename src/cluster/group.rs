@@ -86,14 +86,17 @@ pub struct GroupContact {
     pub is_announced: bool,
     /// It is the primary, and is about to close its clients for a planned handover.
     pub is_handing_over: bool,
-    /// Equal on members that know the same about users. A release before 0.15 sends none.
+    /// The digest of users that release 0.15 compares. A later release says 0 while it knows no such member.
+    pub whole_users_digest: u64,
+    /// Equal on members that know the same about users. Release 0.15 sends none.
     pub users_digest: Option<u64>,
 }
 
 impl GroupContact {
-    /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
+    /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged,
+    /// or is from a release before 0.15, which writes at most 15 words.
     pub fn parse(text: &str) -> Option<GroupContact> {
-        let words: Vec<&str> = text.split(' ').take(16).collect();
+        let words: Vec<&str> = text.split(' ').take(17).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         let number = |place: usize| words.get(place)?.parse::<u64>().ok();
         Some(GroupContact {
@@ -106,7 +109,8 @@ impl GroupContact {
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
             is_announced: number(8)? != 0,
             is_handing_over: number(10)? == 1,
-            users_digest: number(15),
+            whole_users_digest: number(15)?,
+            users_digest: number(16),
         })
     }
 }
@@ -122,6 +126,7 @@ impl fmt::Display for GroupContact {
         }
         // The words are read by their positions, of which five are unused.
         write!(out, " {} 0 {} 0 0 0 0", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
+        write!(out, " {}", self.whole_users_digest)?;
         self.users_digest.map_or(Ok(()), |digest| write!(out, " {digest}"))
     }
 }
@@ -318,12 +323,14 @@ mod tests {
                     primary,
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
-                    users_digest: Some(6),
+                    whole_users_digest: 5,
+                    users_digest: primary.map(|_| 6),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }
         }
-        assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0 1 0 0 0 6 7 8"), None);
+        assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0 1 0 0 0 6 7 8 9"), None);
+        assert_eq!(GroupContact::parse("jobs 0 empty 0 7000 0 - 0 1 0 0 0 6 7 8"), None, "release 0.14");
         assert_eq!(GroupContact::parse("jobs 0 empty"), None);
     }
 }

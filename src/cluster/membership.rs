@@ -20,6 +20,7 @@ use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
 use super::group_users::UserEvent;
+use super::journal::{self, Journal};
 use super::machine::{Action, BusBytes, DataFacts, Draft, Event, Fact, LifeSign, LinkId, Machine, Now, Ready};
 use super::message::{Damage, Message};
 use super::node::{ClusterNode, Epoch};
@@ -115,16 +116,16 @@ impl Membership {
         let (mut file, stored) = NodesFile::open(name)?;
         file.hide_from_others();
         // An editor may have saved the file. One with the zeros of a power loss, or with only blanks, stays as it is.
-        let mut content =
-            text::normalize(&stored).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| stored.clone());
+        let whole = journal::without_torn_end(&stored);
+        let mut content = text::normalize(whole).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| whole.to_vec());
         if !nodes_conf::is_complete(&content)
             && let Some(synced) = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?
-            && nodes_conf::is_complete(&synced)
+            && nodes_conf::is_complete(journal::without_torn_end(&synced))
             // An operator may have put the file of another node here.
             && nodes_conf::own_id(&content).is_none_or(|id| Some(id) == nodes_conf::own_id(&synced))
         {
             tracing::warn!("The cluster config file {name} is incomplete, as after a power loss. Using {name}.synced");
-            content = synced;
+            content = journal::without_torn_end(&synced).to_vec();
         }
         let mut state = if content.is_empty() {
             let state = ClusterState::new(HexId::random(random), HexId::random(random), settings);
@@ -145,10 +146,11 @@ impl Membership {
         };
         let mut auth = Authenticator::new(&seed);
         state.node_key = auth.missing_key(&state).or(state.node_key.take());
+        let mut journal = Journal::open(file, &mut state.group_users);
         // An older version's file, or one whose announced address is another one now, is brought up to date.
-        let text = nodes_conf::format(&state);
-        let is_outdated = file.is_unsynced() || text.as_bytes() != stored;
-        let saved = if is_outdated { file.save(text.as_bytes()) } else { Ok(()) };
+        let current = nodes_conf::content(&state);
+        let is_outdated = journal.file().is_unsynced() || current.text().as_bytes() != stored;
+        let saved = if is_outdated { journal.write(current, true) } else { Ok(()) };
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.
         machine.note(Fact::LoadedKeys(&SlotSet::new()));
@@ -168,7 +170,7 @@ impl Membership {
             auth,
             replica_tickets: Vec::new(),
             bus_port: ClusterSettings::bus_port(config),
-            store: Store::new(file),
+            store: Store::new(journal),
             pace: Pace::default(),
             orders: Orders::default(),
             has_failed: false,
@@ -332,8 +334,8 @@ impl Membership {
     fn begin_save(&mut self, now: Now) -> Option<Save> {
         let has_rested = self.pace.has_rested(now.ms);
         let may_retry = has_rested || !self.has_failed;
-        let (text, draft, is_synced) = if let Some(order) = self.orders.begin_save(may_retry) {
-            (order.text.clone(), order.draft(), order.must_sync || self.pace.is_order_late(now.ms))
+        let (content, draft, is_synced) = if let Some(order) = self.orders.begin_save(may_retry) {
+            (order.content.clone(), order.draft(), order.must_sync || self.pace.is_order_late(now.ms))
         } else {
             let is_urgent = self.machine.take_removal() | self.machine.storing().awaits_disk();
             let is_overdue = self.pace.is_overdue(now.ms);
@@ -343,14 +345,14 @@ impl Membership {
                 return None;
             }
             self.orders.overtake();
-            let (text, draft) = self.machine.draft(now);
+            let (content, draft) = self.machine.draft(now);
             let expects_votes = self.machine.failover().is_handing_over()
                 || self.state().nodes().iter().any(ClusterNode::is_unreachable);
             let is_put_off = (expects_votes || self.pace.is_disk_slow()) && !is_overdue && !self.has_failed;
-            (text, draft, is_urgent || has_rested && !is_put_off)
+            (content, draft, is_urgent || has_rested && !is_put_off)
         };
         self.pace.begin(now.ms, is_synced);
-        self.store.begin(text, draft, is_synced)
+        self.store.begin(content, draft, is_synced)
     }
 
     /// Keeps the task of the save that [`Membership::next_save`] has returned.
@@ -385,7 +387,7 @@ impl Membership {
         self.orders.has_ended = true;
         self.machine.note(Fact::Stop { data_end });
         let is_outdated = !self.orders.is_empty() || self.store.is_busy() || self.machine.is_unsaved();
-        if is_outdated || self.state().sync.stopped_at.is_some() || self.file().is_unsynced() {
+        if is_outdated || self.state().sync.stopped_at.is_some() || self.journal().file().is_unsynced() {
             let saved = self.write();
             self.note_outcome(&saved);
         }
@@ -410,18 +412,18 @@ impl Membership {
     }
 
     /// Waits for the save under way. The caller must write the present state.
-    fn file(&mut self) -> &mut NodesFile {
+    fn journal(&mut self) -> &mut Journal {
         self.orders.overtake();
-        let (file, ended) = self.store.wait();
+        let (journal, ended) = self.store.wait();
         if let Some(Ok(draft)) = ended {
             self.machine.note(Fact::DraftOvertaken(&draft));
         }
-        file
+        journal
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let text = nodes_conf::format(self.machine.state());
-        let written = self.file().save(text.as_bytes());
+        let content = nodes_conf::content(self.machine.state());
+        let written = self.journal().write(content, true);
         match written {
             Ok(()) => {
                 self.machine.saved();
@@ -570,7 +572,7 @@ mod tests {
             let mut membership = open(&config).unwrap().unwrap();
             // Only the first file is whole, so only its slot is kept.
             assert_eq!((membership.state().myself().id, membership.state().slot_counts()), (id, vec![1]));
-            assert!(membership.file().last_synced().unwrap().is_none());
+            assert!(membership.journal().file().last_synced().unwrap().is_none());
         }
         std::fs::remove_file(path).unwrap();
     }
@@ -599,7 +601,7 @@ mod tests {
         let mut membership = open(&config).unwrap().unwrap();
         assign_soon(&mut membership, 1).unwrap();
         membership.end(None);
-        assert!(!membership.file().is_unsynced());
+        assert!(!membership.journal().file().is_unsynced());
         std::fs::remove_file(path).unwrap();
     }
 

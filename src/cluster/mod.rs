@@ -21,6 +21,7 @@ pub mod group;
 pub mod group_key;
 pub mod group_users;
 mod health;
+pub mod journal;
 pub mod machine;
 pub mod membership;
 pub mod message;

@@ -10,6 +10,7 @@ use super::describe::{self, Form};
 use super::epochs::Epochs;
 use super::group_key::{GROUP_KEY_VARIABLE, GroupKey};
 use super::group_users::GroupUsers;
+use super::journal::Content;
 use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::node_key::{self, StoredKeys};
@@ -52,6 +53,11 @@ const OWN_IP_DROPPED: &str = "This node's address in nodes.conf is not valid, an
 
 /// The state as the file's text.
 pub fn format(state: &ClusterState) -> String {
+    content(state).text()
+}
+
+/// What is stored of the state. The variables of a group's users become text only when they are written.
+pub fn content(state: &ClusterState) -> Content {
     let mut text = describe::nodes_text(state, Form::File);
     text.push_str(&format!("vars currentEpoch {} lastVoteEpoch {}", state.current_epoch(), state.last_vote_epoch()));
     if !state.unclaimed.is_empty() {
@@ -68,10 +74,8 @@ pub fn format(state: &ClusterState) -> String {
     if let Some(key) = &state.group_key {
         text.push_str(&format!(" {GROUP_KEY_VARIABLE} {}", key.text()));
     }
-    text.push_str(&state.group_users.variables());
     text.push_str(&state.sync.variables());
-    text.push('\n');
-    text
+    Content { nodes: text, users: state.group_users.stored() }
 }
 
 /// Whether this is all of a text that [`format()`] made. After a power loss a file may be cut, or have zeros in it.

@@ -2,27 +2,27 @@
 
 use std::io;
 
-use super::file::NodesFile;
+use super::journal::{Content, Journal};
 use super::machine::Draft;
 
 /// One write of the file, for a thread that is no core.
 pub struct Save {
-    file: NodesFile,
-    text: String,
+    file: Journal,
+    content: Content,
     is_synced: bool,
 }
 
 /// A [`Save`] that has run.
 pub struct Saved {
-    file: NodesFile,
+    file: Journal,
     outcome: io::Result<()>,
 }
 
 impl Save {
     /// Writes the file. This blocks.
     pub fn run(self) -> Saved {
-        let Save { mut file, text, is_synced } = self;
-        let outcome = if is_synced { file.save(text.as_bytes()) } else { file.replace(text.as_bytes()) };
+        let Save { mut file, content, is_synced } = self;
+        let outcome = file.write(content, is_synced);
         Saved { file, outcome }
     }
 }
@@ -39,13 +39,13 @@ pub trait SaveTask: Send {
 /// The file, and the draft that is on its way into it.
 pub(super) struct Store {
     /// `None` while a [`Save`] has it.
-    file: Option<NodesFile>,
+    file: Option<Journal>,
     task: Option<Box<dyn SaveTask>>,
     draft: Option<Draft>,
 }
 
 impl Store {
-    pub fn new(file: NodesFile) -> Store {
+    pub fn new(file: Journal) -> Store {
         Store { file: Some(file), task: None, draft: None }
     }
 
@@ -55,10 +55,10 @@ impl Store {
     }
 
     /// Lends the file out. [`Store::watch`] must follow.
-    pub fn begin(&mut self, text: String, draft: Draft, is_synced: bool) -> Option<Save> {
+    pub fn begin(&mut self, content: Content, draft: Draft, is_synced: bool) -> Option<Save> {
         let file = self.file.take()?;
         self.draft = Some(draft);
-        Some(Save { file, text, is_synced })
+        Some(Save { file, content, is_synced })
     }
 
     pub fn watch(&mut self, task: Box<dyn SaveTask>) {
@@ -73,7 +73,7 @@ impl Store {
     }
 
     /// Blocks until the file is free. Also returns the outcome of the save that was under way.
-    pub fn wait(&mut self) -> (&mut NodesFile, Option<io::Result<Draft>>) {
+    pub fn wait(&mut self) -> (&mut Journal, Option<io::Result<Draft>>) {
         let saved = self.task.as_mut().map(|task| task.wait());
         let outcome = saved.and_then(|saved| self.end(saved));
         (self.file.as_mut().expect("every save is watched"), outcome)

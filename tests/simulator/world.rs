@@ -534,12 +534,12 @@ impl World {
             }
         }
         while machine.storing().awaits_disk() && node.fsync_ms == 0 && node.writing.is_none() {
-            let (text, draft) = machine.draft(now);
+            let (content, draft) = machine.draft(now);
             if node.disk_fails {
                 machine.handle(now, ClusterEvent::DraftFailed);
                 break;
             }
-            node.disk = Some(text);
+            node.disk = Some(content.text());
             let ready = machine.step(now, ClusterEvent::DraftStored(&draft));
             actions.extend(ready.actions);
             if ready.must_save {
@@ -566,8 +566,8 @@ impl World {
         let now = node.now(self.now_ms);
         let Some(machine) = node.machine.as_mut().filter(|machine| machine.storing().awaits_disk()) else { return };
         if node.fsync_ms > 0 && node.writing.is_none() {
-            let (text, draft) = machine.draft(now);
-            node.writing = Some((Some(text), draft));
+            let (content, draft) = machine.draft(now);
+            node.writing = Some((Some(content.text()), draft));
             let Node { fsync_ms, boot, .. } = *node;
             self.push(2 * fsync_ms, Event::Stored { node: index, boot });
         }

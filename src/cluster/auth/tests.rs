@@ -184,7 +184,7 @@ impl Member {
 
 /// A pong of the other voter. Without a revision it is from another server.
 fn pong(revision: Option<u8>) -> Message {
-    let group = revision.and(GroupContact::parse("jobs 1f empty 0 0 0 - 0 1 0 0 0 0 0 0"));
+    let group = revision.and(GroupContact::parse("jobs 1f empty 0 0 0 - 0 1 0 0 0 0 0 0 0"));
     let kin = revision.map(|revision| Kin { revision, ..Kin::default() });
     let header = Header { sender: HexId::parse(VOTER.as_bytes()).unwrap(), kin, ..Header::anonymous() };
     let extensions = Extensions { are_known: true, group, ..Extensions::default() };

@@ -11,7 +11,7 @@ const OVERRIDDEN_MAX: usize = 256;
 /// A user as a line of a configuration file. `None` stands for no such user.
 pub type Line<'a> = Option<&'a [u8]>;
 
-/// Merging the same commands in any order gives the same result.
+/// Merging the same commands in any order gives the same result. Members of release 0.15 compare the hash of these fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Command {
     pub version: u64,

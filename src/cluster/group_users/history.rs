@@ -1,4 +1,4 @@
-//! Reads the users in a nodes.conf of format 20 or lower, and in the packets of a member that still runs such a release.
+//! Reads the users in a nodes.conf of format 20 or lower.
 //!
 //! There the last change of a user counted on all members, whether a command or a file had made it. Here it becomes a
 //! command that overrides all earlier lines, so each member keeps its users.
@@ -12,36 +12,36 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::UserLines;
 use super::command::{Command, digest_of};
-use super::shared::{MemberFiles, SharedUsers, hex_text, parse_version};
-use super::{GroupUsers, UserLines};
-use crate::acl::DEFAULT_USER;
-use crate::base::hex::{self, HexId};
+use super::shared::SharedUsers;
+use super::text::parse_version;
+use crate::base::hex;
 
 /// The variables of nodes.conf: the commands, the other changes, `start/read/changes` with what this member's files had,
 /// and the digests of the lines that commands have set since.
 pub(super) const VARIABLES: [&str; 4] = ["group-users", "group-user-edits", "configured-users", "commanded-users"];
 
 /// The values of [`VARIABLES`]. They stay as they are until the member has read its files.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct StoredHistory(pub [String; 4]);
 
 impl StoredHistory {
     /// The commands that give a member with `in_files` the users that it had. `None` if a value is damaged.
     pub fn migrate(&self, in_files: &UserLines, is_witness: bool) -> Option<SharedUsers> {
         let [commands, edits, configured, commanded] = &self.0;
-        let mut shared = SharedUsers::from_history(&format!("{commands},{edits}"), None)?;
+        let mut commands = commands_of(&format!("{commands},{edits}"))?;
         let before = parse_histories(configured.splitn(3, '/').nth(2).unwrap_or_default())?;
         let commanded = commanded.split_terminator(',').map(|digest| u64::from_str_radix(digest, 16).ok());
         let commanded: Vec<u64> = commanded.collect::<Option<_>>()?;
-        for (name, command) in &mut shared.commands {
+        for (name, command) in &mut commands {
             let line = in_files.get(name).map(Vec::as_slice);
             let line_before = before.get(name).and_then(|changes| changes.first()?.line.0.as_deref());
             let is_no_edit = is_witness || configured.is_empty() || commanded.contains(&digest_of(line));
             let lines = [line_before].into_iter().chain(is_no_edit.then_some(line));
             command.overridden.extend(lines.map(|line| (digest_of(line), command.version)));
         }
-        Some(shared)
+        Some(SharedUsers { commands: commands.into_iter().collect(), ..SharedUsers::default() })
     }
 }
 
@@ -62,38 +62,16 @@ struct Change {
     line: Reverse<Option<Vec<u8>>>,
 }
 
-impl SharedUsers {
-    /// Turns changes into commands. `None` if the text is damaged.
-    ///
-    /// Their `sender` does not tell its files. Its default user stands in for them, with the version 0.
-    pub fn from_history(text: &str, sender: Option<HexId>) -> Option<SharedUsers> {
-        let mut shared = SharedUsers::default();
-        for (name, changes) in parse_histories(text)? {
-            let Some(last) = last_in_force(&changes) else { continue };
-            let was_missing = changes.iter().all(|change| change.version > 0);
-            let lines = changes.iter().map(|change| change.line.0.as_deref()).chain(was_missing.then_some(None));
-            if let Some((sender, line)) = sender.zip(last.line.0.as_ref()).filter(|_| name == DEFAULT_USER) {
-                shared.files.insert(sender, MemberFiles { version: 0, lines: [(name.clone(), line.clone())].into() });
-            }
-            shared.commands.insert(name, Command::new(last.version.max(1), last.line.0.as_deref(), lines));
-        }
-        Some(shared)
+/// Turns changes into commands. `None` if the text is damaged.
+fn commands_of(text: &str) -> Option<BTreeMap<Vec<u8>, Command>> {
+    let mut commands = BTreeMap::new();
+    for (name, changes) in parse_histories(text)? {
+        let Some(last) = last_in_force(&changes) else { continue };
+        let was_missing = changes.iter().all(|change| change.version > 0);
+        let lines = changes.iter().map(|change| change.line.0.as_deref()).chain(was_missing.then_some(None));
+        commands.insert(name, Command::new(last.version.max(1), last.line.0.as_deref(), lines));
     }
-}
-
-impl GroupUsers {
-    /// The commands as such changes, and the default user for members without a password: for a rolling upgrade and its rollback.
-    pub fn history_text(&self) -> String {
-        let commands = self.shared.commands.iter().filter(|(_, command)| !command.is_forgotten());
-        let changes = commands.map(|(name, Command { version, line, .. })| match line {
-            Some(line) => format!("{version}:{}:{}", hex_text(name), hex_text(line)),
-            None => format!("{version}:{}", hex_text(name)),
-        });
-        let is_commanded = self.shared.commands.get(DEFAULT_USER).is_some_and(|command| !command.is_forgotten());
-        let first = self.default_with_password().filter(|_| !is_commanded);
-        let first = first.map(|line| format!("load/0:{}:{}", hex_text(DEFAULT_USER), hex_text(line)));
-        changes.chain(first).collect::<Vec<_>>().join(",")
-    }
+    Some(commands)
 }
 
 /// The change that counts. A save changes no user, and neither does a start with a line that another member has reported.

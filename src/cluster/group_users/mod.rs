@@ -9,27 +9,30 @@
 //!
 //! Versions come from a hybrid logical clock: the Unix time, but above every version that the member knows. So the wall clock
 //! only orders commands whose members did not know of each other, as in a partition.
+//!
+//! A command costs time, disk and network for its own user, however many others there are. For that, the commands (`table`) and
+//! the lines of files (`files`) have digests, and copies share what they have in common.
 
 mod command;
+mod files;
 mod history;
 mod shared;
+mod stored;
+mod table;
+mod text;
 
 pub use command::Line;
-pub use shared::SharedUsers;
+pub use shared::{SharedUsers, UserInventory};
+pub use stored::{STATE_VARIABLE, StoredUsers};
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 
 use crate::acl::{self, DEFAULT_USER, Notation, User};
 use crate::base::hex::HexId;
 use command::Command;
+use files::{FileLines, MemberFiles};
 use history::StoredHistory;
-use shared::MemberFiles;
-
-/// The variables of nodes.conf for [`SharedUsers`] and for `was_open`.
-const SHARED: &str = "group-user-state";
-const WAS_OPEN: &str = "group-was-open";
 
 /// Users by name, as lines of a configuration file.
 pub type UserLines = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -55,7 +58,7 @@ pub enum UserEvent {
 /// What follows from [`SharedUsers`], once somebody has asked for it.
 #[derive(Clone, Debug, Default)]
 struct Derived {
-    digest: OnceCell<u64>,
+    whole_digest: OnceCell<u64>,
     differing_counts: OnceCell<BTreeMap<HexId, usize>>,
 }
 
@@ -66,17 +69,21 @@ pub struct GroupUsers {
     derived: Derived,
     highest_version: u64,
     /// The users of this member's files.
-    own: UserLines,
+    own: FileLines,
+    /// What [`GroupUsers::base`] was when changed names were last reported.
+    reported_base: FileLines,
     is_witness: bool,
     /// No member has had a password since this one last had one. So another member's first password does not count here.
     was_open: bool,
     unmigrated: Option<StoredHistory>,
+    /// The variable of nodes.conf that names lines in the users file, until that is read.
+    unread_files: Option<String>,
 }
 
 impl GroupUsers {
     /// The user that this member must have.
     pub fn line(&self, name: &[u8]) -> Line<'_> {
-        let own = self.line_on(self.base(), name);
+        let own = self.shared.line_on(self.base(), name);
         let borrows = name == DEFAULT_USER && !self.was_open && is_open(own);
         borrows.then(|| self.default_with_password()).flatten().or(own)
     }
@@ -84,7 +91,7 @@ impl GroupUsers {
     /// The names that a command or the files of a member have.
     pub fn names(&self) -> BTreeSet<&Vec<u8>> {
         let commanded = self.shared.commands.iter().filter(|(_, command)| command.line.is_some()).map(|(name, _)| name);
-        self.own.keys().chain(self.shared.names_in_files()).chain(commanded).collect()
+        self.shared.file_lines().chain([&self.own]).flat_map(|lines| lines.keys()).chain(commanded).collect()
     }
 
     /// The users of this member's files.
@@ -98,11 +105,12 @@ impl GroupUsers {
 
     /// Equal on members that know the same.
     pub fn digest(&self) -> u64 {
-        *self.derived.digest.get_or_init(|| {
-            let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
-            self.shared.hash(&mut hasher);
-            hasher.finish()
-        })
+        self.shared.digest()
+    }
+
+    /// The digest that members of release 0.15 compare. The first call after a change reads all users.
+    pub fn whole_digest(&self) -> u64 {
+        *self.derived.whole_digest.get_or_init(|| self.shared.whole_digest())
     }
 
     /// The voters that may replicate by the group's key.
@@ -117,25 +125,21 @@ impl GroupUsers {
 
     /// How many users a member has unlike most members with data. 0 for a witness.
     pub fn differing_count(&self, member: &HexId) -> usize {
-        let count = |own: &UserLines| {
-            let differs = |name: &&Vec<u8>| {
-                let is_same =
-                    |(_, files): &(_, &MemberFiles)| self.line_on(&files.lines, name) == self.line_on(own, name);
-                2 * self.told_files().filter(is_same).count() <= self.told_files().count()
-            };
-            match self.told_files().all(|(_, files)| files.lines == *own) {
-                true => 0,
-                false => self.shared.names_in_files().collect::<BTreeSet<_>>().into_iter().filter(differs).count(),
-            }
-        };
-        let count_all = || self.told_files().map(|(member, files)| (*member, count(&files.lines))).collect();
-        self.derived.differing_counts.get_or_init(count_all).get(member).copied().unwrap_or(0)
+        self.derived.differing_counts.get_or_init(|| self.shared.differing_counts()).get(member).copied().unwrap_or(0)
+    }
+
+    /// Whether all members with data have this line from their files. False for the default user, which a member may borrow.
+    pub fn is_in_all_files(&self, name: &[u8], line: Line<'_>) -> bool {
+        name != DEFAULT_USER
+            && self.shared.commands.get(name).is_none_or(Command::is_forgotten)
+            && self.base().line(name) == line
+            && self.shared.data_files().all(|(_, files)| files.line(name) == line)
     }
 
     /// Whether ACL LOAD must pass over a line, because the files of another member have a newer one. On the primary, only a
     /// saved command is newer: an edit that was taken back looks like none to a member that has never read it.
     pub fn is_outdated(&self, me: &HexId, name: &[u8], line: Line<'_>, is_primary: bool) -> bool {
-        let before = self.own.get(name).map(Vec::as_slice);
+        let before = self.own.line(name);
         let command = self.shared.commands.get(name).filter(|command| command.applied_to(line) != line);
         // This member's file has had the command, so the line is a later edit.
         let has_had = |command: &Command| {
@@ -159,32 +163,35 @@ impl GroupUsers {
         let (mut news, is_start) = (SharedUsers::default(), matches!(event, UserEvent::Started { .. }));
         match event {
             UserEvent::Started { lines, is_witness } => {
-                (self.own, self.is_witness) = (lines, is_witness);
+                (self.own, self.is_witness) = (FileLines::new(lines), is_witness);
                 if let Some(migrated) = self.unmigrated.take().and_then(|old| old.migrate(&self.own, is_witness)) {
                     self.merge(migrated);
                 }
+                // A start sets all users.
+                self.reported_base = self.base().clone();
             }
-            UserEvent::Changed(users) => news.commands = self.commands_for(users, now_ms),
+            UserEvent::Changed(users) => news.commands = self.commands_for(users, now_ms).collect(),
             UserEvent::Loaded(users, lines) => {
-                news.commands = self.commands_for(users, now_ms);
-                for (name, command) in &mut news.commands {
+                for (name, mut command) in self.commands_for(users, now_ms) {
                     // A load that only repeats another command must not let a later edit take that back.
                     let repeats = |last: &Command| {
                         !last.is_forgotten() && last.loaded < last.version && last.line == command.line
                     };
                     command.loaded =
-                        if self.shared.commands.get(name).is_some_and(repeats) { 0 } else { command.version };
+                        if self.shared.commands.get(&name).is_some_and(repeats) { 0 } else { command.version };
+                    news.commands.insert(name, command);
                 }
-                self.own = lines;
+                self.own = FileLines::new(lines);
             }
             UserEvent::Saved(lines) => {
-                for (name, command) in &self.shared.commands {
-                    if !command.is_forgotten() && command.line.as_ref() == lines.get(name) {
+                for (name, command) in self.shared.commands.iter() {
+                    if !command.is_forgotten() && !command.is_saved_by(&me) && command.line.as_ref() == lines.get(name)
+                    {
                         let saved_by = [(me, command.version)].into();
                         news.commands.insert(name.clone(), Command { saved_by, ..command.clone() });
                     }
                 }
-                self.own = lines;
+                self.own = FileLines::new(lines);
             }
             UserEvent::Trusted(members) => news.trusted = (self.next_version(now_ms), members),
         }
@@ -193,7 +200,7 @@ impl GroupUsers {
 
     /// The news of this member's files, at its start or if the group has others for it. Empty otherwise.
     pub fn own_files(&self, me: HexId, now_ms: u64, is_start: bool) -> SharedUsers {
-        let none = UserLines::new();
+        let none = FileLines::default();
         let lines = if self.is_witness { &none } else { &self.own };
         let is_told = self.shared.files.get(&me).is_some_and(|files| files.version > 0 && files.lines == *lines);
         let files = (is_start || !is_told)
@@ -202,28 +209,32 @@ impl GroupUsers {
     }
 
     /// The news that ends the commands that no member with data needs. The caller must know the present files of all of them.
-    pub fn needless_commands(&self) -> SharedUsers {
-        let live = self.shared.commands.iter().filter(|(_, command)| !command.is_forgotten());
-        let needless = live.filter(|(name, command)| !self.is_needed(name, command));
+    /// Commands that were `reviewed` with the same files are passed over.
+    pub fn needless_commands(&self, reviewed: &SharedUsers) -> SharedUsers {
+        let none = SharedUsers::default();
+        let reviewed = if reviewed.files == self.shared.files { reviewed } else { &none };
+        let names = self.shared.commands.changed_names(&reviewed.commands);
+        let changed = names.filter_map(|name| Some((name, self.shared.commands.get(name)?)));
+        let needless = changed.filter(|(name, command)| !command.is_forgotten() && !self.is_needed(name, command));
         let commands = needless.map(|(name, command)| (name.clone(), command.tombstone())).collect();
         SharedUsers { commands, ..SharedUsers::default() }
     }
 
     pub fn merge(&mut self, news: SharedUsers) -> ChangedNames {
+        let before = self.shared.clone();
         self.highest_version = self.highest_version.max(news.highest_version());
-        self.shared.merge(news).inspect(|_| self.derived = Derived::default())
+        self.shared.merge(news);
+        self.shared.limit_tombstones();
+        self.note_changes(&before)
     }
 
     /// Periodic work: drops the files of former members, and notes whether the group is open.
     pub fn follow_voters(&mut self, me: HexId, voters: &[HexId]) -> ChangedNames {
-        let mut names = None::<BTreeSet<Vec<u8>>>;
-        if self.shared.files.keys().any(|member| *member != me && !voters.contains(member)) {
-            names = Some(self.shared.names_in_files().cloned().collect());
-            self.shared.files.retain(|member, _| *member == me || voters.contains(member));
-            self.derived = Derived::default();
-        }
+        let before = self.shared.clone();
+        self.shared.files.retain(|member, _| *member == me || voters.contains(member));
+        let mut names = self.note_changes(&before);
         let knows_all = !voters.is_empty() && voters.iter().all(|voter| self.shared.files.contains_key(voter));
-        let is_open = is_open(self.line_on(self.base(), DEFAULT_USER))
+        let is_open = is_open(self.shared.line_on(self.base(), DEFAULT_USER))
             && (self.was_open || knows_all && self.default_with_password().is_none());
         if std::mem::replace(&mut self.was_open, is_open) != is_open {
             names.get_or_insert_default();
@@ -231,43 +242,32 @@ impl GroupUsers {
         names
     }
 
-    /// The variables for nodes.conf, each with a blank in front.
-    pub fn variables(&self) -> String {
-        let values: Vec<(&str, String)> = match &self.unmigrated {
-            Some(StoredHistory(values)) => history::VARIABLES.into_iter().zip(values.clone()).collect(),
-            None if self.shared == SharedUsers::default() => Vec::new(),
-            None => vec![
-                (history::VARIABLES[0], self.history_text()),
-                (SHARED, self.shared.text()),
-                (WAS_OPEN, if self.was_open { "1" } else { "" }.to_owned()),
-            ],
-        };
-        values.iter().filter(|(_, value)| !value.is_empty()).flat_map(|(name, value)| [" ", name, " ", value]).collect()
-    }
-
-    /// Takes a variable of nodes.conf, and ignores those of others. `None` if its value is damaged.
-    pub fn read_variable(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
-        let is_named = |own: &str| name.eq_ignore_ascii_case(own.as_bytes());
-        if is_named(SHARED) {
-            self.unmigrated = None;
-            self.merge(SharedUsers::parse(str::from_utf8(value).ok()?)?);
-        } else if let Some(place) = history::VARIABLES.into_iter().position(is_named) {
-            let history = self.unmigrated.get_or_insert_default();
-            history.0[place] = str::from_utf8(value).ok()?.to_owned();
-            history.migrate(&UserLines::new(), false)?;
+    /// Brings what is derived up to date with the changes since `before`.
+    fn note_changes(&mut self, before: &SharedUsers) -> ChangedNames {
+        if self.shared == *before {
+            return None;
         }
-        self.was_open |= is_named(WAS_OPEN);
-        Some(())
+        let mut names: BTreeSet<Vec<u8>> = self.shared.commands.changed_names(&before.commands).cloned().collect();
+        let counts = std::mem::take(&mut self.derived).differing_counts.into_inner();
+        if let Some(mut counts) = counts.filter(|_| self.shared.files == before.files) {
+            for name in &names {
+                self.shared.differing_members(name).into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
+                before.differing_members(name).into_iter().for_each(|id| *counts.entry(id).or_default() -= 1);
+            }
+            self.derived.differing_counts = counts.into();
+        }
+        let base = self.base().clone();
+        names.extend(base.changes_since(&self.reported_base).into_iter().map(|(name, _)| name.clone()));
+        self.reported_base = base;
+        Some(names)
     }
 
-    fn commands_for(&self, users: NamedLines, now_ms: u64) -> BTreeMap<Vec<u8>, Command> {
-        let command = |(name, line): (Vec<u8>, Option<Vec<u8>>)| {
+    fn commands_for(&self, users: NamedLines, now_ms: u64) -> impl Iterator<Item = (Vec<u8>, Command)> {
+        users.into_iter().map(move |(name, line)| {
             let files = self.shared.data_files().map(|(_, files)| &files.lines).chain([self.base()]);
-            let overridden = files.map(|lines| lines.get(&name).map(Vec::as_slice));
-            let command = Command::new(self.next_version(now_ms), line.as_deref(), overridden);
+            let command = Command::new(self.next_version(now_ms), line.as_deref(), files.map(|it| it.line(&name)));
             (name, command)
-        };
-        users.into_iter().map(command).collect()
+        })
     }
 
     fn is_needed(&self, name: &[u8], command: &Command) -> bool {
@@ -291,26 +291,15 @@ impl GroupUsers {
     }
 
     /// The files that count for this member. A witness takes those that were read the longest time ago.
-    fn base(&self) -> &UserLines {
-        let oldest = || self.told_files().map(|(_, files)| files).min_by_key(|files| files.version);
+    fn base(&self) -> &FileLines {
+        let oldest = || self.shared.told_files().map(|(_, files)| files).min_by_key(|files| files.version);
         self.is_witness.then(oldest).flatten().map_or(&self.own, |files| &files.lines)
-    }
-
-    /// The files of the members with data that have told them.
-    fn told_files(&self) -> impl Iterator<Item = (&HexId, &MemberFiles)> {
-        self.shared.data_files().filter(|(_, files)| files.version > 0)
-    }
-
-    /// The user on a member whose files have `lines`.
-    fn line_on<'a>(&'a self, lines: &'a UserLines, name: &[u8]) -> Line<'a> {
-        let in_files = lines.get(name).map(Vec::as_slice);
-        self.shared.commands.get(name).map_or(in_files, |command| command.applied_to(in_files))
     }
 
     /// The default user of a member that asks for a password.
     fn default_with_password(&self) -> Line<'_> {
         let defaults =
-            self.shared.data_files().map(|(_, files)| (files.version, self.line_on(&files.lines, DEFAULT_USER)));
+            self.shared.data_files().map(|(_, files)| (files.version, self.shared.line_on(&files.lines, DEFAULT_USER)));
         defaults.filter(|(_, line)| !is_open(*line)).min()?.1
     }
 

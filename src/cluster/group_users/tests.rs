@@ -1,6 +1,9 @@
+use std::hash::{Hash, Hasher};
+
 use proptest::prelude::*;
 
-use super::shared::{TOMBSTONES_MAX, hex_text};
+use super::shared::TOMBSTONES_MAX;
+use super::text::hex_text;
 use super::*;
 
 const OPEN: &str = "user default on nopass";
@@ -24,6 +27,14 @@ fn start(default: &str, line: &str) -> UserEvent {
     UserEvent::Started { lines: file(default, line), is_witness: false }
 }
 
+/// Lets a member ask another for what it lacks. Returns the length of the answer.
+fn ask(users: &mut GroupUsers, other: &SharedUsers) -> usize {
+    let inventory = UserInventory::parse(&users.shared.inventory().to_string()).unwrap();
+    let Some(answer) = other.answer(&inventory) else { return 0 };
+    users.merge(users.shared.parse_news(&answer).unwrap());
+    answer.len()
+}
+
 /// Members that tell each other everything after each event.
 struct Group([GroupUsers; 3]);
 
@@ -37,12 +48,14 @@ impl Group {
     fn note(&mut self, member: u8, event: UserEvent) {
         let news = self.0[usize::from(member)].record(event, id(member), 0);
         self.0[usize::from(member)].merge(news);
-        let told = self.0.each_ref().map(|users| SharedUsers::parse(&users.shared.text()).unwrap());
+        let told = self.0.each_ref().map(|users| users.shared.clone());
         for (member, users) in (0..).zip(&mut self.0) {
-            told.iter().for_each(|shared| _ = users.merge(shared.clone()));
+            told.iter().for_each(|shared| _ = ask(users, shared));
             if users.shared.files.len() == 3 {
-                users.merge(users.needless_commands());
+                users.merge(users.needless_commands(&SharedUsers::default()));
             }
+            let counts = users.shared.differing_counts();
+            assert!((0..3).map(id).all(|id| users.differing_count(&id) == counts.get(&id).copied().unwrap_or(0)));
             users.follow_voters(id(member), &[0, 1, 2].map(id));
         }
         assert!(self.0.iter().all(|users| users.digest() == self.0[0].digest()));
@@ -88,7 +101,7 @@ fn a_saved_command_holds_until_a_saved_file_is_edited() {
     let mut group = Group::new(OPEN, "");
     group.note(0, command("ordered"));
     (0..3).for_each(|member| group.note(member, UserEvent::Saved(file(OPEN, "ordered"))));
-    let mut newcomer = GroupUsers { own: file(OPEN, ""), ..GroupUsers::default() };
+    let mut newcomer = GroupUsers { own: FileLines::new(file(OPEN, "")), ..GroupUsers::default() };
     newcomer.merge(group.0[0].shared.clone());
     assert_eq!(newcomer.line(b"a"), Some(&b"ordered"[..]));
     group.note(1, start(OPEN, ""));
@@ -163,9 +176,55 @@ fn the_file_of_the_primary_is_outdated_from_a_save_until_its_next_edit() {
 }
 
 #[test]
-fn an_earlier_release_is_told_the_password_that_only_files_have() {
-    let told = SharedUsers::from_history(&Group::new(CLOSED, "").0[2].history_text(), None).unwrap();
-    assert_eq!(told.commands[DEFAULT_USER].line.as_deref(), Some(CLOSED.as_bytes()));
+fn a_member_that_lacks_the_base_of_a_change_passes_over_it_and_asks() {
+    let mut group = Group::new(OPEN, "first");
+    let news = group.0[0].record(UserEvent::Saved(file(OPEN, "second")), id(0), 0);
+    let text = group.0[0].shared.text_of_news(&news);
+    assert!(!text.contains(&hex_text(OPEN.as_bytes())));
+    assert_eq!(group.0[1].shared.parse_news(&text).as_ref(), Some(&news));
+    let mut newcomer = GroupUsers::default();
+    assert_eq!(newcomer.shared.parse_news(&text), Some(SharedUsers::default()));
+    group.0[0].merge(news);
+    assert!(ask(&mut newcomer, &group.0[0].shared) > 0);
+    assert_eq!(ask(&mut newcomer, &group.0[0].shared), 0);
+}
+
+#[test]
+fn the_whole_digest_is_the_hash_of_the_types_of_release_0_15() {
+    #[derive(Hash)]
+    struct Files {
+        version: u64,
+        lines: UserLines,
+    }
+    #[derive(Hash)]
+    struct Shared {
+        commands: BTreeMap<Vec<u8>, Command>,
+        files: BTreeMap<HexId, Files>,
+        trusted: (u64, BTreeSet<HexId>),
+    }
+    let mut group = Group::new(CLOSED, "first");
+    group.note(0, UserEvent::Changed((b'a'..=b'z').map(|name| (vec![name], Some(vec![name]))).collect()));
+    group.note(0, UserEvent::Trusted([id(0)].into()));
+    let SharedUsers { commands, files, trusted } = group.0[0].shared.clone();
+    let commands = commands.iter().map(|(name, command)| (name.clone(), command.clone())).collect();
+    let files = files.iter().map(|(id, it)| (*id, Files { version: it.version, lines: (*it.lines).clone() })).collect();
+    let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
+    Shared { commands, files, trusted }.hash(&mut hasher);
+    assert_eq!(group.0[0].whole_digest(), hasher.finish());
+}
+
+#[test]
+fn only_the_names_that_may_have_changed_are_reported() {
+    let mut group = Group::new(OPEN, "first");
+    group.note(2, UserEvent::Started { lines: file(OPEN, ""), is_witness: true });
+    group.note(1, start(OPEN, "first"));
+    let news = group.0[0].record(start(OPEN, "first"), id(0), 0);
+    assert_eq!(group.0.each_mut().map(|users| users.merge(news.clone())), [(); 3].map(|()| Some([].into())));
+    // The witness takes its users from the member 1 now, until that starts again.
+    group.note(0, start(OPEN, "edited"));
+    let news = group.0[1].record(start(OPEN, "first"), id(1), 0);
+    assert_eq!(group.0[0].merge(news.clone()), Some([].into()));
+    assert_eq!(group.0[2].merge(news), Some([b"a".to_vec()].into()));
 }
 
 #[test]
@@ -198,17 +257,51 @@ fn read(variables: &str) -> Option<GroupUsers> {
 }
 
 #[test]
+fn without_the_users_file_the_default_users_stand_in() {
+    let mut group = Group::new(CLOSED, "first");
+    group.note(0, command("ordered"));
+    let stored = group.0[0].stored();
+    let damaged = stored.users_file().replace(&hex_text(b"first"), &hex_text(b"other"));
+    for content in ["", "x", &damaged, &Group::new(CLOSED, "stale").0[0].stored().users_file()] {
+        let mut users = read(&stored.variables()).unwrap();
+        users.read_users_file(content.as_bytes());
+        users.record(UserEvent::Started { lines: file(OPEN, ""), is_witness: true }, id(3), 0);
+        assert_eq!(users.line(DEFAULT_USER), Some(CLOSED.as_bytes()));
+        ask(&mut users, &group.0[1].shared);
+        assert_eq!(users.shared, group.0[1].shared);
+    }
+}
+
+#[test]
+fn only_later_commands_are_added_to_the_variables() {
+    let mut group = Group::new(OPEN, "");
+    group.note(0, command("one"));
+    let earlier = group.0[0].stored();
+    assert_eq!(earlier.variable_since(&earlier).as_deref(), Some(""));
+    group.note(1, command("two"));
+    let later = group.0[0].stored();
+    assert_eq!(read(&(earlier.variables() + &later.variable_since(&earlier).unwrap())).unwrap().stored(), later);
+    assert_eq!(earlier.variable_since(&later), None);
+    assert_eq!(Group::new(OPEN, "").0[0].stored().variable_since(&earlier), None);
+    group.note(1, start(OPEN, ""));
+    assert_eq!(group.0[0].stored().variable_since(&later), None);
+}
+
+#[test]
 fn the_variables_are_read_as_they_were_written() {
     let mut group = Group::new(OPEN, "first");
     group.note(0, command("ordered, with: / and +"));
     group.note(0, UserEvent::Saved(file(OPEN, "ordered, with: / and +")));
     group.note(0, UserEvent::Trusted([id(0), id(2)].into()));
-    let (users, variables) = (&group.0[0], group.0[0].variables());
-    assert_eq!(read(&variables).map(|read| (read.shared, read.was_open)), Some((users.shared.clone(), true)));
+    let stored = group.0[0].stored();
+    let mut users = read(&stored.variables()).unwrap();
+    assert_eq!(users.stored().variables(), stored.variables());
+    assert_eq!(users.read_users_file(stored.users_file().as_bytes()), stored.cached_digests());
+    assert_eq!((users.stored(), users.was_open), (stored, true));
     for damaged in ["1", "-1:61", "1:6", "1:aé0", "x/1:61", "18446744073709551615:61"] {
         assert!(read(&format!("group-users {damaged}")).is_none());
     }
-    for damaged in ["x", "c/61/1/-/0/0/", "c/61/1/6/0/0//", "c/61/1/-/0/0/1/", "f/1/1/", "t/-1/"] {
+    for damaged in ["x", "c/61/1/-/0/0/", "c/61/1/6/0/0//", "c/61/1/-/0/0/1/", "f/1/1/", "t/-1/", "d/1/1/0/0/"] {
         assert!(read(&format!("group-user-state {damaged}")).is_none());
     }
 }
@@ -232,7 +325,7 @@ fn a_stored_history_gives_the_user_that_it_gave_before() {
         (format!("group-users 20:61:{later}"), "any", "later"),
     ] {
         // A start that fails before it has read the users writes nodes.conf too.
-        let mut users = read(&read(&variables).unwrap().variables()).unwrap();
+        let mut users = read(&read(&variables).unwrap().stored().variables()).unwrap();
         users.record(start(OPEN, in_file), id(0), 100);
         assert_eq!(str::from_utf8(users.line(b"a").unwrap_or_default()), Ok(wanted), "{variables}");
     }
@@ -245,9 +338,9 @@ fn only_the_latest_deletions_and_those_of_configured_users_are_kept() {
     let deletion = |at: u64| (at.to_string().into(), Command::new(at, None, []));
     let (users, commands) = (&mut group.0[0], (100..TOMBSTONES_MAX as u64 + 100).map(deletion).collect());
     users.merge(SharedUsers { commands, ..SharedUsers::default() });
-    let forgotten = [(DEFAULT_USER.to_vec(), Command::new(1 << 20, None, []).tombstone())].into();
+    let forgotten = [(DEFAULT_USER.to_vec(), Command::new(1 << 20, None, []).tombstone())].into_iter().collect();
     users.merge(SharedUsers { commands: forgotten, ..SharedUsers::default() });
-    let is_kept = |name| users.shared.commands.contains_key(name);
+    let is_kept = |name| users.shared.commands.get(name).is_some();
     assert_eq!([&b"a"[..], b"100", b"101", DEFAULT_USER].map(is_kept), [true, false, true, false]);
 }
 

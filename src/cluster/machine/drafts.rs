@@ -15,6 +15,7 @@ use crate::base::hex::HexId;
 use crate::base::member::Member;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::journal::Content;
 use crate::cluster::node::Epoch;
 use crate::cluster::nodes_conf;
 use crate::cluster::state::ClusterState;
@@ -66,7 +67,7 @@ impl Position {
 /// What an order would lead to.
 pub struct Rehearsal {
     /// For nodes.conf.
-    pub text: String,
+    pub content: Content,
     /// Whether the text must be on the disk, and not only in the file.
     pub must_sync: bool,
     /// Whether this node would have another role, epoch or map, or other slots.
@@ -90,14 +91,14 @@ impl Rehearsal {
 
 impl Machine {
     /// The next text of nodes.conf. If the machine awaits the disk, the text must be synced.
-    pub fn draft(&mut self, now: Now) -> (String, Draft) {
+    pub fn draft(&mut self, now: Now) -> (Content, Draft) {
         self.outbox.is_unsaved = false;
         let intentions = self.storing.intentions().to_vec();
         let seed = if intentions.is_empty() { 0 } else { self.random.next_u64() };
         let rehearsed = rehearse(self, now, &intentions, seed);
         let state = rehearsed.as_ref().unwrap_or(&self.state);
         let draft = Draft { last_pledge: self.storing.last_pledge(), intentions, seed, position: Position::of(state) };
-        (nodes_conf::format(state), draft)
+        (nodes_conf::content(state), draft)
     }
 
     /// Carries out the intentions with an order, whose write would otherwise overtake their draft again and again.
@@ -132,7 +133,7 @@ impl Machine {
         let state = &clone.state;
         let position = Position::of(state);
         Rehearsal {
-            text: nodes_conf::format(state),
+            content: nodes_conf::content(state),
             must_sync: must_sync(&clone) || self.storing.awaits_disk(),
             changes_position: position != Position::of(&self.state),
             position,

@@ -9,7 +9,6 @@ use super::peers::{Peers, PingKind};
 use super::storing::Intention;
 use super::{Action, LinkId, Machine, Now, consensus, cut_off, failover, group, in_sync, maps, ownership, peers};
 use crate::base::member::Member;
-use crate::cluster::group_users::SharedUsers;
 use crate::cluster::message::{Body, Gossip, Header, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::Standing;
@@ -138,6 +137,9 @@ fn handle_ping(machine: &mut Machine, now: Now, link: LinkId, kind: PingKind, he
     }
     peers::note_confirmation(&mut machine.state, sender, header, &gossip.nodes, is_answer);
     machine.apply(|scope| peers::handle_member_gossip(scope, now, sender, gossip, is_first_answer));
+    if gossip.extensions.group.is_some() {
+        machine.apply(|scope| group::compare_users(scope, sender, is_answer));
+    }
     if !gossip.extensions.forgotten.is_empty() {
         let targets = machine.ownership.awaited_claimants(&machine.state);
         machine.apply(|scope| peers::handle_bans(scope, now, &gossip.extensions, &targets));
@@ -216,12 +218,9 @@ pub(super) fn handle_sync_message(
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
         SyncMessage::TakeOver => machine.apply(|scope| failover::handle_takeover_order(scope, now, sender)),
-        SyncMessage::Users(text) => {
-            machine.apply(|scope| group::merge_users(scope, header.sender, SharedUsers::parse(&text)))
-        }
-        SyncMessage::UserHistory(text) => {
-            let news = SharedUsers::from_history(&text, Some(header.sender));
-            machine.apply(|scope| group::merge_users(scope, header.sender, news));
+        SyncMessage::Users(text) => machine.apply(|scope| group::merge_users(scope, header.sender, &text)),
+        SyncMessage::AskUsers { inventory, is_candidate } => {
+            machine.apply(|scope| group::answer_for_users(scope, (link, sender), &inventory, is_candidate));
         }
         SyncMessage::Map(_) | SyncMessage::Version | SyncMessage::Receipt => {}
         // `peers` has taken these before.

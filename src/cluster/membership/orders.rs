@@ -156,7 +156,7 @@ impl Membership {
             Stage::Failed(error) => Poll::Ready(Err(error)),
             Stage::Stored(stored) if stored.covers(&result) && (stored.must_sync || !result.must_sync) => {
                 self.orders.end();
-                Poll::Ready(Ok(self.carry_out(now, seed, stored.text == result.text, with_intentions(order))))
+                Poll::Ready(Ok(self.carry_out(now, seed, stored.content == result.content, with_intentions(order))))
             }
             _ => {
                 self.orders.stage = Stage::Rehearsed(result);
@@ -181,8 +181,8 @@ impl Membership {
         if must_sync || self.machine.storing().must_sync() {
             self.write()?;
         } else {
-            let text = nodes_conf::format(self.machine.state());
-            self.file().replace(text.as_bytes()).inspect_err(|_| _ = self.machine.not_saved())?;
+            let content = nodes_conf::content(self.machine.state());
+            self.journal().write(content, false).inspect_err(|_| _ = self.machine.not_saved())?;
             self.pace.begin(now(clock).ms, false);
             self.machine.noted();
         }

@@ -10,6 +10,7 @@ use super::map::ShardMap;
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::cluster::clones::{FilesVersion, KnownClones, VacancyAnswer};
+use crate::cluster::group_users::UserInventory;
 use crate::cluster::standing::ProcessMark;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,8 +65,11 @@ pub enum SyncMessage {
     TakeOver,
     /// In a failover group: the text of `SharedUsers`.
     Users(String),
-    /// The same to and from a member whose pings have no digest of users: see `SharedUsers::from_history`.
-    UserHistory(String),
+    /// In a failover group: the sender wants the users that it lacks. A candidate asks before it asks for the vote.
+    AskUsers {
+        inventory: UserInventory,
+        is_candidate: bool,
+    },
     /// In all modes: a node has heard two processes with one id, and asks whether the first still runs.
     AskUptime {
         probe: u64,
@@ -102,7 +106,9 @@ impl SyncMessage {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
             ["take-over"] => SyncMessage::TakeOver,
             ["user-state", text] => SyncMessage::Users(text.to_owned()),
-            ["users", text] => SyncMessage::UserHistory(text.to_owned()),
+            ["ask-users", is_candidate, inventory] => {
+                SyncMessage::AskUsers { inventory: UserInventory::parse(inventory)?, is_candidate: is_candidate == "1" }
+            }
             ["ask-uptime", probe] => SyncMessage::AskUptime { probe: number(probe)? },
             ["uptime", probe, uptime_ms] => {
                 SyncMessage::Uptime { probe: number(probe)?, uptime_ms: number(uptime_ms)? }
@@ -156,7 +162,9 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Map(map) => write!(out, "map {map}"),
             SyncMessage::TakeOver => write!(out, "take-over"),
             SyncMessage::Users(text) => write!(out, "user-state {text}"),
-            SyncMessage::UserHistory(text) => write!(out, "users {text}"),
+            SyncMessage::AskUsers { inventory, is_candidate } => {
+                write!(out, "ask-users {} {inventory}", u8::from(*is_candidate))
+            }
             SyncMessage::AskUptime { probe } => write!(out, "ask-uptime {probe}"),
             SyncMessage::Uptime { probe, uptime_ms } => write!(out, "uptime {probe} {uptime_ms}"),
             SyncMessage::Duplicate { uptime_ms, address } => write!(out, "duplicate {uptime_ms} {address}"),

@@ -1,7 +1,9 @@
 //! The users of a failover group: an operator changes them by commands and in files, while members fail and are replaced.
 
+mod costs;
 mod lives;
 mod oracle;
+mod stored;
 
 use std::time::Duration;
 
@@ -69,8 +71,13 @@ fn a_new_password_in_the_files_replaces_a_default_user_that_a_command_has_change
             };
             wait_until("the replicas follow", || members.iter().filter(is_linked).count() == 2);
             assert!(members.iter().all(|member| member.refuses("AUTH old", "WRONGPASS") == (password == "new")));
-            let mut client = members[0].client_at(GROUP_PORT, Duration::from_secs(10)).unwrap();
-            client.check(&[(&login, "+OK"), ("ACL SETUSER default -flushall", "+OK")]);
+            // A member closes this port's clients while it is not sure of its primary.
+            wait_until("the primary takes the command", || {
+                let mut client = members[0].client_at(GROUP_PORT, Duration::from_secs(10)).unwrap();
+                [&login, "ACL SETUSER default -flushall"]
+                    .iter()
+                    .all(|it| client.try_ask(it).is_ok_and(|it| it == "+OK"))
+            });
             sleep_ms(200);
             members.iter().for_each(Node::kill);
         }

@@ -160,6 +160,7 @@ impl Kernel {
         };
         let count = files.write(file.inode, start, bytes, &mut self.random)?;
         files.file(file.inode)?.modified_ns = now_ns;
+        self.hosts[host].written_bytes += count as u64;
         if offset.is_none() {
             self.open_file(descriptor)?.offset = start + count;
         }

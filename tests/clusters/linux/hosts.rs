@@ -32,6 +32,7 @@ pub struct HostState {
     /// The port of the last outgoing connection.
     pub last_port: u16,
     pub sent_bytes: u64,
+    pub written_bytes: u64,
 }
 
 impl Host {
@@ -49,6 +50,7 @@ impl Host {
                 bound_sockets: Vec::new(),
                 last_port: 0,
                 sent_bytes: 0,
+                written_bytes: 0,
             });
             Host(kernel.hosts.len() - 1)
         })
@@ -80,6 +82,11 @@ impl Host {
     /// The bytes that its processes have sent, without the headers of TCP and IP.
     pub fn sent_bytes(self) -> u64 {
         self.with(|host| host.sent_bytes)
+    }
+
+    /// The bytes that its processes have written to files.
+    pub fn written_bytes(self) -> u64 {
+        self.with(|host| host.written_bytes)
     }
 
     /// Turns the power on and starts a process in the folder `/`. `main` returns the exit code.

@@ -70,6 +70,7 @@ fn tell_siblings(scope: &mut Scope<'_, Failover>, primary: NodeIndex) {
 fn ask_for_votes(scope: &mut Scope<'_, Failover>, now: Now, is_ordered: bool) {
     let is_ordered = is_ordered || election::displaced_ms(scope.state, now.ms).is_some();
     let header = Header { is_ordered, ..bus::header(scope.state) };
+    group::ask_voters_for_users(scope);
     scope.broadcast_message(Message { header, body: Body::VoteRequest }, &|_| true);
 }
 
@@ -120,7 +121,7 @@ pub fn consider_vote(scope: &mut Scope<'_, Failover>, now: Now, link: LinkId, se
     if scope.own.election.has_asked() && scope.state.myself().is_replica() {
         scope.own.forget_election();
     }
-    // The candidate must know the deleted users before it takes clients.
+    // The candidate must know the deleted users before it takes clients. One of release 0.15 has not asked for them.
     for body in group::users_for(scope.state, sender).into_iter().chain([Body::Vote]) {
         scope.send_to(sender, body);
     }

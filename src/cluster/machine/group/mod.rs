@@ -10,12 +10,17 @@ pub use status::GroupFailoverRefusal;
 
 pub(super) use meetings::{is_needed_for_data, is_of_own_group, own_group_contact};
 pub(super) use status::{choose_replica, group_route, group_status};
-pub(super) use users::{merge_users, record_users, tick_users, users_for};
+pub(super) use users::{
+    answer_for_users, ask_voters_for_users, compare_users, merge_users, record_users, tick_users, users_for,
+};
 pub(super) use voters::{
     follow_primary_of_group, note_new_voters, note_starting_role, plan_takeover, takes_replicaof, wanted_voters,
 };
 
+use std::collections::BTreeSet;
+
 use crate::base::hex::HexId;
+use crate::cluster::group_users::SharedUsers;
 use crate::cluster::node::NodeAddress;
 
 /// What a member knows of its group beside nodes.conf.
@@ -28,8 +33,10 @@ pub(super) struct GroupState {
     has_data: bool,
     /// This node was sent REPLICAOF NO ONE before its group had formed.
     is_promoted: bool,
-    /// The digest of the users among which this primary has last looked for needless commands.
-    reviewed_users: u64,
+    /// The users among which this primary has last looked for needless commands.
+    reviewed_users: SharedUsers,
+    /// The voters that were asked for users since they last answered a ping.
+    asked_for_users: BTreeSet<HexId>,
 }
 
 /// One address of `group-members`.

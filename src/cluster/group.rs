@@ -87,14 +87,14 @@ pub struct GroupContact {
     /// It is the primary, and is about to close its clients for a planned handover.
     pub is_handing_over: bool,
     /// The digest of users that release 0.15 compares. A later release says 0 while it knows no such member.
-    pub whole_users_digest: u64,
+    /// `None` from an earlier release, which `auth` refuses.
+    pub whole_users_digest: Option<u64>,
     /// Equal on members that know the same about users. Release 0.15 sends none.
     pub users_digest: Option<u64>,
 }
 
 impl GroupContact {
-    /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged,
-    /// or is from a release before 0.15, which writes at most 15 words.
+    /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
     pub fn parse(text: &str) -> Option<GroupContact> {
         let words: Vec<&str> = text.split(' ').take(17).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
@@ -109,7 +109,7 @@ impl GroupContact {
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
             is_announced: number(8)? != 0,
             is_handing_over: number(10)? == 1,
-            whole_users_digest: number(15)?,
+            whole_users_digest: number(15),
             users_digest: number(16),
         })
     }
@@ -126,7 +126,7 @@ impl fmt::Display for GroupContact {
         }
         // The words are read by their positions, of which five are unused.
         write!(out, " {} 0 {} 0 0 0 0", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
-        write!(out, " {}", self.whole_users_digest)?;
+        write!(out, " {}", self.whole_users_digest.unwrap_or(0))?;
         self.users_digest.map_or(Ok(()), |digest| write!(out, " {digest}"))
     }
 }
@@ -323,14 +323,13 @@ mod tests {
                     primary,
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
-                    whole_users_digest: 5,
+                    whole_users_digest: Some(5),
                     users_digest: primary.map(|_| 6),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }
         }
         assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0 1 0 0 0 6 7 8 9"), None);
-        assert_eq!(GroupContact::parse("jobs 0 empty 0 7000 0 - 0 1 0 0 0 6 7 8"), None, "release 0.14");
         assert_eq!(GroupContact::parse("jobs 0 empty"), None);
     }
 }

@@ -211,7 +211,7 @@ impl Authenticator {
             return;
         }
         let header = &message.header;
-        if header.kin.is_some_and(|kin| kin.revision < REVISION) {
+        if is_of_earlier_release(&message) {
             let remote = Remote::named(machine, link, &header.sender, header.bus_port, None);
             return self.note_refusal(machine, now, &remote, (Cause::EarlierRelease, false), false);
         }
@@ -342,6 +342,16 @@ impl Authenticator {
         let packet = Message { header: Header::anonymous(), body: Body::Auth(bytes) }.encode();
         self.outbox.push(Action::Send { link, packet });
     }
+}
+
+/// Whether a packet shows that a slotcore before 0.15 has sent it. So does a hello that ends early.
+fn is_of_earlier_release(Message { header, body }: &Message) -> bool {
+    let group = match body {
+        Body::Ping(gossip) | Body::Pong(gossip) | Body::Meet(gossip) => gossip.extensions.group.as_ref(),
+        _ => None,
+    };
+    header.kin.is_some_and(|kin| kin.revision < REVISION)
+        || group.is_some_and(|group| group.whole_users_digest.is_none())
 }
 
 /// Stores the key of a link's other end, if the machine takes that process for the member. So a duplicate cannot replace the key.

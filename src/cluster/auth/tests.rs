@@ -203,6 +203,15 @@ fn not_even_a_voter_at_its_address_counts_without_the_handshake() {
     }
 }
 
+#[test]
+fn a_member_of_a_group_that_tells_no_digest_of_its_users_is_of_an_earlier_release() {
+    let (mut member, mut packet) = (Member::new(), pong(Some(REVISION)));
+    let Body::Pong(gossip) = &mut packet.body else { panic!("{packet:?}") };
+    gossip.extensions.group = GroupContact::parse("jobs 1f empty 0 0 0 - 0 1 0 0 0 0 0 0");
+    assert!(!member.dial("10.0.0.2", packet));
+    assert_eq!(member.auth.status(member.machine.state()).refusals[0].cause, Cause::EarlierRelease);
+}
+
 /// A node of a cluster with a password, whose other member has this key in nodes.conf.
 fn guarded_cluster(key: Option<PublicKey>) -> Member {
     let users = ReplicaUsers::from([(b"default".to_vec(), Some(vec![PasswordDigest::of(b"word")]))]);

@@ -121,7 +121,7 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         primary: primary.map(|primary| (primary.id, primary.config_epoch())),
         is_announced: settings.is_announced,
         is_handing_over: state.outlook.is_handing_over,
-        whole_users_digest: super::users::whole_users_digest(state),
+        whole_users_digest: Some(super::users::whole_users_digest(state)),
         users_digest: Some(state.group_users.digest()),
     })
 }

@@ -121,7 +121,7 @@ fn all_know_same(state: &ClusterState) -> bool {
 fn knows_same(state: &ClusterState, told: &GroupContact) -> bool {
     match told.users_digest {
         Some(digest) => digest == state.group_users.digest(),
-        None => told.whole_users_digest == state.group_users.whole_digest(),
+        None => told.whole_users_digest == Some(state.group_users.whole_digest()),
     }
 }
 

@@ -74,7 +74,7 @@ impl<'m> PeersView<'m> {
     }
 
     pub fn may_replicate(self) -> bool {
-        peers::may_replicate(self.0.read())
+        peers::may_replicate(&self.0.state)
     }
 
     pub fn has_clone(self) -> bool {

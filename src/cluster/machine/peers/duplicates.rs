@@ -23,11 +23,12 @@ use super::vacancies::{self, Vacancies};
 use super::{Peers, host_names, links};
 use crate::base::hex::HexId;
 use crate::cluster::clones::{FormerDuplicate, KnownClones};
-use crate::cluster::machine::scope::{Reader, Scope};
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{LinkId, Now};
 use crate::cluster::message::{Body, Header, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::standing::ProcessMark;
+use crate::cluster::state::ClusterState;
 use crate::cluster::sync::message::SyncMessage;
 
 /// Beside its round trips, a machine has so many ticks to accept a connection. Ticks do not pass while this node stands still.
@@ -142,15 +143,12 @@ pub fn next_released_packet(scope: &mut Scope<'_, Peers>, now: Now) -> Option<(L
     scope.own.duplicates.released.pop_front()
 }
 
-/// Whether this node may connect to its primary, which must first have answered on the present link. A stranger may have its
-/// address, and would replace this node's data. And under a shard map, the primary must have accepted this process, whose
-/// acknowledgements count for the member with its id.
-pub fn may_replicate(Reader { own, state, .. }: Reader<'_, Peers>) -> bool {
-    let has_answered = |primary: NodeIndex| {
-        let contact = &state.node(primary).contact;
-        contact.answered_ms > 0 && contact.link.and_then(|link| own.link(link)).is_some_and(|link| link.is_heard)
-    };
-    !state.outlook.is_duplicate && state.myself().primary().is_none_or(has_answered)
+/// Whether this node may connect to its primary. Under a shard map its acknowledgements count for the member with its id,
+/// so the primary must first have accepted this process. In a group, the stored address may be that of another group's primary.
+pub fn may_replicate(state: &ClusterState) -> bool {
+    let has_answered = |primary| state.node(primary).contact.answered_ms > 0;
+    let needs_answer = state.map().is_on() || state.is_in_group();
+    !state.outlook.is_duplicate && (!needs_answer || state.myself().primary().is_none_or(has_answered))
 }
 
 /// This node has got an id that no other process has.

@@ -80,8 +80,10 @@ impl NodesFile {
     }
 
     /// Takes all permissions from other users for the files that are written from now on, because these have a secret.
-    pub fn hide_from_others(&mut self) {
-        self.mode &= !0o007;
+    /// Returns true if the present file has any.
+    pub fn hide_from_others(&mut self) -> bool {
+        let mode = self.mode & !0o007;
+        std::mem::replace(&mut self.mode, mode) != mode
     }
 
     /// Whether the content may not be on the disk.
@@ -247,7 +249,14 @@ fn read(file: &mut File) -> io::Result<Vec<u8>> {
 
 /// A complete file, on disk if it is to be, locked before it gets its name, so that there is no moment without a lock.
 fn write(path: &Path, mode: u32, content: &[u8], is_synced: bool) -> io::Result<File> {
-    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(mode).open(path)?;
+    let create = || OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path);
+    // A file that a killed process has left would keep its own mode.
+    let mut file = match create() {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            std::fs::remove_file(path).and_then(|()| create())
+        }
+        created => created,
+    }?;
     file.try_lock().map_err(io::Error::from)?;
     file.write_all(content)?;
     if is_synced {
@@ -295,6 +304,21 @@ mod tests {
         let (_file, content) = NodesFile::open(&folder.file()).unwrap();
         assert_eq!(content, b"two");
         assert_eq!(std::fs::read_dir(&folder.0).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_hidden_file_does_not_get_the_mode_of_one_that_was_left_behind() {
+        use std::os::unix::fs::PermissionsExt;
+        let path = std::env::temp_dir().join(format!("slotcore-hidden-{}.conf", std::process::id()));
+        for left in [path.clone(), with_suffix(&path, TEMPORARY_SUFFIX)] {
+            std::fs::write(&left, "old").unwrap();
+            std::fs::set_permissions(&left, std::fs::Permissions::from_mode(0o644)).unwrap();
+        }
+        let (mut file, _) = NodesFile::open(path.to_str().unwrap()).unwrap();
+        assert!(file.hide_from_others() && !file.hide_from_others());
+        file.save(b"secret").unwrap();
+        assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o007, 0);
+        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

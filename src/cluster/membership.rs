@@ -114,7 +114,7 @@ impl Membership {
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
         let (mut file, stored) = NodesFile::open(name)?;
-        file.hide_from_others();
+        let is_exposed = file.hide_from_others();
         // An editor may have saved the file. One with the zeros of a power loss, or with only blanks, stays as it is.
         let whole = journal::without_torn_end(&stored);
         let mut content = text::normalize(whole).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| whole.to_vec());
@@ -149,7 +149,7 @@ impl Membership {
         let mut journal = Journal::open(file, &mut state.group_users);
         // An older version's file, or one whose announced address is another one now, is brought up to date.
         let current = nodes_conf::content(&state);
-        let is_outdated = journal.file().is_unsynced() || current.text().as_bytes() != stored;
+        let is_outdated = is_exposed || journal.file().is_unsynced() || current.text().as_bytes() != stored;
         let saved = if is_outdated { journal.write(current, true) } else { Ok(()) };
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.
@@ -163,7 +163,7 @@ impl Membership {
                 return Err(format!("Fatal: can't update cluster config file {name}: {error}"));
             }
             Err(_) => machine.not_noted(),
-            Ok(()) => {}
+            Ok(()) => auth.note_stored(machine.state()),
         }
         let mut membership = Membership {
             machine,
@@ -400,6 +400,9 @@ impl Membership {
 
     /// What is due some ten times a second.
     pub fn tick(&mut self, clock: &Clock) -> Step {
+        if !(self.machine.is_unsaved() || self.store.is_busy() || self.pace.is_unsynced() || self.has_failed) {
+            self.auth.note_stored(self.machine.state());
+        }
         let ((), ready) = self.machine.step_with(now(clock), |machine, now| {
             self.auth.tick(machine, now);
             machine.handle(now, Event::Tick);

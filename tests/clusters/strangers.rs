@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use crate::cluster::script::{DURABLE, sleep_ms};
 use crate::cluster::{Client, Cluster, Node, WAIT_LIMIT, slot_of, tool, wait_until};
 use crate::healing::{SetUp, assert_healed, meet, start_stranger};
+use crate::linux::Disk;
 use crate::run::simulate;
 
 /// Whether a running member has a link to a node at this one's address.
@@ -122,6 +123,48 @@ fn forget_and_reset_revoke_a_key() {
         copy.restart();
         sleep_ms(4000);
         assert!(!is_admitted(&cluster, &copy) && copy.info("refused0").ends_with("refused_by=peer,cause=not-invited"));
+    });
+}
+
+#[test]
+fn a_key_that_the_disk_has_refused_is_shown_to_nobody() {
+    simulate(1, |_| {
+        let cluster = SetUp::OnlyDigests.cluster();
+        let member = cluster.node(2);
+        member.kill();
+        remove_key(&member);
+        member.host.set_disk(Disk { is_full: true, ..Disk::default() });
+        member.restart();
+        member.wait_for_log("Can't update the cluster config file");
+        sleep_ms(2000);
+        assert!(is_admitted(&cluster, &member));
+        member.kill();
+        member.host.set_disk(Disk::default());
+        member.restart();
+        assert_healed(&cluster);
+    });
+}
+
+#[test]
+fn a_node_that_was_reset_is_back_after_one_meeting_and_has_a_new_key() {
+    simulate(4, |seed| {
+        let cluster = SetUp::OnlyDigests.cluster();
+        let (member, node) = (cluster.node(0), cluster.add_host());
+        SetUp::OnlyDigests.apply(&node, "old");
+        node.restart();
+        meet(&member, &node);
+        cluster.wait_until_settled();
+        node.must("CLUSTER RESET SOFT");
+        sleep_ms([0, 3000][seed as usize % 2]);
+        if seed < 2 {
+            meet(&member, &node)
+        } else {
+            meet(&node, &member)
+        }
+        assert_healed(&cluster);
+        sleep_ms(3000);
+        let has_key = |text: String| text.contains(&format!("{}:", node.id()));
+        assert!(has_key(cluster.node(1).host.run(|| std::fs::read_to_string("/data/nodes.conf").unwrap())));
     });
 }
 

@@ -250,7 +250,7 @@ impl Authenticator {
             group,
             wants_password: self.credentials.wants_password(),
             wants_certificate: self.credentials.wants_certificate(false),
-            key: state.node_key.as_ref().map(|key| key.public),
+            key: self.node_key.as_ref().map(|key| key.public),
             is_earlier_release: false,
         };
         let bytes = AuthMessage::Hello(hello).encode();
@@ -269,7 +269,7 @@ impl Authenticator {
             proof = self.credentials.with_logins(proof, &session.outgoing, wants_certificate);
         }
         if !state.is_in_group() {
-            proof.node_key = state.node_key.as_ref().and_then(|key| session.node_tag(key));
+            proof.node_key = self.node_key.as_ref().and_then(|key| session.node_tag(key));
             proof.side = Some(if is_member(state, &peer.node) { Side::default() } else { self.own_side(state) });
         }
         self.send(link, &AuthMessage::Proof(proof));

@@ -70,6 +70,8 @@ const HANDSHAKE_MIN_MS: u64 = 1000;
 /// The state of authentication on all links of one node.
 pub struct Authenticator {
     process: ProcessKey,
+    /// The key of this node of a cluster, once nodes.conf has it on the disk. Members would otherwise store a key that a restart loses.
+    node_key: Option<NodeKey>,
     credentials: BusCredentials,
     /// A link without an entry has carried no packet yet.
     links: BTreeMap<LinkId, Stage>,
@@ -152,6 +154,7 @@ impl Authenticator {
     pub fn new(seed: &[u8; 32]) -> Authenticator {
         Authenticator {
             process: ProcessKey::new(seed),
+            node_key: None,
             credentials: BusCredentials::default(),
             links: BTreeMap::new(),
             reached: Vec::new(),
@@ -239,6 +242,7 @@ impl Authenticator {
     /// Returns the actions of a step with the handshake's own packets, and without those that must wait.
     pub fn filter(&mut self, machine: &mut Machine, actions: Vec<Action>) -> Vec<Action> {
         if let Some(key) = self.missing_key(machine.state()) {
+            self.node_key = None;
             machine.note(Fact::NodeKey(key));
         }
         let has_joined = machine.state().map().is_group();
@@ -275,6 +279,14 @@ impl Authenticator {
     /// A new key, if this is a node of a cluster that has none: at its first start, after a reset, and as a duplicate.
     pub fn missing_key(&mut self, state: &ClusterState) -> Option<NodeKey> {
         (state.node_key.is_none() && !state.is_in_group()).then(|| NodeKey::new(self.process.draw()))
+    }
+
+    /// nodes.conf has this state on the disk. If its key is new, all links begin again, so that the members learn it.
+    pub fn note_stored(&mut self, state: &ClusterState) {
+        if self.node_key != state.node_key {
+            self.node_key.clone_from(&state.node_key);
+            self.links.values_mut().for_each(|stage| *stage = Stage::Ended);
+        }
     }
 
     /// Periodic work: closes the links that have ended, no longer hold or take too long, and hands the group's key on.

@@ -106,6 +106,28 @@ fn a_copy_that_was_seen_beside_its_original_needs_the_password() {
 }
 
 #[test]
+fn a_copy_with_its_own_secret_neither_replaces_its_original_nor_keeps_a_cold_start_unready() {
+    simulate(2, |seed| {
+        let cluster = SetUp::Requirepass.cluster();
+        let copy = cluster.clone_of(&cluster.node(2));
+        SetUp::Requirepass.apply(&copy, "staging");
+        copy.add_options("--cluster-secret staging");
+        for node in cluster.nodes() {
+            node.kill();
+            node.add_options(["", "--cluster-secret production"][seed as usize]);
+        }
+        copy.restart();
+        let first = cluster.node(0);
+        first.restart();
+        sleep_ms(5000);
+        assert!(!is_admitted(&cluster, &copy) && first.info("refused0").contains("member=0"));
+        assert_eq!(first.info("readiness"), "ready");
+        cluster.nodes()[1..].iter().for_each(Node::restart);
+        assert_healed(&cluster);
+    });
+}
+
+#[test]
 fn forget_and_reset_revoke_a_key() {
     simulate(2, |seed| {
         let cluster = SetUp::Masterauth.cluster();

@@ -401,7 +401,7 @@ pub struct BusRefusal {
     pub bus_port: u64,
     /// The other node has refused this one.
     pub is_by_peer: bool,
-    /// The other node is a member.
+    /// The node has dialled the address, and a member has answered.
     pub is_member: bool,
     /// The word in INFO, such as `other-secret`.
     pub cause: String,

@@ -317,7 +317,8 @@ impl Authenticator {
         is_by_peer: bool,
     ) {
         self.links.insert(remote.link, Stage::Ended);
-        let Remote { ref ip, bus_port, is_member, .. } = *remote;
+        // A copy of a member may have opened any other link.
+        let (ip, bus_port, is_member) = (&remote.ip, remote.bus_port, remote.is_member && remote.is_dialled);
         let refusal = Refusal { ip: ip.clone(), bus_port, cause, is_by_peer, is_member };
         let is_reported = self.refusals.note(now.ms, refusal, is_provisional);
         match cause {

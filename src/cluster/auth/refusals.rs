@@ -92,7 +92,7 @@ pub struct Refusal {
     pub cause: Cause,
     /// The other node has refused this one.
     pub is_by_peer: bool,
-    /// The other node is a member, as far as it has said. Otherwise the refusal says nothing about this node's health.
+    /// This node has dialled the address, and a member has answered. Otherwise the refusal says nothing about this node's health.
     pub is_member: bool,
 }
 
@@ -122,8 +122,10 @@ pub(super) struct Refusals {
 
 impl Refusals {
     /// Keeps a refusal, and logs it once a minute. Returns false if it is provisional and has not lasted yet.
-    pub fn note(&mut self, now_ms: u64, refusal: Refusal, is_provisional: bool) -> bool {
+    pub fn note(&mut self, now_ms: u64, mut refusal: Refusal, is_provisional: bool) -> bool {
         let before = self.take(&refusal.ip, refusal.bus_port);
+        // The links of both directions fail in turn.
+        refusal.is_member |= before.as_ref().is_some_and(|entry| entry.refusal.is_member);
         let first_ms = before.as_ref().map_or(now_ms, |entry| entry.first_ms);
         let was_reported = before.is_some_and(|entry| entry.is_reported);
         let is_reported = was_reported || !is_provisional || now_ms >= first_ms + PROVISIONAL_MS;

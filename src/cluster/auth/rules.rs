@@ -15,7 +15,8 @@
 //! on a host with several nodes.
 //!
 //! With `cluster-secret`, a peer must also have that secret. A member that has none stays in while it answers at its
-//! address, so that the secret can be turned on and off node by node.
+//! address, so that the secret can be turned on and off node by node. A cluster without a secret takes neither the key nor the id
+//! of a peer that has one, so that a copy of a volume is set apart by its own secret.
 
 use super::credentials::Evidence;
 use super::refusals::Cause;
@@ -96,7 +97,8 @@ pub(super) fn judge(own: Own, peer: Peer, evidence: &Evidence, would_follow: boo
     let is_trusted_by_new_node =
         own.is_in_group && !own.has_joined && (own.is_witness || peer.has_joined && would_follow);
     let is_known = peer.is_member || peer.is_invited || peer.is_witness && peer.is_listed || is_trusted_by_new_node;
-    let is_entitled = evidence.has_key || evidence.has_login || peer.is_keyless && peer.is_silent;
+    let is_set_apart = !own.is_in_group && peer.has_secret && !own.has_secret;
+    let is_entitled = evidence.has_login || !is_set_apart && (evidence.has_key || peer.is_keyless && peer.is_silent);
     if !(own.is_in_group || own.guards_cluster()) || is_entitled || peer.is_at_address && is_known {
         return Ok(Basis::Lasting);
     }

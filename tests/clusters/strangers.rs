@@ -283,6 +283,25 @@ fn a_new_node_that_meets_two_clusters_at_once_joins_only_one() {
 }
 
 #[test]
+fn a_node_that_was_only_reset_does_not_lead_its_former_cluster_into_another() {
+    simulate(4, |seed| {
+        let set_up = [SetUp::NoPassword, SetUp::Masterauth][seed as usize % 2];
+        let cluster = set_up.cluster();
+        let (node, stranger) = (cluster.node(3), start_stranger(&cluster, None, set_up, "old"));
+        cluster.isolate(&node, seed >= 2);
+        node.must("CLUSTER RESET SOFT");
+        sleep_ms(3000);
+        meet(&node, &stranger);
+        sleep_ms(3000);
+        cluster.isolate(&node, false);
+        node.wait_for_log("belong to different clusters");
+        sleep_ms(5000);
+        assert_eq!([cluster.node(0).ask("GET b").text(), stranger.ask("GET foreign").text()], ["kept", "1"]);
+        assert_eq!(cluster.node(0).view().unwrap().len(), 6);
+    });
+}
+
+#[test]
 fn a_forgotten_primary_can_be_met_again_and_follows_its_successor() {
     simulate(1, |_| {
         let cluster = Cluster::joined(1, &[0], DURABLE);

@@ -20,7 +20,7 @@ const REACHED_MAX: usize = 4096;
 impl Authenticator {
     /// Begins the handshake on a link that this node has dialled.
     pub(super) fn greet(&mut self, state: &ClusterState, link: LinkId) {
-        let hello = self.send_hello(state, link);
+        let hello = self.send_hello(state, link, false);
         self.links.insert(link, Stage::Greeted(hello, Waiting::default()));
     }
 
@@ -79,7 +79,8 @@ impl Authenticator {
         if peer.is_earlier_release {
             return self.note_refusal(machine, now, remote, (Cause::EarlierRelease, false), false);
         }
-        let (own_hello, waiting) = greeted.unwrap_or_else(|| (self.send_hello(state, remote.link), Waiting::default()));
+        let (own_hello, waiting) = greeted
+            .unwrap_or_else(|| (self.send_hello(state, remote.link, is_member(state, &peer.node)), Waiting::default()));
         let Some(session) = self.process.session(&peer.process, &own_hello, peer_hello, remote.is_dialled) else {
             return self.refuse(machine, now, remote, Cause::BadHandshake, false);
         };
@@ -91,7 +92,7 @@ impl Authenticator {
         let shows_only_key = key.is_some() && key == key_of(&peer) && self.credentials.secrets.is_empty();
         let mut exchange = Exchange { peer, session, has_sent_proof: false };
         if remote.is_dialled || shows_only_key {
-            self.send_proof(state, remote.link, &mut exchange, remote.is_dialled);
+            self.send_proof(state, remote, &mut exchange, remote.is_dialled);
         }
         self.links.insert(remote.link, Stage::Proving(Box::new(exchange), waiting));
     }
@@ -123,7 +124,7 @@ impl Authenticator {
         if !exchange.has_sent_proof {
             // The dialler may have an outdated key of this node. It gets no password that it has not shown first.
             let shows_logins = !state.is_in_group() && evidence.has_login && !evidence.has_key;
-            self.send_proof(state, remote.link, &mut exchange, shows_logins);
+            self.send_proof(state, &remote, &mut exchange, shows_logins);
         }
         let Exchange { peer: hello, session, .. } = exchange;
         let asks_nobody = !own.is_in_group && !hello.wants_password && !hello.has_secret;
@@ -231,7 +232,7 @@ impl Authenticator {
     }
 
     /// Sends this node's hello, and returns its bytes.
-    fn send_hello(&mut self, state: &ClusterState, link: LinkId) -> Bytes {
+    fn send_hello(&mut self, state: &ClusterState, link: LinkId, knows_dialler: bool) -> Bytes {
         let has_joined = state.map().is_group();
         let group = state.settings.group.as_ref().map(|settings| GroupHello {
             name: settings.name.clone().into_bytes(),
@@ -251,6 +252,7 @@ impl Authenticator {
             wants_password: self.credentials.wants_password(),
             wants_certificate: self.credentials.wants_certificate(false),
             key: self.node_key.as_ref().map(|key| key.public),
+            knows_dialler,
             is_earlier_release: false,
         };
         let bytes = AuthMessage::Hello(hello).encode();
@@ -259,7 +261,7 @@ impl Authenticator {
     }
 
     /// Sends this node's proof. With `shows_logins`, it has the passwords that the peer can use.
-    fn send_proof(&mut self, state: &ClusterState, link: LinkId, exchange: &mut Exchange, shows_logins: bool) {
+    fn send_proof(&mut self, state: &ClusterState, remote: &Remote, exchange: &mut Exchange, shows_logins: bool) {
         let Exchange { peer, session, .. } = exchange;
         let mut proof = self.credentials.prove(&session.outgoing, state.group_key.as_ref(), peer.group.as_ref());
         // Beside the group's key, passwords earn a ticket.
@@ -270,9 +272,10 @@ impl Authenticator {
         }
         if !state.is_in_group() {
             proof.node_key = self.node_key.as_ref().and_then(|key| session.node_tag(key));
-            proof.side = Some(if is_member(state, &peer.node) { Side::default() } else { self.own_side(state) });
+            let is_mutual = is_member(state, &peer.node) && (peer.knows_dialler || !remote.is_dialled);
+            proof.side = Some(if is_mutual { Side::default() } else { self.own_side(state) });
         }
-        self.send(link, &AuthMessage::Proof(proof));
+        self.send(remote.link, &AuthMessage::Proof(proof));
         exchange.has_sent_proof = true;
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! message     1 kind, then its fields. Bytes after the last field are for later releases, and are ignored
 //! hello       40 node id, 2 bus port, 32 process key, 16 nonce, flag: has a secret, optional group,
-//!             flag: wants a password, flag: wants a certificate for it, optional 32 node key
+//!             flag: wants a password, flag: wants a certificate for it, optional 32 node key, flag: knows the dialler
 //!   group     text name, text origin, optional 16 key id, flag: witness, flag: wants a certificate, list of text users
 //! proof       32 process tag, optional 32 group key tag, list of 32 secret tags, list of 32 digest tags,
 //!             list of (text user, text masked password), optional (list of text certificates, 2 scheme, text signature),
@@ -71,6 +71,8 @@ pub struct Hello {
     pub wants_certificate: bool,
     /// The key in the nodes.conf of a cluster's node.
     pub key: Option<PublicKey>,
+    /// Of an acceptor: the dialler is a member there.
+    pub knows_dialler: bool,
     /// It is too old to be a member. This is not sent: the hello of such a release ends early.
     pub is_earlier_release: bool,
 }
@@ -151,6 +153,7 @@ fn write_hello(hello: &Hello, out: &mut Vec<u8>) {
     });
     out.extend([u8::from(hello.wants_password), u8::from(hello.wants_certificate)]);
     write_optional(hello.key, out, |key, out| out.put_slice(&key));
+    out.put_u8(hello.knows_dialler.into());
 }
 
 fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
@@ -174,6 +177,7 @@ fn read_hello(fields: &mut Reader<'_>) -> Option<Hello> {
         wants_password: fields.unless_ended(Reader::flag)?,
         wants_certificate: fields.unless_ended(Reader::flag)?,
         key: fields.unless_ended(|fields| fields.optional(Reader::array))?,
+        knows_dialler: fields.unless_ended(Reader::flag)?,
     })
 }
 

@@ -58,7 +58,7 @@ const CAUSES: [(Cause, &str, &str); 10] = [
         Cause::OtherCluster,
         "other-cluster",
         "the two nodes belong to different clusters that claim the same slots, so their meeting could erase keys. Check the \
-         address of CLUSTER MEET. To move the node, empty it and run CLUSTER RESET first",
+         address of CLUSTER MEET. To move a node, first remove it with slotcore cluster del-node",
     ),
     (
         Cause::ProtectedMode,

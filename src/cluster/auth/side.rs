@@ -2,6 +2,9 @@
 //!
 //! If two primaries claim one slot, the one with the lower epoch deletes its keys. So a node that meets a stranger compares
 //! the two *sides*, and refuses if they have no member in common, claim the same slot, and either has keys.
+//!
+//! A node that was reset is still listed in its former cluster, which would learn of another one from its answers. So it counts as
+//! a common member only by slots, and it joins no other cluster while the former one pings it.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,12 +14,13 @@ use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::Machine;
 use crate::cluster::message::{Body, Message};
+use crate::cluster::node::ClusterNode;
 use crate::cluster::state::ClusterState;
 
 /// A message names at most so many members. Two nodes of one cluster find a common one among them.
 pub(super) const MEMBERS_MAX: usize = 1024;
 
-/// The cluster that a node belongs to. The default claims nothing: a node tells that to its own members.
+/// The cluster that a node belongs to. The default claims nothing: a node tells that to a member that knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Side {
     /// The slots that have an owner. `None` if there are none.
@@ -41,11 +45,12 @@ impl Side {
         Side { slots: Some(slots), may_have_keys: true, members: ids.map(hash).collect() }
     }
 
-    /// Whether these are two clusters, and one of them could lose keys by their meeting.
-    fn conflicts_with(&self, other: &Side) -> bool {
+    /// Whether these are two clusters, and one of them could lose keys by their meeting. `myself` is this node.
+    fn conflicts_with(&self, other: &Side, myself: &ClusterNode) -> bool {
+        let counts = |member: &&u64| myself.slots_count() > 0 || **member != hash(&myself.id);
         self.slots.as_ref().zip(other.slots.as_ref()).is_some_and(|(own, other)| own.overlaps(other))
             && (self.may_have_keys || other.may_have_keys)
-            && !self.members.iter().any(|member| other.members.contains(member))
+            && !self.members.iter().filter(counts).any(|member| other.members.contains(member))
     }
 }
 
@@ -86,7 +91,8 @@ impl Authenticator {
             || self.refusals.cause_at(&remote.ip, remote.bus_port) == Some(Cause::OtherCluster);
         admission.side = admission.side.take().or_else(|| is_meeting.then(|| Side::shown_by(message)));
         let claiming = admission.side.as_ref().filter(|side| side.slots.is_some());
-        admission.is_side_accepted = claiming.is_none_or(|side| !side.conflicts_with(&self.own_side(state)));
+        admission.is_side_accepted =
+            claiming.is_none_or(|side| !side.conflicts_with(&self.own_side(state), state.myself()));
         admission.is_side_accepted
     }
 }

@@ -94,6 +94,7 @@ fn a_message_is_read_as_it_was_written_and_may_end_only_before_an_optional_field
         wants_password: true,
         wants_certificate: true,
         key: Some([4; 32]),
+        knows_dialler: true,
         is_earlier_release: false,
     };
     let side = Some(Side { slots: Some(Box::new(SlotSet::full())), may_have_keys: true, members: vec![1, u64::MAX] });
@@ -114,7 +115,7 @@ fn a_message_is_read_as_it_was_written_and_may_end_only_before_an_optional_field
         let packet = Message { header: Header::anonymous(), body: Body::Auth(message.encode()) }.encode();
         let Body::Auth(bytes) = decode(&packet).unwrap().body else { panic!("{message:?}") };
         let optional_count = match message {
-            AuthMessage::Hello(_) => 3,
+            AuthMessage::Hello(_) => 4,
             AuthMessage::Proof(_) => 2,
             _ => 0,
         };

@@ -6,7 +6,7 @@ use super::machine::{LinkId, Now};
 use super::message::Header;
 use super::node::{ClusterNode, Epoch, NodeFlags};
 use super::round_trips::RoundTrips;
-use super::standing::{Lifecycle, Standing};
+use super::standing::{Lifecycle, REVISION_MIN, Standing};
 use super::sync::map::Version;
 use crate::base::hex::HexId;
 
@@ -93,6 +93,8 @@ pub struct Contact {
     pub has_corrected_me: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
+    /// Its gossip would tell this node of a vote against it. Redis, Valkey and slotcore 0.15 do not.
+    pub shows_votes: bool,
     /// A packet has come from it since this node's start, so the kind of server is known.
     pub has_spoken: bool,
     /// What it has said about `replication-mode sync`. `None` if it is another server, or has not spoken yet.
@@ -141,6 +143,7 @@ impl Contact {
     /// Notes which kind of server a packet comes from.
     pub(super) fn note_server(&mut self, header: &Header) {
         (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
+        self.shows_votes = header.kin.is_some_and(|kin| kin.revision > REVISION_MIN);
         self.has_spoken = true;
         let told = self.sync.unwrap_or_default().told;
         self.sync = header.kin.map(|kin| SyncContact { version: kin.map_version, is_wanted: kin.wants_sync, told });
@@ -159,6 +162,11 @@ impl Contact {
 }
 
 impl ClusterNode {
+    /// Whether it has failed, and no member has said since that it answers. The flag itself stays until it answers this node.
+    pub(super) fn is_down_for_all(&self) -> bool {
+        self.has_failed() && self.contact.vouched_ms <= self.contact.failed_ms
+    }
+
     /// Whether it is this node, or has spoken as a slotcore node.
     pub(super) fn is_slotcore(&self) -> bool {
         self.is_myself() || self.contact.sync.is_some()

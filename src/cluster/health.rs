@@ -130,7 +130,7 @@ fn knows_successor(member: &ClusterNode, myself: &ClusterNode) -> bool {
 /// Whether a node is a replica of this one that could win an election.
 fn is_possible_successor(node: &ClusterNode) -> bool {
     let is_own_replica = node.is_replica() && node.primary() == Some(NodeIndex::MYSELF);
-    is_own_replica && !node.has_failed() && !node.flags().has(NodeFlags::NO_FAILOVER)
+    is_own_replica && !node.is_down_for_all() && !node.flags().has(NodeFlags::NO_FAILOVER)
 }
 
 impl ClusterState {
@@ -246,9 +246,9 @@ impl ClusterState {
             && self.nodes.iter().filter(|node| is_possible_successor(node)).all(|node| self.has_confirmed(node))
     }
 
-    /// Whether a node is a voter that would tell this one of its failure. Redis and Valkey do not.
+    /// Whether a node is a voter that would tell this one of its failure, and of a vote for its replica.
     fn is_telling_voter(&self, node: &ClusterNode) -> bool {
-        self.is_voter(node) && node.contact.is_kin
+        self.is_voter(node) && node.contact.shows_votes
     }
 
     fn has_confirmed(&self, node: &ClusterNode) -> bool {
@@ -451,8 +451,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slotcore_voter_and_only_a_later_ping_shorten_the_wait_after_a_standstill() {
-        for (is_kin, pinged_ms, serves) in [(true, 1_000, true), (true, 999, false), (false, 1_000, false)] {
+    fn only_a_voter_that_shows_its_votes_and_only_a_later_ping_shorten_the_wait_after_a_standstill() {
+        for (shows_votes, pinged_ms, serves) in [(true, 1_000, true), (true, 999, false), (false, 1_000, false)] {
             let mut state = state();
             assign(&mut state, 0, 16382);
             let id = HexId::parse(&[b'a'; 40]).unwrap();
@@ -460,7 +460,8 @@ mod tests {
             state.set_owner(Slot::new(16383), Some(voter));
             assert!(state.evaluate(0) && state.doubt(1_000, Doubt::UntilRejoined));
             let contact = &mut state.node_mut(voter).contact;
-            (contact.is_kin, contact.answered_ms, contact.confirmed_ms) = (is_kin, 1_000, Some(pinged_ms));
+            contact.is_kin = true;
+            (contact.shows_votes, contact.answered_ms, contact.confirmed_ms) = (shows_votes, 1_000, Some(pinged_ms));
             assert_eq!(state.evaluate(1_100), serves);
             assert_eq!(state.may_be_replaced(1_100), !serves);
             state.evaluate(6_000);

@@ -32,8 +32,10 @@ pub struct Kin {
 /// A random number that tells two processes with one node id apart. The header has no room for a longer one.
 pub type ProcessMark = NonZeroU16;
 
-/// The rules that slotcore follows since 0.11. `auth` refuses a node with a lower revision.
-pub const REVISION: u8 = 5;
+/// The rules that this release follows. From 6 on, a voter's gossip shows a primary that it has voted for a successor.
+pub const REVISION: u8 = 6;
+/// The revision of 0.15. `auth` refuses a node with a lower one.
+pub const REVISION_MIN: u8 = 5;
 
 /// What nodes.conf says of this node's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -606,6 +606,23 @@ fn no_write_waits_for_a_replica_that_has_failed() {
 }
 
 #[test]
+fn a_replica_that_has_failed_counts_again_when_the_voters_hear_it() {
+    simulate(3, |seed| {
+        let mut shard = Shard::in_cluster(seed, 3, 1, "--cluster-replica-validity-factor 0");
+        let (primary, replica) = ([shard.primary.clone()], shard.replicas.clone());
+        Shard::cut_one_way(&primary, &replica);
+        Shard::cut_one_way(&replica, &primary);
+        replica[0].process().pause();
+        wait_until("the replica has failed", || shard.has_failed_replica());
+        replica[0].process().resume();
+        shard.write_unhindered_for(20_000);
+        assert!(shard.has_failed_replica());
+        shard.cut_with(&[]);
+        shard.write_until_held();
+    });
+}
+
+#[test]
 fn a_replica_that_has_failed_counts_again_when_it_acknowledges() {
     simulate(4, |seed| {
         let mut shard = Shard::in_cluster(seed, 3, 1, "");

@@ -51,7 +51,7 @@ use super::group_key::KeyId;
 use super::machine::{Action, Event, Fact, LinkId, Machine, Now};
 use super::message::{Body, Header, Message};
 use super::node_key::{NodeKey, PublicKey};
-use super::standing::REVISION;
+use super::standing::REVISION_MIN;
 use super::state::ClusterState;
 use crate::base::hex::HexId;
 use facts::{Remote, is_member};
@@ -362,7 +362,7 @@ fn is_of_earlier_release(Message { header, body }: &Message) -> bool {
         Body::Ping(gossip) | Body::Pong(gossip) | Body::Meet(gossip) => gossip.extensions.group.as_ref(),
         _ => None,
     };
-    header.kin.is_some_and(|kin| kin.revision < REVISION)
+    header.kin.is_some_and(|kin| kin.revision < REVISION_MIN)
         || group.is_some_and(|group| group.whole_users_digest.is_none())
 }
 

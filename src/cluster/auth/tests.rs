@@ -13,7 +13,7 @@ use crate::cluster::machine::Ends;
 use crate::cluster::message::{Extensions, Gossip, decode};
 use crate::cluster::nodes_conf;
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::Kin;
+use crate::cluster::standing::{Kin, REVISION};
 use crate::config::Config;
 
 /// The two ends of a link: the dialler's, and the acceptor's. `number` stands for their nonces.
@@ -194,9 +194,11 @@ fn pong(revision: Option<u8>) -> Message {
 
 #[test]
 fn not_even_a_voter_at_its_address_counts_without_the_handshake() {
-    for (revision, cause) in
-        [(Some(REVISION - 1), Cause::EarlierRelease), (Some(REVISION), Cause::BadHandshake), (None, Cause::OtherGroup)]
-    {
+    for (revision, cause) in [
+        (Some(REVISION_MIN - 1), Cause::EarlierRelease),
+        (Some(REVISION), Cause::BadHandshake),
+        (None, Cause::OtherGroup),
+    ] {
         let mut member = Member::new();
         assert!(!member.dial("10.0.0.2", pong(revision)));
         assert_eq!(member.auth.status(member.machine.state()).refusals[0].cause, cause);

@@ -178,7 +178,7 @@ fn could_be_elected(state: &ClusterState, now: Now, node: &ClusterNode, progress
     let stands_back =
         contact.lifecycle.is_leaving || contact.standing.stands_back && !has_acknowledged_since(contact.data_ms);
     // The flag stays until the replica answers on the bus, which may be later than its first acknowledgement.
-    let has_failed = node.has_failed() && !has_acknowledged_since(contact.failed_ms);
+    let has_failed = node.is_down_for_all() && !has_acknowledged_since(contact.failed_ms);
     // The link of another server may be there, with an address that this node does not recognise.
     let is_recognised = contact.is_kin || progress.offset.is_some();
     let is_outdated = state.settings.validity().is_exceeded_by(now.ms.saturating_sub(progress.heard_ms));

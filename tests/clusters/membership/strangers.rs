@@ -9,7 +9,7 @@ use slotcore::base::hex::HexId;
 use slotcore::cluster::auth::message::AuthMessage;
 use slotcore::cluster::group_users::{GroupUsers, UserEvent};
 use slotcore::cluster::message::{Body, Header, Message, decode, packet_len};
-use slotcore::cluster::standing::{Kin, REVISION};
+use slotcore::cluster::standing::{Kin, REVISION_MIN};
 use slotcore::cluster::sync::message::SyncMessage;
 
 use crate::cluster::{Node, PORT};
@@ -105,7 +105,7 @@ fn relay(dialler: &mut TcpStream, acceptor: &mut TcpStream) -> Recording {
 fn intrude(link: &mut TcpStream, sender: HexId) {
     let change = UserEvent::Changed(vec![(b"intruder".to_vec(), Some(b"user intruder on nopass".to_vec()))]);
     let body = Body::Sync(Box::new(SyncMessage::Users(GroupUsers::default().record(change, sender, 1).text())));
-    let kin = Some(Kin { revision: REVISION - 1, ..Kin::default() });
+    let kin = Some(Kin { revision: REVISION_MIN - 1, ..Kin::default() });
     send(link, &[Message { header: Header { sender, kin, ..Header::anonymous() }, body }]);
     assert!(!receive(link).iter().any(|packet| matches!(packet.body, Body::Sync(_))), "a stranger is told secrets");
 }

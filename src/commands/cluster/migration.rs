@@ -501,8 +501,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
-    // A fourth word could replace libraries.
-    if spec.has(Trait::LoadsFunctions) && args.len() == 3 {
+    if spec.has(Trait::LoadsFunctions) {
         return judge_library(core, index, command, args);
     }
     // A source sends the effects of its scripts. A script could write to any slot.
@@ -533,12 +532,15 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     run(RunsOn::Core(core.view.owners.owner(slot)), Some(slot))
 }
 
-/// Judges a source's FUNCTION LOAD. Without the right to it, the library stays behind and the move goes on.
+/// Judges a source's FUNCTION LOAD. The right to move slots is enough for a new library. A fourth word replaces one, which needs
+/// the right to the command. Without it, the new code stays behind and the move goes on.
 fn judge_library(core: &mut Core, index: u32, command: CommandId, args: &Args<'_>) -> Verdict {
     let caller = core.clients[index as usize].caller(core.view.id);
     let request = Request::new(command, *args, caller.db, &core.view.config);
-    if access::admit(core, &caller, &request, RefusalContext::Alone).is_err() {
-        tracing::warn!("Slot migration: a library of functions stays behind. The source's user needs +function|load");
+    if args.len() > 3 && access::admit(core, &caller, &request, RefusalContext::Alone).is_err() {
+        tracing::warn!(
+            "Slot migration: a library's new code stays behind, because the source's user lacks +function|load"
+        );
         return Verdict::Dropped;
     }
     if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, command.spec().flags) {

@@ -12,7 +12,7 @@ use crate::slow_scripts::SPIN;
 /// Loads a library with one function, which returns `result`.
 fn load(node: &Node, library: &str, function: &str, result: u32) {
     let code = format!("#!lua name={library}\nredis.register_function('{function}', function() return {result} end)");
-    node.must(&format!("FUNCTION LOAD \"{code}\""));
+    node.must(&format!("FUNCTION LOAD REPLACE \"{code}\""));
 }
 
 fn call(node: &Node, function: &str) -> String {
@@ -73,7 +73,7 @@ fn the_libraries_of_the_target_stay_and_a_conflict_fails_no_move() {
 }
 
 #[test]
-fn a_library_that_is_loaded_during_the_move_follows_too() {
+fn a_library_that_is_loaded_or_replaced_during_the_move_follows_too() {
     simulate(2, |_| {
         let cluster = Cluster::create(3, 0, "--cores 2 --active-cores all");
         let (source, target) = (cluster.node(0), cluster.node(1));
@@ -83,14 +83,15 @@ fn a_library_that_is_loaded_during_the_move_follows_too() {
         source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id()));
         wait_until("the first library comes", || target.info("number_of_libraries") == "1");
         load(&source, "late", "b", 2);
+        load(&source, "early", "a", 3);
         assert!(source.myself().unwrap().has_slot(0));
         wait_for_slot(&target);
-        assert_eq!(["a", "b"].map(|function| call(&target, function)), [":1", ":2"]);
+        assert_eq!(["a", "b"].map(|function| call(&target, function)), [":3", ":2"]);
     });
 }
 
 #[test]
-fn without_the_right_to_load_functions_only_the_keys_move() {
+fn the_right_to_move_slots_is_enough_for_a_new_library() {
     simulate(1, |_| {
         let cluster = Cluster::create(3, 0, "");
         let (source, target) = (cluster.node(0), cluster.node(1));
@@ -102,10 +103,6 @@ fn without_the_right_to_load_functions_only_the_keys_move() {
         let reshard = format!("reshard {} {slots} --cluster-yes", source.address());
         tool(&reshard).unwrap();
         assert_has_all_keys(&target);
-        assert_eq!(call(&target, "a"), "-ERR Function not found");
-        target.wait_for_log("The source's user needs +function|load");
-        target.must("ACL SETUSER mover +function|load");
-        tool(&reshard).unwrap();
         assert_eq!(call(&target, "a"), ":1");
     });
 }

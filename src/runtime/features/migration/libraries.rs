@@ -5,12 +5,15 @@
 //! target  CLUSTER SYNCSLOTS CAPA libraries name ...   those of them that it lacks
 //! source  FUNCTION LOAD code                          for each of these
 //! source  CLUSTER SYNCSLOTS CAPA libraries-sent
-//! source  FUNCTION LOAD code                          before PAUSED, for each library that it has loaded since the offer
+//! source  FUNCTION LOAD [REPLACE] code                before PAUSED, for each library that it has loaded since the offer.
+//!                                                     REPLACE is only for those that the target has asked for
 //! ```
 //!
 //! A target that does not know the offer does not answer, and gets no code. One that lacks libraries asks for the pause only
 //! when they have come, so that no writes are held while it compiles them. They become safe with the keys (`safeguard`).
-//! The target runs FUNCTION LOAD with the rights of the source's user. A library that it cannot load stays behind.
+//! A library that the target cannot load stays behind, unless memory is short: that fails the move, as a key does.
+
+use hashbrown::HashSet;
 
 use super::{job_named, safeguard, say_words, send, state_mut};
 use crate::base::hex::HexId;
@@ -25,6 +28,11 @@ const WORDS: [&[u8]; 2] = [b"CAPA", b"libraries"];
 const NAMES_AT: usize = 2 + WORDS.len();
 /// What follows CLUSTER SYNCSLOTS behind the libraries that the target has asked for.
 pub(super) const SENT: [&[u8]; 2] = [b"CAPA", b"libraries-sent"];
+
+/// The words before a library's code.
+type Command = &'static [&'static [u8]];
+const LOAD: Command = &[b"FUNCTION", b"LOAD"];
+const REPLACE: Command = &[b"FUNCTION", b"LOAD", b"REPLACE"];
 
 /// The state of all jobs.
 #[derive(Default)]
@@ -45,14 +53,15 @@ struct Offer {
     job: HexId,
     /// The highest generation among the libraries that were offered.
     generation: u64,
-    is_answered: bool,
+    /// The names that the target has asked for. `None` until it has answered.
+    lacking: Option<HashSet<Vec<u8>>>,
 }
 
 /// Names this node's libraries to the target of a job.
 pub(super) fn offer(host: &mut impl FirstHost, job: HexId) {
     let libraries = host.core().scripting.libraries().clone();
     let generation = libraries.iter().map(|library| library.generation).max().unwrap_or(0);
-    state_mut(host).libraries.offers.push(Offer { job, generation, is_answered: false });
+    state_mut(host).libraries.offers.push(Offer { job, generation, lacking: None });
     say_names(host, job, libraries.iter().map(|library| library.name.as_slice()));
 }
 
@@ -73,14 +82,10 @@ pub(super) fn hear(host: &mut impl FirstHost, job: HexId, args: &Args<'_>) {
         }
         return say_names(host, job, lacking.into_iter());
     }
-    let Some(offer) = state_mut(host).libraries.offers.iter_mut().find(|offer| offer.job == job && !offer.is_answered)
-    else {
-        return;
-    };
-    offer.is_answered = true;
-    let generation = offer.generation;
-    let lacking: hashbrown::HashSet<&[u8]> = names.collect();
-    send_where(host, job, |library| library.generation <= generation && lacking.contains(library.name.as_slice()));
+    let is_open = |offer: &&mut Offer| offer.job == job && offer.lacking.is_none();
+    let Some(offer) = state_mut(host).libraries.offers.iter_mut().find(is_open) else { return };
+    let lacking = offer.lacking.insert(names.map(Vec::from).collect()).clone();
+    send_where(host, job, |library| lacking.contains(library.name.as_slice()).then_some(LOAD));
     say_words(host, job, &SENT);
 }
 
@@ -102,10 +107,13 @@ pub(super) fn on_sent(host: &mut impl FirstHost, job: HexId) {
 
 /// Sends the libraries that were loaded since the offer. Writes are held, so no more can come.
 pub(super) fn send_newer(host: &mut impl FirstHost, job: HexId) {
-    let answered = state_mut(host).libraries.offers.iter().find(|offer| offer.job == job && offer.is_answered);
-    if let Some(generation) = answered.map(|offer| offer.generation) {
-        send_where(host, job, |library| library.generation > generation);
-    }
+    let offer = state_mut(host).libraries.offers.iter().find(|offer| offer.job == job);
+    let Some((generation, sent)) = offer.and_then(|offer| Some((offer.generation, offer.lacking.clone()?))) else {
+        return;
+    };
+    send_where(host, job, |library| {
+        (library.generation > generation).then(|| if sent.contains(library.name.as_slice()) { REPLACE } else { LOAD })
+    });
 }
 
 /// The job has ended.
@@ -119,10 +127,13 @@ fn say_names<'a>(host: &mut impl FirstHost, job: HexId, names: impl Iterator<Ite
     say_words(host, job, &Vec::from_iter(WORDS.into_iter().chain(names)));
 }
 
-fn send_where(host: &mut impl FirstHost, job: HexId, is_wanted: impl Fn(&Library) -> bool) {
+/// Sends each library for which `command_for` has a command.
+fn send_where(host: &mut impl FirstHost, job: HexId, command_for: impl Fn(&Library) -> Option<Command>) {
     let mut bytes = Vec::new();
-    for library in host.core().scripting.libraries().iter().filter(|library| is_wanted(library)) {
-        write_request(&mut bytes, [&b"FUNCTION"[..], b"LOAD", &library.code].into_iter());
+    for library in host.core().scripting.libraries().iter() {
+        if let Some(command) = command_for(library) {
+            write_request(&mut bytes, [command, &[&library.code[..]]].concat().into_iter());
+        }
     }
     if let Some(target) = state_mut(host).traffic.end_of(job).filter(|_| !bytes.is_empty()) {
         send(host, target, bytes);

@@ -24,7 +24,8 @@ pub fn refresh(core: &mut FirstCore<'_>, users_version: &mut Option<u64>) {
 /// The users that are on, and may run PSYNC. In a cluster that has none, all that are on: it may have a password all the same.
 fn replica_users(core: &Core) -> ReplicaUsers {
     let users = || core.view.accounts.all().filter(|account| account.user.is_on);
-    let may_replicate = |account: &Account| replication::may_replicate(&account.rights, &core.view.config);
+    let allows_replication = replication::replication_check(&core.view.config);
+    let may_replicate = |account: &Account| allows_replication(&account.rights);
     let takes_all = core.view.config.cluster_enabled && !users().any(may_replicate);
     let replicas = users().filter(|account| takes_all || may_replicate(account));
     replicas.map(|account| (account.name.clone(), account.user.passwords.clone())).collect()

@@ -22,8 +22,8 @@ impl<'a> Findings<'a> {
                     format!("{first} and {} lack the password or the cluster-secret", count(unproven - 1, "other node"))
                 }
             };
-            let advice = "Others can join through such a node. Give it the password and any cluster-secret, or replace it \
-                          with this release.";
+            let advice = "Others can join through such a node. Give it the password and any cluster-secret. Redis and Valkey \
+                          never ask for those on the bus: replace them with this release.";
             self.add(Severity::Warning, title, advice, self.cli(node, words));
         }
     }
@@ -71,8 +71,8 @@ fn remedy(cause: &str) -> &'static str {
         "no-password" => "Give the new member the group's password as masterauth, or none if the group has none.",
         "unlisted-witness" => "Add the witness to group-members on all members, or give it the password.",
         "not-invited" => {
-            "If that node is not meant to join, do nothing. Otherwise give it the cluster's password, or send a member \
-             CLUSTER MEET with its address."
+            "If that node belongs to another cluster, do nothing. Otherwise give it the cluster's password, or send the \
+             members CLUSTER MEET with its address. Redis and Valkey need the CLUSTER MEET."
         }
         "protected-mode" => {
             "If that node is not meant to join, do nothing. Otherwise give all nodes a password, or send the node in \

@@ -82,6 +82,8 @@ impl NodesFile {
     /// Takes all permissions from other users for the files that are written from now on, because these have a secret.
     /// Returns true if the present file has any.
     pub fn hide_from_others(&mut self) -> bool {
+        // A file that a killed process has left would keep its own mode.
+        _ = std::fs::remove_file(with_suffix(&self.path, TEMPORARY_SUFFIX));
         let mode = self.mode & !0o007;
         std::mem::replace(&mut self.mode, mode) != mode
     }
@@ -249,14 +251,7 @@ fn read(file: &mut File) -> io::Result<Vec<u8>> {
 
 /// A complete file, on disk if it is to be, locked before it gets its name, so that there is no moment without a lock.
 fn write(path: &Path, mode: u32, content: &[u8], is_synced: bool) -> io::Result<File> {
-    let create = || OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path);
-    // A file that a killed process has left would keep its own mode.
-    let mut file = match create() {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            std::fs::remove_file(path).and_then(|()| create())
-        }
-        created => created,
-    }?;
+    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(mode).open(path)?;
     file.try_lock().map_err(io::Error::from)?;
     file.write_all(content)?;
     if is_synced {

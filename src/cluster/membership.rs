@@ -145,6 +145,8 @@ impl Membership {
             state
         };
         let mut auth = Authenticator::new(&seed);
+        // A key from the file counts even if the file cannot be written now.
+        auth.note_stored(&state);
         state.node_key = auth.missing_key(&state).or(state.node_key.take());
         let mut journal = Journal::open(file, &mut state.group_users);
         // An older version's file, or one whose announced address is another one now, is brought up to date.

@@ -149,13 +149,17 @@ fn forget_and_reset_revoke_a_key() {
 }
 
 #[test]
-fn a_key_that_the_disk_has_refused_is_shown_to_nobody() {
-    simulate(1, |_| {
+fn with_a_full_disk_a_node_shows_its_stored_key_and_no_other() {
+    simulate(2, |seed| {
         let cluster = SetUp::OnlyDigests.cluster();
         let member = cluster.node(2);
         member.kill();
-        remove_key(&member);
-        member.host.set_disk(Disk { is_full: true, ..Disk::default() });
+        if seed == 0 {
+            remove_key(&member)
+        } else {
+            member.change_address()
+        }
+        member.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
         member.restart();
         member.wait_for_log("Can't update the cluster config file");
         sleep_ms(2000);

@@ -158,10 +158,13 @@ impl Authenticator {
     fn examine(&self, state: &ClusterState, exchange: &Exchange, proof: &Proof) -> Option<Evidence> {
         let Exchange { peer, session, .. } = exchange;
         let mut evidence = self.credentials.examine(&session.incoming, state.group_key.as_ref(), proof)?;
+        let stored = stored_key(state, &peer.node);
         if let Some(key) = &peer.key {
             self.process.is_node_tag(session, key, &proof.node_key?).then_some(())?;
-            evidence.has_key |= stored_key(state, &peer.node) == Some(*key);
+            evidence.has_key |= stored == Some(*key);
         }
+        evidence.has_key |=
+            stored.zip(proof.former_key).is_some_and(|(key, tag)| self.process.is_node_tag(session, &key, &tag));
         Some(evidence)
     }
 
@@ -272,6 +275,9 @@ impl Authenticator {
         }
         if !state.is_in_group() {
             proof.node_key = self.node_key.as_ref().and_then(|key| session.node_tag(key));
+            // After a reset this node stays the member at its address, and is a new node on the links that it dials.
+            let former_key = self.former_key.as_ref().filter(|_| !remote.is_dialled);
+            proof.former_key = former_key.and_then(|key| session.node_tag(key));
             let is_mutual = is_member(state, &peer.node) && (peer.knows_dialler || !remote.is_dialled);
             proof.side = Some(if is_mutual { Side::default() } else { self.own_side(state) });
         }

@@ -7,7 +7,7 @@
 //!   group     text name, text origin, optional 16 key id, flag: witness, flag: wants a certificate, list of text users
 //! proof       32 process tag, optional 32 group key tag, list of 32 secret tags, list of 32 digest tags,
 //!             list of (text user, text masked password), optional (list of text certificates, 2 scheme, text signature),
-//!             optional 32 node key tag, optional side
+//!             optional 32 node key tag, optional side, optional 32 former key tag
 //!   side      optional 2048 slots, flag: may have keys, text of 8 for each member
 //! refusal     1 cause, flag: provisional
 //! key         16 key id, 32 masked key
@@ -73,7 +73,7 @@ pub struct Hello {
     pub key: Option<PublicKey>,
     /// Of an acceptor: the dialler is a member there.
     pub knows_dialler: bool,
-    /// It is too old to be a member. This is not sent: the hello of such a release ends early.
+    /// It is too old to be a member. The hello of such a release ends after the group.
     pub is_earlier_release: bool,
 }
 
@@ -107,6 +107,8 @@ pub struct Proof {
     pub node_key: Option<Tag>,
     /// The cluster that it belongs to. `None` in a group.
     pub side: Option<Side>,
+    /// It has the private key that it has named before a reset.
+    pub former_key: Option<Tag>,
 }
 
 impl AuthMessage {
@@ -151,6 +153,9 @@ fn write_hello(hello: &Hello, out: &mut Vec<u8>) {
         out.extend([u8::from(group.is_witness), u8::from(group.wants_certificate)]);
         write_list(&group.users, out, |user, out| write_text(user, out));
     });
+    if hello.is_earlier_release {
+        return;
+    }
     out.extend([u8::from(hello.wants_password), u8::from(hello.wants_certificate)]);
     write_optional(hello.key, out, |key, out| out.put_slice(&key));
     out.put_u8(hello.knows_dialler.into());
@@ -202,6 +207,7 @@ fn write_proof(proof: &Proof, out: &mut Vec<u8>) {
         out.put_u8(side.may_have_keys.into());
         write_text(&Vec::from_iter(side.members.iter().take(MEMBERS_MAX).flat_map(|member| member.to_be_bytes())), out);
     });
+    write_optional(proof.former_key, out, |tag, out| out.put_slice(&tag));
 }
 
 fn read_proof(fields: &mut Reader<'_>) -> Option<Proof> {
@@ -217,6 +223,7 @@ fn read_proof(fields: &mut Reader<'_>) -> Option<Proof> {
         })?,
         node_key: fields.unless_ended(|fields| fields.optional(Reader::array))?,
         side: fields.unless_ended(|fields| fields.optional(read_side))?,
+        former_key: fields.unless_ended(|fields| fields.optional(Reader::array))?,
     })
 }
 

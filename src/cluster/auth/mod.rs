@@ -72,6 +72,8 @@ pub struct Authenticator {
     process: ProcessKey,
     /// The key of this node of a cluster, once nodes.conf has it on the disk. Members would otherwise store a key that a restart loses.
     node_key: Option<NodeKey>,
+    /// Its key before CLUSTER RESET. The members that still list this node learn the new key by it.
+    former_key: Option<NodeKey>,
     credentials: BusCredentials,
     /// A link without an entry has carried no packet yet.
     links: BTreeMap<LinkId, Stage>,
@@ -155,6 +157,7 @@ impl Authenticator {
         Authenticator {
             process: ProcessKey::new(seed),
             node_key: None,
+            former_key: None,
             credentials: BusCredentials::default(),
             links: BTreeMap::new(),
             reached: Vec::new(),
@@ -242,7 +245,9 @@ impl Authenticator {
     /// Returns the actions of a step with the handshake's own packets, and without those that must wait.
     pub fn filter(&mut self, machine: &mut Machine, actions: Vec<Action>) -> Vec<Action> {
         if let Some(key) = self.missing_key(machine.state()) {
-            self.node_key = None;
+            // The key that a duplicate gives up is the original's.
+            self.former_key =
+                self.node_key.take().or(self.former_key.take()).filter(|_| !machine.state().outlook.is_duplicate);
             machine.note(Fact::NodeKey(key));
         }
         let has_joined = machine.state().map().is_group();

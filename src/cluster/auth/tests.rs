@@ -106,6 +106,7 @@ fn a_message_is_read_as_it_was_written_and_may_end_only_before_an_optional_field
             secrets: vec![[2; 32]],
             certificate: Some(signature),
             node_key: Some([5; 32]),
+            former_key: Some([6; 32]),
             side,
             ..proof
         }),
@@ -116,7 +117,7 @@ fn a_message_is_read_as_it_was_written_and_may_end_only_before_an_optional_field
         let Body::Auth(bytes) = decode(&packet).unwrap().body else { panic!("{message:?}") };
         let optional_count = match message {
             AuthMessage::Hello(_) => 4,
-            AuthMessage::Proof(_) => 2,
+            AuthMessage::Proof(_) => 3,
             _ => 0,
         };
         assert_eq!((0..bytes.len()).filter_map(|length| AuthMessage::parse(&bytes[..length])).count(), optional_count);

@@ -7,6 +7,7 @@ use std::fmt;
 
 use aws_lc_rs::agreement::{PrivateKey, X25519};
 
+use super::group_key::{GROUP_KEY_VARIABLE, GroupKey};
 use super::node::NodeIndex;
 use super::state::ClusterState;
 use crate::base::hex::{self, HexId};
@@ -44,9 +45,10 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// The keys that have been read from nodes.conf.
+/// The keys that have been read from nodes.conf: those of a cluster, or the one of a group.
 #[derive(Default)]
 pub(super) struct StoredKeys {
+    group: Option<GroupKey>,
     own: Option<NodeKey>,
     members: Vec<(HexId, PublicKey)>,
 }
@@ -54,7 +56,9 @@ pub(super) struct StoredKeys {
 impl StoredKeys {
     /// Reads a variable of nodes.conf, if it is one of these. `None` if its value is damaged.
     pub fn read_variable(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
-        if name.eq_ignore_ascii_case(OWN_VARIABLE.as_bytes()) {
+        if name.eq_ignore_ascii_case(GROUP_KEY_VARIABLE.as_bytes()) {
+            self.group = Some(GroupKey::parse(value)?);
+        } else if name.eq_ignore_ascii_case(OWN_VARIABLE.as_bytes()) {
             self.own = Some(NodeKey::new(parse_key(value)?));
         } else if name.eq_ignore_ascii_case(MEMBERS_VARIABLE.as_bytes()) {
             let member = |entry: &[u8]| {
@@ -68,6 +72,7 @@ impl StoredKeys {
 
     /// Gives the nodes their keys. The key of a node whose line an operator has deleted is dropped.
     pub fn apply(self, state: &mut ClusterState) {
+        state.group_key = self.group;
         state.node_key = self.own;
         for (id, key) in self.members {
             if let Some(index) = state.find(&id).filter(|index| *index != NodeIndex::MYSELF) {

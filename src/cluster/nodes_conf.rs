@@ -8,7 +8,7 @@
 use super::clones::StoredClones;
 use super::describe::{self, Form};
 use super::epochs::Epochs;
-use super::group_key::{GROUP_KEY_VARIABLE, GroupKey};
+use super::group_key::GROUP_KEY_VARIABLE;
 use super::group_users::GroupUsers;
 use super::journal::Content;
 use super::node::table::{NodeTable, StoredNode};
@@ -186,7 +186,6 @@ struct NodesConfReader {
     data: StoredData,
     clones: StoredClones,
     keys: StoredKeys,
-    group_key: Option<GroupKey>,
     group_users: GroupUsers,
     sync: StoredSync,
 }
@@ -231,8 +230,6 @@ impl NodesConfReader {
                     Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
             } else if name.eq_ignore_ascii_case(OUTLIVED.as_bytes()) {
                 self.data.is_outlived = *value != b"0";
-            } else if name.eq_ignore_ascii_case(GROUP_KEY_VARIABLE.as_bytes()) {
-                self.group_key = Some(GroupKey::parse(value).ok_or("the value of group-key is damaged")?);
             } else if self.group_users.read_variable(name, value).and(self.keys.read_variable(name, value)).is_none() {
                 return Err(format!("the value of {} is damaged", shown(name)));
             } else if self.clones.read_variable(name, value).and(self.sync.read_variable(name, value)).is_none() {
@@ -389,7 +386,6 @@ impl NodesConfReader {
         (state.data, state.group_users) = (self.data, self.group_users);
         state.clones = self.clones;
         self.keys.apply(&mut state);
-        state.group_key = self.group_key;
         state.sync = self.sync;
         state.unclaimed = self.unclaimed.clone();
         let unowned: SlotSet = self.unclaimed.slots().iter().filter(|slot| state.owner(*slot).is_none()).collect();

@@ -284,7 +284,8 @@ fn nodes_conf_carries_identity_and_slots_over_a_restart() {
         let text = fs::read_to_string(server.dir.join("nodes.conf")).expect("nodes.conf");
         assert!(text.contains(&format!("{id} ")), "{text}");
         assert!(text.contains("myself,master - 0 0 0 connected 0-5 7-16383"), "{text}");
-        assert!(text.trim_end().ends_with("vars currentEpoch 0 lastVoteEpoch 0"), "{text}");
+        let without_key = text.trim_end().split(" node-key ").next().unwrap_or_default();
+        assert!(without_key.ends_with("vars currentEpoch 0 lastVoteEpoch 0"), "{text}");
         server.restart();
         let client = &mut server.connect();
         assert_eq!(client.must("CLUSTER MYID").text(), id);

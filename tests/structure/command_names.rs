@@ -54,7 +54,7 @@ const OTHER_USES: &[(&str, &str, &str)] = &[
     ),
     ("runtime/features/aof/check_aof.rs", "incr", "a kind of file"),
     ("runtime/features/aof/folder.rs", "sync", "a part of a file's name"),
-    ("runtime/features/bus/credentials.rs", "psync", "a request that it makes up, to ask for a user's rights"),
+    ("engine/accounts/replication.rs", "psync", "a request that it makes up, to ask for a user's rights"),
     ("runtime/features/group/facts.rs", "failover", "a request that it makes up, to ask for a user's rights"),
     ("runtime/features/loading/commands.rs", "select", "the framing of records"),
     ("runtime/features/loading/reader.rs", "incr", "a kind of file"),

@@ -85,8 +85,14 @@ struct CoreLine {
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
     module_kinds: AtomicU16,
-    cut_uses_other_databases: AtomicBool,
-    cut_module_kinds: AtomicU16,
+    cut: CutLine,
+}
+
+/// What one core had at the last snapshot point.
+#[derive(Default)]
+struct CutLine {
+    uses_other_databases: AtomicBool,
+    module_kinds: AtomicU16,
 }
 
 /// The work of one core that waits for memory.
@@ -562,8 +568,8 @@ impl Ledger for CoreLedger {
     }
 
     fn offer_cut_contents(&self, contents: CutContents) {
-        self.line(self.id).cut_uses_other_databases.store(contents.uses_other_databases, Ordering::Relaxed);
-        self.line(self.id).cut_module_kinds.store(contents.module_kinds.0, Ordering::Relaxed);
+        self.line(self.id).cut.uses_other_databases.store(contents.uses_other_databases, Ordering::Relaxed);
+        self.line(self.id).cut.module_kinds.store(contents.module_kinds.0, Ordering::Relaxed);
         // A replica that comes right after the cut is judged by these.
         self.offer_other_databases(contents.uses_other_databases);
         self.offer_module_kinds(contents.module_kinds);
@@ -572,9 +578,9 @@ impl Ledger for CoreLedger {
     fn cut_contents(&self) -> CutContents {
         let lines = || self.node.cores.iter();
         CutContents {
-            uses_other_databases: lines().any(|line| line.cut_uses_other_databases.load(Ordering::Relaxed)),
+            uses_other_databases: lines().any(|line| line.cut.uses_other_databases.load(Ordering::Relaxed)),
             module_kinds: ModuleKinds(
-                lines().fold(0, |bits, line| bits | line.cut_module_kinds.load(Ordering::Relaxed)),
+                lines().fold(0, |bits, line| bits | line.cut.module_kinds.load(Ordering::Relaxed)),
             ),
         }
     }

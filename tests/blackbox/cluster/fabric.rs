@@ -10,12 +10,14 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
+use slotcore::cluster::auth::message::AuthMessage;
+use slotcore::cluster::message::{Body, Message, decode, packet_len};
+
 use super::nodes::{id_of, node};
 use crate::support::{Kind, Server, uninterrupted};
 
-/// A packet's beginning, up to the id of its sender and with it (`clusterMsg` in Redis's cluster.h).
-const SENDER_AT: usize = 40;
-const SENDER_END: usize = SENDER_AT + 40;
+/// A packet's beginning, up to the end of its length.
+const PREFIX_BYTES: usize = 8;
 const PIECE_BYTES: usize = 16 << 10;
 
 /// Nodes by their place in the cluster.
@@ -162,15 +164,23 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>, place: Place, is_bus: bo
 }
 
 fn pass_bus(mut near: TcpStream, port: u16, to: Place, shared: &Arc<Shared>) {
-    let mut start = [0; SENDER_END];
-    if near.read_exact(&mut start).is_err() {
-        return;
-    }
-    let sender = String::from_utf8_lossy(&start[SENDER_AT..]).into_owned();
+    let Some((start, sender)) = first_packet(&mut near) else { return };
     let Some(from) = shared.lock().places.get(&sender).copied() else { return };
     let there = move |state: &State| !state.cut.contains(&(from, to));
     let back = move |state: &State| !state.cut.contains(&(to, from));
     pass(near, port, &start, shared, there, back);
+}
+
+/// Reads the first packet of a link. Returns it with the id of the node that has dialled.
+fn first_packet(link: &mut TcpStream) -> Option<(Vec<u8>, String)> {
+    let mut packet = vec![0; PREFIX_BYTES];
+    link.read_exact(&mut packet).ok()?;
+    packet.resize(packet_len(&packet).ok()??, 0);
+    link.read_exact(&mut packet[PREFIX_BYTES..]).ok()?;
+    let Message { header, body } = decode(&packet).ok()?;
+    let Body::Auth(bytes) = body else { return Some((packet, header.sender.to_string())) };
+    let AuthMessage::Hello(hello) = AuthMessage::parse(&bytes)? else { return None };
+    Some((packet, hello.node.to_string()))
 }
 
 fn pass_clients(near: TcpStream, port: u16, place: Place, shared: &Arc<Shared>) {

@@ -488,7 +488,9 @@ fn a_replica_is_elected_with_all_that_it_has_buffered() {
 #[test]
 fn a_promotion_does_not_give_up_a_buffer_that_waits_for_a_busy_core() {
     simulate(1, |_| {
-        let replica = orphan_with_buffer("--cores 4 --active-cores all --busy-reply-threshold 60000", 200);
+        // An election would race with the order when the buffer ends.
+        let options = "--cores 4 --active-cores all --busy-reply-threshold 60000 --cluster-replica-no-failover yes";
+        let replica = orphan_with_buffer(options, 200);
         let [mut first, mut second] = [(); 2].map(|()| replica.client());
         first.set_timeout(Duration::from_secs(60)).and(second.set_timeout(Duration::from_secs(60))).unwrap();
         assert_eq!(second.ask("READONLY"), "+OK");

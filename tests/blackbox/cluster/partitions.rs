@@ -100,8 +100,11 @@ fn a_redis_primary_on_its_own_is_replaced_by_a_slotcore_replica() {
 #[test]
 fn a_primary_that_nobody_hears_is_replaced_and_follows() {
     let parted = Parted::new(Kind::Slotcore, Kind::Slotcore);
+    // The others must keep their links. A new one carries nothing until the primary has answered its hello.
+    parted.nodes.iter().for_each(|node| _ = node.connect().must("CONFIG SET cluster-node-timeout 120000"));
     parted.fabric.cut(&[PRIMARY], &[REST, &[REPLICA]].concat());
     parted.fabric.hold(PRIMARY);
+    parted.nodes[REPLICA].connect().must("CLUSTER FAILOVER FORCE");
     assert!(holds_within(LIMIT, || is_primary(&parted.nodes[REPLICA])));
     // It hears who has its slots now, though it cannot say a word.
     assert!(holds_within(LIMIT, || !is_primary(&parted.nodes[PRIMARY])));

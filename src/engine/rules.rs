@@ -218,9 +218,9 @@ pub fn script_write_refusal(core: &Core, origin: Origin, follows_writes: bool) -
         () if is_read_only(core) && origin.applies(Check::ReadOnly) => Some(CommandError::ReadOnly),
         () if follows_writes || !origin.applies(Check::Health) => None,
         () if is_fenced(core) => Some(FENCED_WRITE),
-        () => {
-            core.view.disk.refusal.as_ref().map(disk_error).or(lacks_replicas(core).then_some(CommandError::NoReplicas))
-        }
+        () if let Some(refusal) = &core.view.disk.refusal => Some(disk_error(refusal)),
+        () if lacks_replicas(core) => Some(CommandError::NoReplicas),
+        () => None,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::script::{Digest, Job};
 
 /// EVAL and EVAL_RO: script numkeys [key ...] [arg ...].
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
-    let keys_count = keys_count(args, CommandError::NotAnInteger)?;
+    let keys_count = keys_count(args, || CommandError::NotAnInteger)?;
     let digest = match cx.core.scripting.cache().digest_of(&args[1]) {
         Some(digest) => digest,
         None => add(cx.core, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
@@ -25,7 +25,7 @@ fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandR
 /// EVALSHA and EVALSHA_RO: sha1 numkeys [key ...] [arg ...].
 fn evaluate_known(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let digest = Digest::named(&args[1]).ok_or(NO_SCRIPT)?;
-    let keys_count = keys_count(args, CommandError::NotAnInteger)?;
+    let keys_count = keys_count(args, || CommandError::NotAnInteger)?;
     run_known(cx, args, digest, keys_count, reads_only)
 }
 

@@ -21,7 +21,7 @@ fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResul
         return Err(CommandError::text_static("ERR Function not found"));
     };
     let (generation, flags, code, name) = (library.generation, facts.flags, library.code.clone(), facts.name.clone());
-    let not_a_number = CommandError::text_static("ERR Bad number of keys provided");
+    let not_a_number = || CommandError::text_static("ERR Bad number of keys provided");
     let keys_count = keys_count(args, not_a_number)?;
     if !cx.core.scripting.has_loaded(generation) {
         compile(cx.core, generation, &code).map_err(failed)?;

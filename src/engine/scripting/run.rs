@@ -378,8 +378,12 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
 ///
 /// # Errors
 /// Redis's texts.
-pub fn keys_count(args: &Args<'_>, not_a_number: CommandError) -> Result<usize, CommandError> {
-    let count = crate::base::number::parse_i64(&args[2]).ok_or(not_a_number)?;
+#[inline]
+pub fn keys_count(args: &Args<'_>, not_a_number: fn() -> CommandError) -> Result<usize, CommandError> {
+    let count = match &args[2] {
+        [digit @ b'0'..=b'9'] => i64::from(digit - b'0'),
+        text => crate::base::number::parse_i64(text).ok_or_else(not_a_number)?,
+    };
     let most = args.len() - 3;
     match usize::try_from(count) {
         Err(_) => Err(CommandError::text_static("ERR Number of keys can't be negative")),

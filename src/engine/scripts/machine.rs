@@ -21,6 +21,8 @@ pub(in crate::engine) struct Interpreter {
     number: u64,
     /// The digests of the scripts that it has compiled.
     compiled: HashSet<Digest>,
+    /// The last of them, which saves the lookup while one script runs again and again.
+    last_compiled: Option<Digest>,
     /// The generations of the libraries that it has loaded.
     loaded: HashSet<u64>,
     /// Whether it has done anything since the last collection of all garbage.
@@ -74,6 +76,7 @@ impl Scripting {
             engine,
             number: self.machines.newest,
             compiled: HashSet::default(),
+            last_compiled: None,
             loaded: HashSet::default(),
             has_run: true,
             is_busy: true,
@@ -101,13 +104,15 @@ impl Scripting {
 
     /// Whether the machine that is here has compiled a script.
     pub(in crate::engine) fn has_compiled(&self, digest: Digest) -> bool {
-        self.machines.idle.as_ref().is_some_and(|machine| machine.compiled.contains(&digest))
+        let Some(machine) = &self.machines.idle else { return false };
+        machine.last_compiled == Some(digest) || machine.compiled.contains(&digest)
     }
 
     /// The machine that is here has compiled a script.
     pub(in crate::engine) fn note_compiled(&mut self, digest: Digest) {
         if let Some(machine) = &mut self.machines.idle {
             machine.compiled.insert(digest);
+            machine.last_compiled = Some(digest);
         }
     }
 
@@ -130,7 +135,10 @@ impl Scripting {
 
     /// Has the machine forget a script.
     pub(in crate::engine) fn forget_compiled(&mut self, digest: Digest) {
-        self.forget(Job::Forget { digest }, |machine| machine.compiled.remove(&digest));
+        self.forget(Job::Forget { digest }, |machine| {
+            machine.last_compiled.take_if(|last| *last == digest);
+            machine.compiled.remove(&digest)
+        });
     }
 
     /// Runs a job that frees code, if `remove` finds that code in the books. A machine that is away catches up later.

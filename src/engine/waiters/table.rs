@@ -137,7 +137,11 @@ impl Blocked {
     }
 
     /// The next moment, in monotonic milliseconds, when somebody has waited long enough, or is to be run again.
+    #[inline]
     pub fn next_deadline_ms(&self) -> Option<u64> {
+        if self.deadlines.is_empty() && self.retries.is_empty() {
+            return None;
+        }
         self.deadlines.first().into_iter().chain(self.retries.first()).map(|(at_ms, _)| *at_ms).min()
     }
 

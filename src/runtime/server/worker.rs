@@ -573,7 +573,12 @@ impl<B: Backend> Worker<B> {
             self.server.connections.dirty[kept_count] = index;
             kept_count += usize::from(is_behind);
         }
-        self.server.connections.dirty.drain(kept_count..dirty_count);
+        let dirty = &mut self.server.connections.dirty;
+        if dirty.len() == dirty_count {
+            dirty.truncate(kept_count);
+        } else {
+            dirty.drain(kept_count..dirty_count);
+        }
     }
 
     #[inline(always)]

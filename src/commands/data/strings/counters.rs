@@ -39,9 +39,13 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => 0,
-        Some(value) => value.string()?.integer().ok_or(CommandError::NotAnInteger)?,
+        Some(value) => match value.string()?.integer() {
+            Some(integer) => integer,
+            None => return Err(CommandError::NotAnInteger),
+        },
     };
-    let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
+    // `ok_or` would build and drop its error for each call.
+    let Some(after) = before.checked_add(delta) else { return Err(CommandError::IncrementOverflow) };
     entry.set_integer(after);
     cx.reply.integer(after);
     cx.notify(NotifyFlags::STRING, "incrby", &args[1]);

@@ -8,6 +8,7 @@
 //! `commands::persistence` has the commands. `runtime::features` reads and writes the files.
 
 pub mod aof;
+pub mod copies;
 pub mod loading;
 pub mod rdb;
 pub mod snapshots;

@@ -1,5 +1,6 @@
 //! The state of persistence that core 0 keeps, and the view of it that every core has.
 
+use super::copies::SetAsideCopy;
 use super::loading::Loading;
 use super::snapshots::saving::Saving;
 use crate::config::Config;
@@ -11,6 +12,8 @@ pub struct Persistence {
     pub saving: Saving,
     pub append_only: AppendOnly,
     pub loading: Loading,
+    /// The copies that are set aside, from the oldest to the newest.
+    pub copies: Vec<SetAsideCopy>,
 }
 
 /// What every core must know of the node's files before it lets a request pass: a snapshot that core 0 publishes.

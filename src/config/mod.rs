@@ -380,6 +380,11 @@ impl Config {
         if self.port != 0 { self.port } else { self.tls_port }
     }
 
+    /// Whether the node writes files by itself: it has save points or append-only files.
+    pub fn is_persistent(&self) -> bool {
+        self.appendonly || !self.save.is_empty()
+    }
+
     /// Makes `name` the `dbfilename` of this process, because the configured one is another node's.
     pub fn use_port_snapshot(&mut self, name: String) {
         self.replaced_dbfilename = Some((std::mem::replace(&mut self.dbfilename, name.clone()), name));

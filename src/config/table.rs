@@ -338,6 +338,7 @@ directives! {
     rdbchecksum: bool = true; "rdbchecksum", YesNo, [IMMUTABLE], Now;
     rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict; "rdb-version-check", choice(), [], Now;
     rdb_del_sync_files: bool = false; "rdb-del-sync-files", YesNo, [], Now;
+    set_aside_data: bool = true; "set-aside-data", YesNo, [], Now;
     rdb_save_incremental_fsync: bool = true; "rdb-save-incremental-fsync", YesNo, [], Now;
     /// Microseconds for each key, for tests.
     rdb_key_save_delay: i32 = 0; "rdb-key-save-delay", integer(i32::MIN as i128, INT), [HIDDEN], Now;

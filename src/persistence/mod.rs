@@ -7,6 +7,7 @@
 //!
 //! `commands::persistence` has the commands. `runtime::features` reads and writes the files.
 
+pub mod ancestry;
 pub mod aof;
 pub mod copies;
 pub mod loading;

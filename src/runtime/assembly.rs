@@ -17,7 +17,7 @@ use super::features::group::GroupPorts;
 use super::features::host::Host;
 use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::metrics::Snapshots;
-use super::features::snapshots;
+use super::features::snapshots::own_files::{self, Found};
 use super::features::{bus, group, loading, metrics};
 use super::io::backend::Backend;
 use super::io::socket::{KERNEL_SOCKETS, SocketCalls};
@@ -154,6 +154,7 @@ pub struct FirstCoreSetup<A> {
     /// The progress of loading, if there is something to load.
     pub reading: Option<Reading>,
     pub own_snapshot: OwnSnapshot,
+    pub found: Found,
 }
 
 impl<A> FirstCoreSetup<A> {
@@ -167,6 +168,7 @@ impl<A> FirstCoreSetup<A> {
             append_only: None,
             reading: None,
             own_snapshot: OwnSnapshot::default(),
+            found: Found::default(),
         }
     }
 }
@@ -183,7 +185,8 @@ pub fn assemble_core<B: Backend>(
     mut random: Random,
 ) -> Worker<B> {
     let group_ports = first.as_mut().and_then(|first| first.group_ports.take());
-    let own_snapshot = first.as_mut().map(|first| std::mem::take(&mut first.own_snapshot));
+    let stored =
+        first.as_mut().map(|first| (std::mem::take(&mut first.own_snapshot), std::mem::take(&mut first.found)));
     let (acceptor, membership, bus, append_only, reading) = first.map_or((None, None, None, None, None), |first| {
         let acceptor: Rc<RefCell<dyn Acceptor>> = Rc::new(RefCell::new(first.acceptor));
         (Some(acceptor), first.membership, first.bus, first.append_only, first.reading)
@@ -192,7 +195,8 @@ pub fn assemble_core<B: Backend>(
     let core = new_core(id, setup, node, random);
     let mut server = CoreServer::new(core, mesh, setup.census.clone());
     if let Some(host) = &mut server.first() {
-        snapshots::start(host, own_snapshot.unwrap_or_default());
+        let (own_snapshot, found) = stored.unwrap_or_default();
+        own_files::start(host, own_snapshot, found);
         if let Some((folder, files)) = append_only {
             manager::start(host, folder, files);
         }

@@ -177,8 +177,9 @@ fn run(
     let has_slots = |cluster: &Membership| cluster.state().myself().slots().is_some_and(|slots| !slots.is_empty());
     let is_newcomer =
         config.cluster_enabled && config.replicaof.is_none() && !first.membership.as_deref().is_some_and(has_slots);
-    let StoredData { folder, plan, covered } = stored_data::find(config, is_newcomer)?;
+    let StoredData { folder, plan, covered, found } = stored_data::find(config, is_newcomer)?;
     first.own_snapshot = OwnSnapshot::at_start(config, name_lock, covered);
+    first.found = found;
     let (folder, append_only) = match folder {
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),

@@ -3,25 +3,27 @@
 //! | `appendonly` | The folder has | The node loads |
 //! |---|---|---|
 //! | `yes` | A manifest | The files that it names, even if they are empty |
+//! | `yes` | Files that have never held data, and a snapshot that somebody has put there | The snapshot, which becomes the base |
 //! | `yes` | No manifest | The snapshot, which becomes the base |
 //! | `no` | | The snapshot |
 //!
 //! A second node in a folder that has no snapshot of its own yet loads that of the first. The two may be a primary and a
 //! replica that have shared the file so far, and an empty primary would erase its replica. A cluster node without a
-//! role yet does not: the keys would be those of another shard.
+//! role yet does not: the keys would be those of another shard. The first node loads the snapshot of a stopped second one if
+//! that has gone on from its own.
 
-use std::fs;
 use std::path::Path;
 
 use super::features::aof::Folder;
 use super::features::aof::marker::{Gap, Marker};
-use super::features::data_dir::last_user::SnapshotVersion;
-use super::features::data_dir::set_aside::StoredFiles;
+use super::features::data_dir::copies::Copies;
+use super::features::data_dir::name_lock;
+use super::features::data_dir::snapshot_file::{SnapshotFile, SnapshotVersion};
+use super::features::data_dir::stored_files::StoredFiles;
 use super::features::loading::Plan;
 use super::features::snapshots::leftovers;
-use crate::base::whole_file;
+use super::features::snapshots::own_files::{Found, Loaded};
 use crate::config::Config;
-use crate::persistence::aof::format::EMPTY_BASE;
 
 /// What a start has found in `dir`.
 pub struct StoredData {
@@ -31,6 +33,7 @@ pub struct StoredData {
     pub plan: Option<Plan>,
     /// The snapshot whose data the node will have, so that it may overwrite it.
     pub covered: Option<SnapshotVersion>,
+    pub found: Found,
 }
 
 /// Looks for the node's data, and marks the append-only files if they will lack any. `is_newcomer` is true for a cluster
@@ -39,31 +42,37 @@ pub struct StoredData {
 /// # Errors
 /// One line for the operator: the node must not start.
 pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
-    let folder = config.appendonly.then(|| Folder::open(config)).transpose()?;
+    let mut folder = config.appendonly.then(|| Folder::open(config)).transpose()?;
     leftovers::remove(config);
-    let files = StoredFiles::of(config, false);
+    let files = StoredFiles::unused(config);
     let name = &config.dbfilename;
-    let shared = config.shared_snapshot().filter(|_| !Path::new(name).exists());
-    let loaded_name = shared.filter(|_| !is_newcomer).unwrap_or(name);
-    let found = SnapshotVersion::of(Path::new(name));
-    let mut covered = found;
-    let (plan, gap) = match &folder {
+    let own = SnapshotFile::read(Path::new(name));
+    let mut covered = own.as_ref().map(|own| own.version);
+    let is_restored = own.as_ref().is_some_and(|own| own.provenance.is_none() && !files.cover(&own.path));
+    if let Some(folder) = folder.as_mut().filter(|_| is_restored && files.have_never_held_data()) {
+        tracing::warn!("Loading {name} in place of the append-only files, which have never held a key");
+        folder.delete_files(&files)?;
+    }
+    let (plan, gap, loaded) = match &folder {
         Some(folder) if files.exist() => {
-            covered = found.filter(|_| files.cover(Path::new(name)));
-            if covered != found {
+            if !files.cover(Path::new(name)) {
+                covered = None;
                 tracing::warn!(
                     "{name} is not loaded because of 'appendonly yes', although it may have data that the append-only files \
                      lack. The next snapshot sets it aside. To load it, move the append-only files away and restart"
                 );
-            } else if found.is_some() {
+            } else if own.is_some() {
                 tracing::info!("{name} is not loaded: with 'appendonly yes' the append-only files count");
             }
             let plan = Plan::append_only(folder)?;
             let gap = plan.is_none().then_some(Gap::Everything);
-            (plan, gap)
+            (plan, gap, files.record().map_or(Loaded::Unknown, Loaded::Files))
         }
         // The files may have been lost, and the snapshot may be of any age.
-        Some(_) => (Plan::snapshot(loaded_name)?.map(Plan::opened).transpose()?, Some(Gap::Everything)),
+        Some(_) => {
+            let (plan, loaded) = choose_snapshot(config, own.as_ref(), is_newcomer)?;
+            (plan.map(Plan::opened).transpose()?, Some(Gap::Everything), loaded)
+        }
         None => {
             if files.exist() {
                 tracing::warn!(
@@ -71,28 +80,49 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
                      first snapshot with new data sets them aside"
                 );
             }
-            (Plan::snapshot(loaded_name)?, Some(Gap::LastWrites))
+            let (plan, loaded) = choose_snapshot(config, own.as_ref(), is_newcomer)?;
+            (plan, Some(Gap::LastWrites), loaded)
         }
     };
-    if shared.is_some() && !config.save.is_empty() {
-        let source = Path::new(loaded_name);
-        let has_its_data = source.exists() && (folder.is_none() || !files.exist() || files.cover(source));
-        covered = create_port_file(name, has_its_data.then_some(source));
-    }
     if folder.is_some() {
         files.note_use(covered);
     }
     if let Some((mut marker, gap)) = Marker::of(config).zip(gap) {
         marker.set(gap);
     }
-    Ok(StoredData { folder, plan, covered })
+    let found = Found {
+        loaded,
+        copies: Copies::of(config, Default::default()).review(),
+        lacks_port_file: config.shared_snapshot().is_some() && own.is_none() && !config.save.is_empty(),
+    };
+    Ok(StoredData { folder, plan, covered, found })
 }
 
-/// Gives a second node its file at once, which keeps it from taking the first one's name after a crash. That is a second name
-/// of the snapshot whose data it has, or else a snapshot without keys. If that fails, its first save makes the file.
-///
-/// A copy would delay the start, and could fill the disk of the first node.
-fn create_port_file(name: &str, source: Option<&Path>) -> Option<SnapshotVersion> {
-    let created = source.map_or_else(|| whole_file::replace(name, EMPTY_BASE), |source| fs::hard_link(source, name));
-    created.ok().and_then(|()| SnapshotVersion::of(Path::new(name)))
+/// Plans to load the node's `own` snapshot, or one that stands in for it.
+fn choose_snapshot(
+    config: &Config,
+    own: Option<&SnapshotFile>,
+    is_newcomer: bool,
+) -> Result<(Option<Plan>, Loaded), String> {
+    let describe = |file: &SnapshotFile| match (file.head.ancestry.clone(), file.provenance) {
+        (None, _) => Loaded::Unknown,
+        (Some(ancestry), None) => Loaded::Restored(ancestry),
+        (Some(ancestry), Some(_)) => Loaded::Snapshot(ancestry),
+    };
+    let Some(own) = own else {
+        let name = config.shared_snapshot().filter(|_| !is_newcomer).unwrap_or(&config.dbfilename);
+        let loaded = match SnapshotFile::read(Path::new(name)).as_ref().map(describe) {
+            Some(Loaded::Snapshot(ancestry)) => Loaded::Snapshot(ancestry.duplicated()),
+            _ => Loaded::Unknown,
+        };
+        return Ok((Plan::snapshot(name)?, loaded));
+    };
+    let is_later = |other: &SnapshotFile| other.provenance.is_some() && other.covers(own) && !own.covers(other);
+    let later = name_lock::unused_port_snapshots(config).find(is_later).filter(|_| !is_newcomer);
+    let file = later.as_ref().unwrap_or(own);
+    let name = file.path.file_name().unwrap_or_default().to_string_lossy();
+    if later.is_some() {
+        tracing::warn!("Loading {name}, which has gone on from {}", config.dbfilename);
+    }
+    Ok((Plan::snapshot(&name)?, describe(file)))
 }

@@ -626,9 +626,12 @@ impl World {
                 self.push(delay_ms, Event::FilesSynced { node: index, boot });
             }
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
-            Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
+            Action::DropKeys(slots) | Action::DropSeizedKeys(slots) if self.state(index).myself().is_primary() => {
+                self.dropped.push((index, *slots));
+            }
             Action::ReportSlots(changes) => self.reported.push((index, changes)),
-            Action::DropKeys(_) | Action::ApplyUsers(_) | Action::Publish { .. } | Action::MapChanged => {}
+            Action::DropKeys(_) | Action::DropSeizedKeys(_) => {}
+            Action::ApplyUsers(_) | Action::Publish { .. } | Action::MapChanged => {}
         }
     }
 

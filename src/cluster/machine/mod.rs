@@ -147,8 +147,10 @@ pub enum Action {
     ReleaseWrites,
     /// Sync the append-only files of all cores, and then report [`Event::FilesSynced`].
     SyncFiles,
-    /// Delete the keys of these slots, which belong to another node now.
+    /// Delete the keys of these slots, which have moved to another node.
     DropKeys(Box<SlotSet>),
+    /// The same for slots that another node has taken without a migration of whole slots. Any keys here may be the only copies.
+    DropSeizedKeys(Box<SlotSet>),
     /// Set the users with these names as the group has them now.
     ApplyUsers(Vec<Vec<u8>>),
     /// The shard map has a new version, which may decide on slots that are moving.

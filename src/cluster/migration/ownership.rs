@@ -62,6 +62,11 @@ impl SlotRoles {
         roles
     }
 
+    /// The target of each slot that leaves key by key, if that may be a slotcore node.
+    pub fn slotcore_targets(&self) -> impl Iterator<Item = HexId> {
+        self.target_ports.keys().filter_map(|slot| self.targets.get(slot).copied())
+    }
+
     /// The slots that stay in this shard although they were MIGRATING `before`, each with its former target.
     pub fn abandoned_since(&self, before: &SlotRoles) -> Vec<(Slot, HexId)> {
         let targets = before.targets.iter().map(|(slot, target)| (*slot, *target));

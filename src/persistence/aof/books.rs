@@ -276,7 +276,7 @@ impl AppendOnly {
         if self.has_doubts && !(self.failed_s..self.repair_s).contains(&now_s) {
             return true;
         }
-        let size_bytes: u64 = self.sizes.iter().map(|(size, _)| size).sum();
+        let size_bytes = self.size_bytes();
         let base_bytes: u64 = self.sizes.iter().map(|(_, base)| base).sum::<u64>().max(1);
         let percentage = u64::from(config.auto_aof_rewrite_percentage);
         if percentage == 0
@@ -292,6 +292,11 @@ impl AppendOnly {
             tracing::info!("Starting automatic rewriting of AOF on {growth}% growth");
         }
         is_due
+    }
+
+    /// The size of all files, as far as the cores have told it.
+    pub fn size_bytes(&self) -> u64 {
+        self.sizes.iter().map(|(size, _)| size).sum()
     }
 
     /// A core tells how large its file is.

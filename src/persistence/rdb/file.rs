@@ -45,6 +45,9 @@ pub const OPEN_SLOTS_FACT: &str = "slotcore-open-slots";
 /// The auxiliary field with the place at which the history has left the one before it (`replication::divergence`).
 pub const FORK_FACT: &str = "slotcore-fork";
 
+/// The auxiliary field with the histories that have led to the data (`persistence::ancestry`).
+pub const ANCESTRY_FACT: &str = "slotcore-ancestry";
+
 /// The auxiliary field that has `yes` if the node has compressed its values in memory.
 pub const COMPRESSION_FACT: &str = "slotcore-compression";
 

@@ -29,6 +29,7 @@ mod error;
 mod feed;
 pub mod file;
 mod grammar;
+mod head;
 mod large_string;
 mod module;
 mod parts;
@@ -52,6 +53,7 @@ pub use dialect::Dialect;
 pub use encode::Encoder;
 pub use error::RdbError;
 pub use feed::Purpose;
+pub use head::Head;
 pub use large_string::StringParts;
 pub use parts::Parts;
 pub use reader::{

@@ -1,6 +1,7 @@
 //! What the cores tell each other about a snapshot.
 
 use crate::base::client_ref::ClientRef;
+use crate::base::slot::SlotSet;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::Keyspace;
 use crate::keyspace::modules::ModuleKind;
@@ -12,19 +13,48 @@ pub enum SnapshotMessage<B> {
     /// same.
     Cut,
     /// The sender has begun the cut, too.
-    CutBegun { number: u64, at_cut: AtCut },
+    CutBegun {
+        number: u64,
+        at_cut: AtCut,
+    },
     /// The receiver may send output to its clients again: all cores have begun this cut, or it was cancelled.
-    ReleaseOutput { number: u64 },
+    ReleaseOutput {
+        number: u64,
+    },
     /// The next part of the sender's share.
     Chunk(Chunk<B>),
     /// A part of the receiver's share has been written. This returns the buffer.
-    Written { number: u64, buffer: B },
+    Written {
+        number: u64,
+        buffer: B,
+    },
     /// Nobody needs this snapshot any more. The receiver removes what it keeps for it.
-    Abandon { number: u64 },
+    Abandon {
+        number: u64,
+    },
+    /// The receiver says in `Counted` whether it has keys of these slots, or any keys.
+    Count {
+        number: u64,
+        slots: Option<Box<SlotSet>>,
+    },
+    Counted(Count),
     /// The sender alone has removed all its keys, for a client of its core port.
     CoreFlushed,
     /// The output of this client of the receiver waits for the snapshot of its `FLUSHALL`, or does so no longer.
-    AwaitFlush { client: ClientRef, waits: bool },
+    AwaitFlush {
+        client: ClientRef,
+        waits: bool,
+    },
+}
+
+/// What a core has now, or all cores.
+#[derive(Clone, Copy, Debug)]
+pub struct Count {
+    /// Of the question.
+    pub number: u64,
+    /// Since the start.
+    pub changes: u64,
+    pub has_keys: bool,
 }
 
 /// A cut through all cores. It goes with every envelope of the mesh: who hears of a number that is new to it begins it.

@@ -225,12 +225,17 @@ impl Saving {
         self.last_number
     }
 
-    /// Whether a snapshot that began after the one with this number has been saved or has failed. Until one has, this
-    /// returns `None` and schedules one.
-    pub fn demand_after(&mut self, number: u64) -> Option<bool> {
+    /// Whether a snapshot that began after the one with this number has been saved or has failed. `None` until one has.
+    pub fn outcome_after(&self, number: u64) -> Option<bool> {
         let (ended, is_saved) = self.last_ended;
-        self.scheduled |= ended <= number && self.current.is_none();
         (ended > number).then_some(is_saved)
+    }
+
+    /// Like [`Saving::outcome_after`], and schedules a snapshot while there is none.
+    pub fn demand_after(&mut self, number: u64) -> Option<bool> {
+        let outcome = self.outcome_after(number);
+        self.scheduled |= outcome.is_none() && self.current.is_none();
+        outcome
     }
 
     /// BGSAVE SCHEDULE: a snapshot begins as soon as it can.

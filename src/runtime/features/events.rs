@@ -8,6 +8,7 @@ use super::aof::{manager, relay, writer};
 use super::snapshots::{self, DueSnapshot};
 use super::{FirstHost, Host, bus, group, loading, migration, replication, shutdown};
 use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::Durability;
 use crate::persistence::aof::orders::FileReport;
@@ -67,6 +68,8 @@ pub enum NodeEvent<'a> {
     MapChanged,
     /// Slots have become, or are no longer, MIGRATING or IMPORTING.
     OpenSlotsChanged(&'a SlotChanges),
+    /// Another node has taken these slots without their keys, which this primary must delete.
+    SlotsSeized(Box<SlotSet>),
 
     // ---- from snapshots
     /// It is the turn of a rewrite's snapshot. The handler must call `snapshots::begin_file`.
@@ -159,6 +162,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::FailoverEnded => replication::holds::release(host, Hold::Cluster),
         NodeEvent::FailoverCaughtUp => writer::await_all_cores(host, Waiter::Failover, Durability::DurableNow),
         NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
+        NodeEvent::SlotsSeized(slots) => snapshots::seizure::begin(host, slots),
 
         NodeEvent::BaseDue(due) => manager::begin_base(host, due),
         NodeEvent::StreamDue(due) => snapshots::begin_stream(host, due, replication::replicas::open_stream),

@@ -230,7 +230,10 @@ impl FileSystem {
             },
             (_, None) => None,
         };
-        assert!(from.0 == to.0 || self.entries(moved).is_err(), "folders keep their parents in the simulation");
+        // A loss of power does not undo this, so `..` may be wrong afterwards.
+        if let Inode::Folder { parent, .. } = &mut self.inodes[moved] {
+            *parent = to.0;
+        }
         self.change_names(vec![(from.0, from.1.to_vec(), left_behind), (to.0, to.1.to_vec(), Some(moved))]);
         replaced.into_iter().for_each(|inode| self.free_if_unnamed(inode));
         Ok(())

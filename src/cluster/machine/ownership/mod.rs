@@ -111,9 +111,15 @@ pub(super) fn drop_lost_slots(scope: &mut Scope<'_, Ownership>) {
     let Some(slots) = scope.own.lost_slots.take() else { return };
     let is_lost = |slot: &Slot| scope.state.owner(*slot) != Some(NodeIndex::MYSELF) && !scope.state.is_importing(*slot);
     let slots: SlotSet = slots.iter().filter(is_lost).collect();
-    if scope.state.myself().is_primary() && !slots.is_empty() {
-        scope.outbox.actions.push(Action::DropKeys(Box::new(slots)));
+    if !scope.state.myself().is_primary() {
+        return;
     }
+    // The shard map gives a slot to another shard only with its keys.
+    let unmapped = slots.without(&scope.state.map().governed_slots());
+    let seized: SlotSet = unmapped.iter().filter(|slot| !scope.own.is_granted(*slot)).collect();
+    let moved = slots.without(&seized);
+    scope.outbox.actions.extend((!moved.is_empty()).then(|| Action::DropKeys(Box::new(moved))));
+    scope.outbox.actions.extend((!seized.is_empty()).then(|| Action::DropSeizedKeys(Box::new(seized))));
 }
 
 /// Copies whom this node should, or nobody.

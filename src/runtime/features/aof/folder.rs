@@ -22,13 +22,14 @@ use super::tail::recovery::{IfFull, Tails};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
+use crate::persistence::ancestry::Ancestry;
 use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
 use crate::runtime::features::data_dir::lock::FilesLock;
 use crate::runtime::features::data_dir::owner;
 use crate::runtime::features::data_dir::place::SnapshotPlace;
-use crate::runtime::features::data_dir::set_aside::StoredFiles;
+use crate::runtime::features::data_dir::stored_files::StoredFiles;
 use crate::runtime::process::threads::Pool;
 
 /// Larger than any manifest that is one.
@@ -72,20 +73,43 @@ impl Folder {
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
         let folder = Folder::lock(Path::new(""), config)?;
-        StoredFiles::of(config, false).set_strays_aside()?;
+        StoredFiles::unused(config).set_strays_aside()?;
         folder.recover(config)
     }
 
-    /// Opens the folder for new files that get the node's present data. Sets the files aside that it has, unless they are the
-    /// node's own: `was_user` is true if this process has had the folder open.
+    /// Opens the folder for new files that get data of this ancestry. Takes the files away that it has, unless they are the
+    /// node's own.
     ///
     /// # Errors
     /// One line for the operator.
-    pub fn open_to_replace(config: &Config, was_user: bool, snapshot: &SnapshotPlace) -> Result<Folder, String> {
+    pub fn open_to_replace(config: &Config, new: &Ancestry, snapshot: &SnapshotPlace) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        StoredFiles::of(config, was_user).make_room(snapshot.own_version())?;
+        snapshot.files().make_room(new, snapshot.own_version())?;
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
         folder.recover(config)
+    }
+
+    /// Sets the node's own `files` aside if the new ones will not cover them. No core must have one of them.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn settle_doubts(&mut self, config: &Config, files: &StoredFiles) -> Result<(), String> {
+        if files.settle_doubts()? {
+            self.manifest = Manifest::default();
+            // The marker has gone with the files.
+            Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+        }
+        Ok(())
+    }
+
+    /// Deletes the `files` of a folder that has just been opened.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn delete_files(&mut self, files: &StoredFiles) -> Result<(), String> {
+        files.delete()?;
+        (self.manifest, self.last_base, self.last_increment) = Default::default();
+        Ok(())
     }
 
     fn recover(mut self, config: &Config) -> Result<Folder, String> {
@@ -126,7 +150,7 @@ impl Folder {
         if let Some(warning) = lock.warning() {
             tracing::warn!("{warning}");
         }
-        StoredFiles::of(config, false).finish_interrupted()?;
+        StoredFiles::unused(config).finish_interrupted()?;
         let mut folder = Folder {
             path,
             file_name: config.appendfilename.clone(),

@@ -4,6 +4,7 @@
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 
+use super::ancestry_notes::AncestryNotes;
 use super::marker::{Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
@@ -19,7 +20,7 @@ use crate::runtime::features::data_dir::names::marker_name;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::host::Pending;
-use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
+use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header, own_files};
 use crate::runtime::features::{Driver, Feature, FirstHost, Host, bus, retired};
 
 /// The result of a job on the folder.
@@ -44,6 +45,7 @@ pub struct ManagerDriver {
     job: Option<Task<Done>>,
     /// Snapshots that must be deleted as soon as nobody writes to them.
     needless: Vec<PathBuf>,
+    notes: Option<Box<AncestryNotes>>,
 }
 
 impl Feature for ManagerDriver {
@@ -77,6 +79,11 @@ impl Feature for ManagerDriver {
         if !host.core().awaits_base() {
             writer::on_base_settled(host);
         }
+        if let Some(base) = base_of_whole_files(host) {
+            let mut notes = state_mut(host).notes.take().unwrap_or_default();
+            notes.tick(host, base);
+            state_mut(host).notes = Some(notes);
+        }
         advance(host);
         step(host, Files::begin_due_rewrite);
         host.publish_refusal();
@@ -102,6 +109,9 @@ impl Feature for ManagerDriver {
     /// Notes the clean stop, once all cores have their writes on the disk. Keeps the lock on the folder until the process has
     /// ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
+        if let Some(host) = &mut host.first().filter(|host| base_of_whole_files(host).is_some()) {
+            state_mut(host).notes.take().unwrap_or_default().write_last(host);
+        }
         let is_needed = host.core().view.config.has_bus() && files(host).are_on() && !are_pending(host);
         let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
         let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
@@ -249,6 +259,16 @@ pub fn lets_node_end(host: &mut impl FirstHost) -> bool {
     step(host, |files, cx| files.lets_node_end(cx))
 }
 
+/// The number of the base, or 0, if the files have all data and no job changes them.
+fn base_of_whole_files(host: &impl Host) -> Option<u64> {
+    let is_whole = files(host).are_on()
+        && !are_pending(host)
+        && host.core().has_whole_data()
+        && host.core().view.records_in_files();
+    let manifest = open_folder(host).filter(|_| is_whole)?.files().manifest;
+    Some(manifest.base.as_ref().map_or(0, |base| base.sequence))
+}
+
 // ---- actions ---------------------------------------------------------------------------------------------------------
 
 /// Gives the machine an event, and carries out its actions.
@@ -312,10 +332,10 @@ fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
         return step(host, |files, cx| files.folder_opened(cx, Ok(opened)));
     }
     let config = host.core().view.config.clone();
-    let was_user = host.node().persistence.append_only.has_used(&config);
-    let snapshot = snapshots::place(host);
+    let (snapshot, ancestry) = (own_files::place(host), own_files::ancestry(host).clone());
     let open = move || {
-        let folder = Folder::open_to_replace(&config, was_user, &snapshot);
+        let folder = Folder::open_to_replace(&config, &ancestry, &snapshot)
+            .and_then(|mut folder| folder.settle_doubts(&config, snapshot.files()).map(|()| folder));
         // The folder may be new, and nothing is appended to its files yet.
         Marker::of(&config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
         Done::Opened(number, folder)

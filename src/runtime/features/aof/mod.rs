@@ -10,8 +10,9 @@
 //! `contents` decides what a folder holds, and `repair` cuts off what is not usable, of which `dropped` keeps a copy. `start`
 //! says what a node accepts, and `check_aof` is the tool for the rest. Beside the data, a node leaves evidence for its next start: `clean_stop` and
 //! `marker` say whether the files may lack writes. `offset_file` keeps the replication offset over a normal restart, and
-//! `offset_marks` a lower bound of it over a crash.
+//! `offset_marks` a lower bound of it over a crash. `ancestry_notes` says which data may replace the files.
 
+mod ancestry_notes;
 pub mod check_aof;
 mod clean_stop;
 pub mod contents;

@@ -635,6 +635,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
         host.core_mut().log.limit_lease(lease.unwrap_or(0));
     }
     let mut dropped = None;
+    let mut seized = None;
     for action in actions {
         match action {
             Action::Connect { link, ip, port } => connect_link(host, link, &ip, port),
@@ -657,6 +658,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
                 host.publish_effects();
             }
             Action::DropKeys(slots) => dropped = Some(slots),
+            Action::DropSeizedKeys(slots) => seized = Some(slots),
             Action::ReportSlots(changes) => emit_on_first(host, NodeEvent::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {
                 pubsub::publish(host.core_mut(), &channel, &message);
@@ -668,7 +670,10 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
     }
     // In the role that the node has by then: a primary tells its replicas.
     if let Some(slots) = dropped {
-        BusDriver::send_to_all(host, || BusMessage::DropSlots(slots.clone()));
+        drop_slots_on_all_cores(host, &slots);
+    }
+    if let Some(slots) = seized {
+        emit_on_first(host, NodeEvent::SlotsSeized(slots));
     }
 }
 
@@ -678,6 +683,11 @@ fn connect_link(host: &mut impl Host, id: LinkId, ip: &str, port: u16) {
     if flow == Flow::Ended {
         on_bus.lost.push(id);
     }
+}
+
+/// Has each core call [`drop_slots`].
+pub fn drop_slots_on_all_cores(host: &mut impl Host, slots: &SlotSet) {
+    BusDriver::send_to_all(host, || BusMessage::DropSlots(Box::new(slots.clone())));
 }
 
 /// This core's keys of slots that have gone to another node.

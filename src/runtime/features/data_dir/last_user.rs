@@ -8,38 +8,11 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
+use super::snapshot_file::SnapshotVersion;
 use crate::base::folder::reason;
 use crate::config::Config;
-
-/// Tells one snapshot from another of the same name. A copy of a snapshot has the same version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotVersion {
-    bytes: u64,
-    /// The last eight bytes of the file. With `rdbchecksum no`, its time stands in for them.
-    checksum: u64,
-}
-
-impl SnapshotVersion {
-    /// `None` if there is no such file.
-    pub fn of(path: &Path) -> Option<SnapshotVersion> {
-        let found = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
-        let mut footer = [0; 8];
-        _ = File::open(path).and_then(|file| file.read_exact_at(&mut footer, found.len().saturating_sub(8)));
-        let checksum = match u64::from_le_bytes(footer) {
-            0 => found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()).cast_unsigned(),
-            checksum => checksum,
-        };
-        Some(SnapshotVersion { bytes: found.len(), checksum })
-    }
-
-    fn parse(text: &str) -> Option<SnapshotVersion> {
-        let (bytes, checksum) = text.split_once('-')?;
-        Some(SnapshotVersion { bytes: bytes.parse().ok()?, checksum: u64::from_str_radix(checksum, 16).ok()? })
-    }
-}
 
 /// A node, as that file names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +47,7 @@ impl LastUser {
         if LastUser::read(path).as_ref() == Some(self) {
             return;
         }
-        let covered = self.covered.map_or_else(|| "-".to_owned(), |it| format!("{}-{:016x}", it.bytes, it.checksum));
+        let covered = self.covered.map_or_else(|| "-".to_owned(), |version| version.to_string());
         let line = format!("{} {covered} {}\n", self.port, self.snapshot_name);
         let written = File::options().write(true).create(true).truncate(false).open(path).and_then(|mut file| {
             file.write_all(line.as_bytes())?;

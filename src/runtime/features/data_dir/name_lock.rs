@@ -15,6 +15,10 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, fcntl};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::copies::paths_in;
+use super::snapshot_file::SnapshotFile;
+use super::stored_files::StoredFiles;
+use crate::base::folder;
 use crate::config::Config;
 
 /// How many bytes stand for the ports. The next one stands for a shutdown.
@@ -85,7 +89,7 @@ impl NameLock {
 
 /// Chooses and locks the snapshot name of a node that starts. Waits while the last user of that name shuts down.
 ///
-/// `dbfilename` becomes the name with the node's port if that file exists, or if a node with another port uses the
+/// `dbfilename` becomes the name with the node's port if that file is still needed, or if a node with another port uses the
 /// configured name. A process with the same port is this node's predecessor, in another container for example.
 pub fn choose(config: &mut Config) -> Option<NameLock> {
     let port = config.main_port();
@@ -95,6 +99,9 @@ pub fn choose(config: &mut Config) -> Option<NameLock> {
     let mut has_waited = false;
     loop {
         let turn = take_turn(&config.dir);
+        if !with_port.has_other_user() {
+            give_up_port_name(config, &port_name, !configured.has_other_user());
+        }
         let had_port_name = with_port.has_other_user() || Path::new(&config.dir).join(&port_name).is_file();
         let (name, lock) = if had_port_name { (&port_name, &with_port) } else { (&config.dbfilename, &configured) };
         if lock.is_user_stopping() {
@@ -116,6 +123,35 @@ pub fn choose(config: &mut Config) -> Option<NameLock> {
         }
         return NameLock::take(config);
     }
+}
+
+/// The snapshots with a port name that no running node uses.
+pub fn unused_port_snapshots(config: &Config) -> impl Iterator<Item = SnapshotFile> {
+    let is_unused_port_name = |name: &str| {
+        let port = name.rsplit_once(".port-").and_then(|(_, end)| end.trim_end_matches(".rdb").parse().ok());
+        port.is_some_and(|port| name_with_port(&config.dbfilename, port) == name)
+            && NameLock::open(&config.dir, name).is_some_and(|lock| !lock.has_other_user())
+    };
+    let paths = paths_in(Path::new(&config.dir));
+    let paths =
+        paths.filter(move |path| path.file_name().and_then(|name| name.to_str()).is_some_and(is_unused_port_name));
+    paths.filter_map(|path| SnapshotFile::read(&path))
+}
+
+/// Ends the use of the name with the node's port if one of the two snapshots covers the other. `is_free` is true if no node uses
+/// the configured name. A failure leaves both files as they are.
+fn give_up_port_name(config: &Config, port_name: &str, is_free: bool) {
+    let (dir, name) = (Path::new(&config.dir), &config.dbfilename);
+    let Some(own) = SnapshotFile::read(&dir.join(port_name)) else { return };
+    let Some(shared) = SnapshotFile::read(&dir.join(name)) else { return };
+    // The node's snapshot says nothing about the later writes in its append-only files.
+    let loads_snapshot = !(config.appendonly && StoredFiles::unused(config).exist());
+    if loads_snapshot && shared.covers(&own) && own.remove().is_ok() {
+        tracing::warn!("Removed {port_name}, because {name} has all its data");
+    } else if is_free && own.covers(&shared) && own.version != shared.version && own.rename(&shared.path).is_ok() {
+        tracing::warn!("Renamed {port_name} to {name}, which no node uses, and whose data it has");
+    }
+    _ = folder::sync(dir);
 }
 
 /// Keeps other nodes from choosing until the result is dropped. Some other program may hold this lock for long, so the

@@ -1,7 +1,7 @@
 //! The file `dbfilename`. Every snapshot that takes its place goes through [`SnapshotPlace`], which keeps two rules:
 //!
-//! - A snapshot whose data this node has not had is set aside, not overwritten.
-//! - Append-only files that would be loaded in place of the new snapshot are set aside (`set_aside`).
+//! - The old snapshot is set aside unless the new one covers it. A node's own snapshot is covered while it has no `doubts`.
+//! - Append-only files that a start would load in place of the new snapshot are removed or set aside (`stored_files`).
 //!
 //! The calls wait for the disk, so cores leave them to other threads.
 
@@ -11,11 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::last_user::SnapshotVersion;
+use super::copies::Copies;
+use super::doubts::Doubts;
 use super::name_lock::NameLock;
-use super::set_aside::StoredFiles;
-use crate::base::folder;
+use super::snapshot_file::{Provenance, SnapshotFile, SnapshotVersion};
+use super::stored_files::StoredFiles;
 use crate::config::Config;
+use crate::persistence::ancestry::Ancestry;
+use crate::persistence::copies::Reason;
 
 /// Core 0's hold on `dbfilename`.
 #[derive(Default)]
@@ -23,27 +26,21 @@ pub struct OwnSnapshot {
     /// `dir`, `dbfilename` and the port for which the lock was taken. `None` in simulations without a start from files.
     settings: Option<(String, String, u16)>,
     lock: Option<NameLock>,
-    known: Arc<Mutex<Known>>,
+    expected: Arc<Mutex<Expected>>,
+    /// `CONFIG SET` has chosen the file, as for a backup. No start is known to load it.
+    is_renamed: bool,
+    pub doubts: Doubts,
     /// The snapshot under way is that of a shutdown, and has only what the node has loaded.
     is_unchanged: Arc<AtomicBool>,
 }
 
-/// What the threads of this process know about the file.
-#[derive(Debug, Default)]
-struct Known {
-    expected: Expected,
-    /// The snapshot that this process has last set aside. A later one replaces it, so that two nodes which share the name
-    /// keep one copy each, and not one for each save.
-    set_aside: Option<(PathBuf, SnapshotVersion)>,
-}
-
-/// The snapshot that may be overwritten.
+/// The snapshot that is the node's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Expected {
     /// The operator has just named the file, and no other node uses it.
     #[default]
     Any,
-    /// This process has loaded or written it, or has loaded append-only files that cover it.
+    /// This process has loaded or written it, or has loaded files that cover it.
     Only(Option<SnapshotVersion>),
 }
 
@@ -54,12 +51,12 @@ impl Expected {
 }
 
 /// What a new snapshot means for the append-only files.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum AppendOnlyFiles {
     /// They have all that it has.
-    Current(StoredFiles),
+    Current,
     /// The node does not append to them.
-    Outdated(StoredFiles),
+    Outdated,
     /// They are about to be replaced.
     Pending,
 }
@@ -68,21 +65,22 @@ pub enum AppendOnlyFiles {
 #[derive(Clone, Debug)]
 pub struct SnapshotPlace {
     path: PathBuf,
-    known: Arc<Mutex<Known>>,
+    expected: Arc<Mutex<Expected>>,
+    is_renamed: bool,
+    /// The node has save points or append-only files.
+    is_persistent: bool,
+    doubts: Doubts,
     is_unchanged: Arc<AtomicBool>,
-    files: AppendOnlyFiles,
+    copies: Copies,
+    files: StoredFiles,
+    files_state: AppendOnlyFiles,
 }
 
 impl OwnSnapshot {
     /// The node may overwrite the `expected` snapshot, and no other.
     pub fn at_start(config: &Config, lock: Option<NameLock>, expected: Option<SnapshotVersion>) -> OwnSnapshot {
-        let known = Known { expected: Expected::Only(expected), set_aside: None };
-        OwnSnapshot {
-            settings: Some(settings_of(config)),
-            lock,
-            known: Arc::new(Mutex::new(known)),
-            is_unchanged: Arc::default(),
-        }
+        let expected = Arc::new(Mutex::new(Expected::Only(expected)));
+        OwnSnapshot { settings: Some(settings_of(config)), lock, expected, ..OwnSnapshot::default() }
     }
 
     /// Moves the lock after `CONFIG SET` has changed the folder, the name or the port.
@@ -96,8 +94,8 @@ impl OwnSnapshot {
         self.lock = NameLock::take(config);
         if !is_same_file {
             let is_used = self.lock.as_ref().is_some_and(NameLock::has_other_user);
-            let expected = if is_used { Expected::Only(None) } else { Expected::Any };
-            self.known = Arc::new(Mutex::new(Known { expected, set_aside: None }));
+            self.expected = Arc::new(Mutex::new(if is_used { Expected::Only(None) } else { Expected::Any }));
+            self.is_renamed = true;
         }
     }
 
@@ -112,9 +110,24 @@ impl OwnSnapshot {
         self.is_unchanged.store(is_unchanged, Ordering::Relaxed);
     }
 
-    pub fn place(&self, config: &Config, files: AppendOnlyFiles) -> SnapshotPlace {
-        let path = Path::new(&config.dir).join(&config.dbfilename);
-        SnapshotPlace { path, known: self.known.clone(), is_unchanged: self.is_unchanged.clone(), files }
+    pub fn place(
+        &mut self,
+        config: &Config,
+        copies: Copies,
+        files: StoredFiles,
+        files_state: AppendOnlyFiles,
+    ) -> SnapshotPlace {
+        SnapshotPlace {
+            path: Path::new(&config.dir).join(&config.dbfilename),
+            expected: self.expected.clone(),
+            is_renamed: self.is_renamed,
+            is_persistent: config.is_persistent(),
+            doubts: self.doubts.share(),
+            is_unchanged: self.is_unchanged.clone(),
+            copies,
+            files,
+            files_state,
+        }
     }
 }
 
@@ -123,24 +136,27 @@ impl SnapshotPlace {
     ///
     /// # Errors
     /// Those of the disk. The old snapshot is still there.
-    pub fn replace_with(&self, finished: &Path) -> io::Result<()> {
-        let version = SnapshotVersion::of(finished);
-        let rename = || {
-            let mut known = self.known();
-            self.keep_if_foreign(&mut known)?;
+    pub fn replace_with(&self, finished: &Path, provenance: Provenance) -> io::Result<()> {
+        let new = SnapshotFile::read(finished).ok_or(io::ErrorKind::NotFound)?;
+        let (version, ancestry) = (Some(new.version), new.head.ancestry.as_ref());
+        let was_covered = self.is_unchanged.load(Ordering::Relaxed).then(|| self.files.cover(&self.path));
+        self.pass_mode_to(finished);
+        self.clear(ancestry, |expected| {
             fs::rename(finished, &self.path)?;
-            known.expected = Expected::Only(version);
-            Ok(())
-        };
-        let is_covered = |files: &StoredFiles| self.is_unchanged.load(Ordering::Relaxed) && files.cover(&self.path);
-        match &self.files {
-            AppendOnlyFiles::Current(files) => rename().map(|()| files.note_covered(version)),
-            AppendOnlyFiles::Outdated(files) if is_covered(files) => {
-                rename().map(|()| files.lock_and_note_covered(version))
+            *expected = Expected::Only(version);
+            // Each backup under a name of its own would leave a note behind.
+            if !self.is_renamed || self.path.with_added_extension("last").exists() {
+                provenance.note(&self.path, new.version);
             }
-            AppendOnlyFiles::Outdated(files) => files.set_aside_for(rename),
-            AppendOnlyFiles::Pending => rename(),
+            Ok(())
+        })?;
+        match (self.files_state, was_covered) {
+            (AppendOnlyFiles::Current, _) => self.files.note_covered(version),
+            (AppendOnlyFiles::Outdated, Some(true)) => self.files.lock_and_note_covered(version),
+            (AppendOnlyFiles::Outdated, None) => self.files.give_way_to_snapshot(ancestry)?,
+            (AppendOnlyFiles::Outdated, Some(false)) | (AppendOnlyFiles::Pending, _) => {}
         }
+        Ok(())
     }
 
     /// Removes `dbfilename`. The caller must sync the folder.
@@ -148,52 +164,61 @@ impl SnapshotPlace {
     /// # Errors
     /// Those of the disk, also if there is no such file.
     pub fn remove(&self) -> io::Result<()> {
-        self.keep_if_foreign(&mut self.known())?;
-        fs::remove_file(&self.path)
+        self.clear(None, |_| fs::remove_file(&self.path))
     }
 
-    /// The present file, if this node has had its data.
+    /// Gives an unfinished snapshot the permissions of the one that it will replace.
+    pub fn pass_mode_to(&self, unfinished: &Path) {
+        _ = fs::metadata(&self.path).and_then(|old| fs::set_permissions(unfinished, old.permissions()));
+    }
+
+    /// The present file, if the data in memory cover it.
     pub fn own_version(&self) -> Option<SnapshotVersion> {
-        let known = self.known();
-        SnapshotVersion::of(&self.path).filter(|found| known.expected.allows(*found))
+        let expected = self.expected();
+        SnapshotVersion::of(&self.path).filter(|found| expected.allows(*found) && self.doubts.reason().is_none())
+    }
+
+    /// The append-only files beside the snapshot.
+    pub fn files(&self) -> &StoredFiles {
+        &self.files
     }
 
     /// The same place for a snapshot whose data have not reached the append-only files.
     pub fn beside_pending_files(self) -> SnapshotPlace {
-        SnapshotPlace { files: AppendOnlyFiles::Pending, ..self }
+        SnapshotPlace { files_state: AppendOnlyFiles::Pending, ..self }
     }
 
     /// Lets the next snapshot overwrite the present file, because this node is about to load it.
     pub fn adopt(&self) {
-        self.known().expected = Expected::Only(SnapshotVersion::of(&self.path));
+        *self.expected() = Expected::Only(SnapshotVersion::of(&self.path));
     }
 
-    fn keep_if_foreign(&self, known: &mut Known) -> io::Result<()> {
-        let Some(found) = SnapshotVersion::of(&self.path) else { return Ok(()) };
-        if known.expected.allows(found) {
-            return Ok(());
-        }
-        // A second name takes no room. A file system without hard links has no snapshot until the next one is in its place.
-        let copy = folder::unused_path(&self.path, |number| format!(".set-aside-{number}"));
-        fs::hard_link(&self.path, &copy).or_else(|_| fs::rename(&self.path, &copy))?;
-        folder::sync(self.path.parent().unwrap_or(&self.path))?;
-        tracing::warn!(
-            "Set {} aside as {}, because this node has not loaded or written it",
-            self.path.display(),
-            copy.display()
-        );
-        if let Some((earlier, version)) = known.set_aside.replace((copy.clone(), found))
-            && earlier != copy
-            && SnapshotVersion::of(&earlier) == Some(version)
-        {
-            tracing::warn!("Removing {}, which this process had set aside before", earlier.display());
-            _ = fs::remove_file(earlier);
-        }
+    /// Sets the present file aside unless data of the `new` ancestry cover it, and then has `take_name` take its name away.
+    fn clear(&self, new: Option<&Ancestry>, take_name: impl FnOnce(&mut Expected) -> io::Result<()>) -> io::Result<()> {
+        let mut expected = self.expected();
+        let reason = SnapshotFile::read(&self.path).and_then(|old| self.reason_to_keep(&old, *expected, new));
+        let copy = reason.map(|reason| self.copies.keep_snapshot(&self.path, reason)).transpose()?.flatten();
+        take_name(&mut expected)?;
+        self.doubts.settle(reason.zip(copy).as_ref());
         Ok(())
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reason_to_keep(&self, old: &SnapshotFile, expected: Expected, new: Option<&Ancestry>) -> Option<Reason> {
+        let is_covered = new.is_some_and(|new| old.is_covered_by(new));
+        if old.head.is_empty {
+            return None;
+        }
+        if !expected.allows(old.version) {
+            return (!is_covered).then_some(old.provenance.map_or(Reason::NotLoaded, |_| Reason::OtherNode));
+        }
+        // A node without persistence has such a file only because a synchronisation needs one.
+        let is_unwanted = !self.is_persistent && old.provenance == Some(Provenance::Received);
+        // Keys that leave with their slots are deleted within the history, so its later points prove nothing.
+        self.doubts.reason().filter(|reason| !is_unwanted && !(is_covered && *reason == Reason::FullSync))
+    }
+
+    fn expected(&self) -> MutexGuard<'_, Expected> {
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

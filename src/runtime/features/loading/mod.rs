@@ -32,6 +32,7 @@ use super::aof::manager;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Announcements, Pending};
 use super::replies::{error_reply, ok_reply};
+use super::snapshots::{own_files, replacement};
 use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
@@ -435,13 +436,14 @@ fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
     let are_the_same = order.saves || order.append_only && host.core().log.journal.has_file();
     if !are_the_same {
         emit_on_first(host, NodeEvent::DataDiverges);
+        own_files::forget_ancestry(host);
     }
     begin(host, prepared, LoadFor::Command(client), old_data);
 }
 
 fn plan_of(host: &mut impl FirstHost, order: Reload) -> Result<Plan, String> {
     if !order.append_only {
-        snapshots::place(host).adopt();
+        own_files::place(host).adopt();
     }
     let config = &host.core().view.config;
     let plan = match (order.append_only, manager::open_folder(host)) {
@@ -462,7 +464,7 @@ fn prepare(
     replaces: bool,
     old_data: OldData,
 ) -> Result<Started, String> {
-    let snapshot = snapshots::place(host);
+    let snapshot = own_files::place(host);
     let (core, wakers) = (host.core(), host.wakers());
     let mut prepared = Prepared::new(
         plan,
@@ -477,7 +479,7 @@ fn prepare(
     prepared.reader.base_for = becomes_base.then(|| BaseFor {
         config: core.view.config.clone(),
         writers_count: core.view.writers_count(),
-        was_user: host.node().persistence.append_only.has_used(&core.view.config),
+        ancestry: replacement::ancestry(host).clone(),
         snapshot,
     });
     prepared.reader.settings.defers_libraries = old_data == OldData::Swapped;
@@ -577,6 +579,7 @@ fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &Slot
                 // Clients must not see half of the data.
                 LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
             }
+            replacement::on_loaded(host, failure.is_some());
             host.publish_disk(view);
             emit_on_first(host, NodeEvent::FullSyncLoaded(failure.map_or(Ok(notes.history), Err)));
         }
@@ -614,6 +617,7 @@ fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>], indexes: Option<Update
 }
 
 fn finish_start(host: &mut impl FirstHost, notes: Notes, slots: &SlotSet, view: DiskView) {
+    own_files::on_started(host, &notes.history);
     emit_on_first(host, NodeEvent::HistoryLoaded(notes.history));
     if let Some((folder, files)) = notes.folder {
         manager::start(host, folder, files);

@@ -96,7 +96,7 @@ impl Plan {
     /// `rdb-del-sync-files` says so.
     pub fn received(location: Location, bytes: u64, config: &Config, place: SnapshotPlace) -> Plan {
         let name = location.path().map_or_else(|| "in memory".to_owned(), |path| path.display().to_string());
-        let keeps_nothing = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
+        let keeps_nothing = config.rdb_del_sync_files && !config.is_persistent();
         let becomes = (!keeps_nothing).then_some(place);
         let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
         Plan::of_snapshot(location, name, bytes, afterwards)

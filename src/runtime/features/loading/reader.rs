@@ -19,11 +19,13 @@ use super::window::{self, CHUNK_BYTES, Window};
 use crate::base::leadership::Files;
 use crate::config::{Config, RdbVersionCheck};
 use crate::engine::replay::Routes;
+use crate::persistence::ancestry::Ancestry;
 use crate::persistence::loading::interleaving::interleave;
 use crate::replication::history::HistoryFacts;
 use crate::runtime::features::aof::Folder;
 use crate::runtime::features::aof::start::{Findings, Start};
 use crate::runtime::features::data_dir::place::SnapshotPlace;
+use crate::runtime::features::data_dir::snapshot_file::Provenance;
 use crate::runtime::process::threads::Pool;
 
 /// What the reader does as the settings say.
@@ -58,8 +60,8 @@ type Sorters = Pool<Result<Sorted, String>>;
 pub struct BaseFor {
     pub config: Box<Config>,
     pub writers_count: usize,
-    /// This process has had the folder open before.
-    pub was_user: bool,
+    /// Of the primary's data.
+    pub ancestry: Ancestry,
     pub snapshot: SnapshotPlace,
 }
 
@@ -91,11 +93,11 @@ impl FileReader {
     pub fn load(&mut self) -> Result<(), Failure> {
         self.dealer.begin();
         let begins_files = self.folder.is_some();
-        let wants_base = self.base_for.is_some();
-        if let Some(BaseFor { config, writers_count, was_user, snapshot }) = self.base_for.take() {
+        let base_for = self.base_for.take();
+        if let Some(BaseFor { config, writers_count, ancestry, snapshot }) = &base_for {
             let folder =
-                Folder::open_to_replace(&config, was_user, &snapshot).inspect_err(|line| tracing::warn!("{line}"));
-            self.folder = folder.ok().zip(Some(writers_count));
+                Folder::open_to_replace(config, ancestry, snapshot).inspect_err(|line| tracing::warn!("{line}"));
+            self.folder = folder.ok().zip(Some(*writers_count));
         }
         let begun = Instant::now();
         let files: Vec<_> = std::mem::take(&mut self.plan.files).into_iter().map(Arc::new).collect();
@@ -118,10 +120,11 @@ impl FileReader {
                     let name = &snapshot.name;
                     self.make_base(snapshot).map_err(|line| format!("Can't make {name} the AOF base: {line}"))?;
                     tracing::warn!("There was no manifest, so {name} is the base of new append-only files");
-                } else if let Err(line) = self.make_base(snapshot) {
+                } else if let Err(line) = self.settle_doubts(base_for.as_ref()).and_then(|()| self.make_base(snapshot))
+                {
                     tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
                 }
-                let lacks_base = wants_base && self.dealer.shared.notes().folder.is_none();
+                let lacks_base = base_for.is_some() && self.dealer.shared.notes().folder.is_none();
                 self.put_in_place(lacks_base);
             }
         }
@@ -133,7 +136,7 @@ impl FileReader {
     fn put_in_place(&mut self, lacks_base: bool) {
         let Some(Afterwards { path, becomes }) = self.plan.afterwards.take() else { return };
         let becomes = becomes.map(|place| if lacks_base { place.beside_pending_files() } else { place });
-        if let Some(Err(error)) = becomes.map(|place| place.replace_with(&path)) {
+        if let Some(Err(error)) = becomes.map(|place| place.replace_with(&path, Provenance::Received)) {
             let path = path.display();
             tracing::warn!("Failed trying to rename the temp DB {path} in MASTER <-> REPLICA synchronization: {error}");
         }
@@ -160,6 +163,12 @@ impl FileReader {
         notes.history = history;
         notes.folder = Some((folder, files));
         Ok(())
+    }
+
+    /// Sets the append-only files aside if the primary's data do not cover them. They have stayed until those were loaded.
+    fn settle_doubts(&mut self, base_for: Option<&BaseFor>) -> Result<(), String> {
+        let Some(((folder, _), base_for)) = self.folder.as_mut().zip(base_for) else { return Ok(()) };
+        folder.settle_doubts(&base_for.config, base_for.snapshot.files())
     }
 
     /// Makes the snapshot the base of the append-only files, if the node has a folder for them. The base is a copy of an open

@@ -10,7 +10,8 @@
 //! functions        the source names its libraries, and sends those that the target lacks (`libraries`)
 //! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
 //! a new primary    deletes the keys that have moved to other nodes, if it still has any (`ownership`)
-//! key by key       a move that fails or is called off leaves no copies (`discards`) and no receipts (`revocations`)
+//! key by key       a move that fails or is called off leaves no copies (`discards`) and no receipts (`revocations`).
+//!                  The source keeps its earlier snapshot until the target has saved (`unsaved_keys`)
 //! ```
 
 mod arrivals;
@@ -24,6 +25,7 @@ mod ownership;
 mod request;
 mod revocations;
 pub mod safeguard;
+mod unsaved_keys;
 
 use bytes::Bytes;
 
@@ -82,6 +84,8 @@ pub struct MigrationDriver {
     revocations: revocations::Revocations,
     /// Core 0 only, in cluster mode.
     custody: Option<Box<ownership::Custody>>,
+    /// Core 0 only.
+    unsaved_keys: Vec<unsaved_keys::UnsavedKeys>,
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,
@@ -152,6 +156,7 @@ impl Feature for MigrationDriver {
 
     fn tick(host: &mut impl Host) {
         import::report_data(host);
+        host.first().iter_mut().for_each(unsaved_keys::tick);
         let (core, own) = host.split::<Self>();
         own.exporting.exports.tick(core);
         if !own.early_marks.is_empty() && !host.has_pending(Pending::Backlog) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::export::link_settings;
 use super::link::{Peer, Report, Settings, TargetAttempt};
-use super::{MigrationDriver, Said, TICK_MS, publish, revocations, send, state, state_mut, tell_first};
+use super::{MigrationDriver, Said, TICK_MS, publish, revocations, send, state, state_mut, tell_first, unsaved_keys};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
@@ -49,6 +49,8 @@ pub(super) struct Custody {
 /// The time in which this process leads its shard without a break.
 struct Term {
     id: HexId,
+    /// In monotonic milliseconds.
+    begun_ms: u64,
     /// `None` when all cores have reported their slots.
     survey: Option<Survey>,
     checks: Vec<Check>,
@@ -142,9 +144,12 @@ pub(super) fn review(host: &mut impl FirstHost) {
     let own = custody(host);
     own.receipts.review(&roles);
     let abandoned = if own.term.is_some() { roles.abandoned_since(own.ownership.roles()) } else { Vec::new() };
+    let targets: Vec<HexId> = own.ownership.roles().slotcore_targets().chain(roles.slotcore_targets()).collect();
+    let is_source = own.term.is_some();
     if !own.ownership.review(roles).is_empty() {
         note_arrival(host);
     }
+    unsaved_keys::note_moves(host, if is_source { &targets } else { &[] });
     abandoned.into_iter().for_each(|(slot, target)| revocations::revoke(host, target, slot));
 }
 
@@ -190,9 +195,10 @@ fn follow_cluster(host: &mut impl FirstHost) {
 
 fn begin_term(host: &mut impl FirstHost, foreign_at_start: Option<SlotSet>) {
     let (id, config) = (HexId::random(&mut host.core_mut().random), &host.core().view.config);
-    let is_restore = foreign_at_start.is_some() && !config.appendonly && config.save.is_empty();
+    let is_restore = foreign_at_start.is_some() && !config.is_persistent();
     let missing_cores_count = host.core().view.facts.cores_count;
     let governed = cluster(host).map(|cluster| cluster.state().map().governed_slots()).unwrap_or_default();
+    let begun_ms = host.now_ms();
     let own = custody(host);
     let mut departed = Box::new(own.ownership.take_departed());
     if !is_restore {
@@ -201,7 +207,7 @@ fn begin_term(host: &mut impl FirstHost, foreign_at_start: Option<SlotSet>) {
     }
     let foreign = foreign_at_start.unwrap_or_else(|| own.ownership.roles().foreign.clone()).without(&departed);
     let survey = Survey { foreign, with_keys: SlotSet::new(), missing_cores_count, is_restore };
-    own.term = Some(Term { id, survey: Some(survey), checks: Vec::new() });
+    own.term = Some(Term { id, begun_ms, survey: Some(survey), checks: Vec::new() });
     publish(host);
     MigrationDriver::send_to_all(host, || Said::Survey { term: id, departed: departed.clone() });
 }
@@ -212,6 +218,12 @@ fn end_term(host: &mut impl Host) {
     let checks = own.term.take().into_iter().flat_map(|term| term.checks);
     let threads: Vec<_> = checks.filter_map(|check| check.attempt).map(TargetAttempt::cancel).collect();
     retired::join_later(host, threads);
+}
+
+/// For how many milliseconds this process has led its shard without a break. 0 if it does not.
+pub(super) fn term_age_ms(host: &mut impl FirstHost) -> u64 {
+    let now_ms = host.now_ms();
+    custody(host).term.as_ref().map_or(0, |term| now_ms - term.begun_ms)
 }
 
 fn term_named(host: &mut impl Host, id: HexId) -> Option<&mut Term> {

@@ -7,6 +7,7 @@
 //! | Whole slots have come, and clients still write | synced | taken | awaited |
 //! | Their last changes have come, and writes are held | synced | follows | awaited |
 //! | `MIGRATE` has brought keys, and says `CLUSTER SYNCSLOTS SECURE milliseconds` | synced | follows | awaited |
+//! | The source has saved without them, and adds `SAVED age-ms` (`unsaved_keys`) | synced | taken | awaited |
 //!
 //! All replicas count that have an address and that the cluster has not declared failed, connected or not: any of them could
 //! be elected. If they do not have the keys in time, or the disk fails or stalls, the move fails, and the source keeps its keys.
@@ -41,7 +42,7 @@ use crate::runtime::features::{Driver, FirstHost, Host};
 /// that has died is declared failed by then.
 const SNAPSHOT_LIMIT_MS: u64 = 10_000;
 /// The same while a replica is connected and gets its first copy.
-const SYNCHRONISING_LIMIT_MS: u64 = 600_000;
+pub(super) const SYNCHRONISING_LIMIT_MS: u64 = 600_000;
 /// The same while writes are held.
 const PAUSED_LIMIT_MS: u64 = 3_000;
 /// How long a job waits for a disk that makes no progress: this long, or `repl-timeout` if that is more.
@@ -108,22 +109,32 @@ pub(super) fn begin(host: &mut impl FirstHost, job: HexId, word: Word) {
     wait(host, job, Purpose::Job(word), true, slots);
 }
 
-/// CLUSTER SYNCSLOTS SECURE milliseconds [NOSYNC]: replies `OK` when all that this node has is safe, or `NOREPLICAS` or
-/// `IOERR` when the time is over. With NOSYNC it waits only for replicas. They must answer anew, even if they have all data.
+/// CLUSTER SYNCSLOTS SECURE milliseconds [NOSYNC | SAVED age-ms]: replies `OK` when all that this node has is safe, or `NOREPLICAS` or
+/// `IOERR` when the time is over. With NOSYNC it waits only for replicas. They must answer anew, even if they have all data. With
+/// SAVED it also waits for a snapshot, and fails unless this process has led its shard for that long.
 pub(super) fn hear_secure(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
-    let syncs = args.len() == 4;
-    if !(syncs || args.len() == 5 && is_word(&args[4], "NOSYNC")) {
-        return Err(CommandError::Syntax);
+    let ms_at = |at| args.get(at).and_then(parse_i64).and_then(|ms| u64::try_from(ms).ok());
+    let (syncs, saves) = match args.len() {
+        4 => (true, false),
+        5 if is_word(&args[4], "NOSYNC") => (false, false),
+        6 if is_word(&args[4], "SAVED") => (true, true),
+        _ => return Err(CommandError::Syntax),
+    };
+    if saves && ownership::term_age_ms(host) < ms_at(5).ok_or(CommandError::Syntax)? {
+        return Err(CommandError::text_static("IOERR The target has restarted or changed its role since the move"));
     }
-    let limit_ms = args.get(3).and_then(parse_i64).and_then(|ms| u64::try_from(ms).ok());
+    let limit_ms = ms_at(3);
     let purpose = Purpose::Keys { client, limit_ms: limit_ms.ok_or(CommandError::Syntax)?.min(SYNCHRONISING_LIMIT_MS) };
     let is_of_client = |other: &Safeguard| matches!(other.purpose, Purpose::Keys { client: it, .. } if it == client);
     if state_mut(host).safeguards.iter().any(is_of_client) {
         return Err(CommandError::text_static("TRYAGAIN CLUSTER SYNCSLOTS SECURE is still waiting on this connection"));
     }
-    ownership::note_arrival(host);
+    if !saves {
+        ownership::note_arrival(host);
+    }
+    let to_save = (saves && relies_on_snapshots(&host.core().view.config)).then(|| Box::new(SlotSet::full()));
     let name = HexId::random(&mut host.core_mut().random);
-    wait(host, name, purpose, syncs, None);
+    wait(host, name, purpose, syncs, to_save);
     Ok(())
 }
 

@@ -29,6 +29,7 @@ use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
 use crate::runtime::features::loading::Surveyor;
+use crate::runtime::features::snapshots::{own_files, replacement};
 use crate::runtime::features::{FirstHost, Host, bus, loading, retired, snapshots};
 use crate::runtime::net::dial::Dialer;
 
@@ -297,7 +298,10 @@ fn spill_settings(host: &impl FirstHost) -> Option<SpillSettings> {
 }
 
 fn reported(host: &mut impl FirstHost, report: Report) {
-    if !matches!(report, Report::Connected | Report::SecondRefused | Report::Full(_) | Report::Stream { .. }) {
+    if !matches!(
+        report,
+        Report::Connected | Report::SecondRefused | Report::Full(_) | Report::Header(_) | Report::Stream { .. }
+    ) {
         if !matches!(report, Report::Received(_)) {
             drop_waiting_link(host);
         }
@@ -313,6 +317,7 @@ fn reported(host: &mut impl FirstHost, report: Report) {
             (link.avoids_second, link.has_overrun) = (false, false);
             step(host, |machines, cx| machines.following.full_sync_begins(cx, data));
         }
+        Report::Header(ancestry) => replacement::begin(host, ancestry),
         Report::Stream { link, awaits_ack } => {
             let waiting = WaitingLink::new(link, awaits_ack, spill_settings(host), host.core().time.clock.monotonic());
             state_mut(host).link.waiting = Some(Box::new(waiting));
@@ -412,6 +417,9 @@ fn load_received(host: &mut impl FirstHost) {
     if let Err(line) = check_libraries(host) {
         return step(host, |machines, cx| machines.following.refuse_data(cx, &line));
     }
+    if !replacement::advance(host) {
+        return;
+    }
     manager::cancel_rewrite(host);
     snapshots::cancel(host, Outcome::GivenUp);
     snapshots::take_back(host, |purpose| matches!(purpose, SaveFor::Background | SaveFor::Foreground));
@@ -441,7 +449,8 @@ fn load_received(host: &mut impl FirstHost) {
     let is_ready = !is_storing && !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
     let (location, bytes) = (received.location.clone(), received.bytes);
-    let place = snapshots::place(host);
+    replacement::doubt_files(host);
+    let place = own_files::place(host);
     let plan = Plan::received(location, bytes, &host.core().view.config, place);
     let keeps_old_data = loading::keeps_old_data(&host.core().view.config);
     step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));

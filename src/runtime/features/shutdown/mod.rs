@@ -313,7 +313,7 @@ pub fn cancel(host: &mut impl Host) {
 
 /// Tells the cluster, and a successor in the same folder, whether this node is shutting down.
 fn set_leaving(host: &mut impl Host, is_leaving: bool) {
-    snapshots::set_stopping(host, is_leaving);
+    snapshots::own_files::set_stopping(host, is_leaving);
     if !host.core().view.disk.loading || !is_leaving {
         bus::step(host, ClusterEvent::Leaving(is_leaving));
     }

@@ -19,6 +19,7 @@ use super::target::{Destination, Job, SnapshotTarget, Written};
 use crate::base::folder;
 use crate::persistence::rdb::{Checksum, file};
 use crate::runtime::features::data_dir::place::SnapshotPlace;
+use crate::runtime::features::data_dir::snapshot_file::Provenance;
 use crate::runtime::features::disk::reason;
 use crate::runtime::features::retired::Reporter;
 use crate::runtime::io::wake::Waker;
@@ -136,6 +137,7 @@ impl Writer {
                 reason(&error)
             )
         })?;
+        settings.place.iter().for_each(|place| place.pass_mode_to(&path));
         let direct = settings.is_direct.then(|| DirectWriter::begin(&file)).flatten();
         Ok(Writer { file, direct, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 })
     }
@@ -192,7 +194,7 @@ impl Writer {
             return Err("A snapshot was given up".to_owned());
         }
         let renamed = match &self.settings.place {
-            Some(place) => place.replace_with(&self.path),
+            Some(place) => place.replace_with(&self.path, Provenance::Saved),
             None => fs::rename(&self.path, self.settings.folder.join(&self.settings.name)),
         };
         renamed.map_err(|error| {

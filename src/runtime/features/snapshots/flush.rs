@@ -10,7 +10,7 @@ use std::fs::File;
 use std::sync::{Arc, OnceLock};
 
 use super::file::FileSettings;
-use super::{SnapshotsDriver, cancel, current, file, file_settings, header, state, state_mut};
+use super::{SnapshotsDriver, cancel, current, file, file_settings, header, own_files, state, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::persistence::snapshots::cut::SnapshotMessage;
@@ -119,7 +119,8 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
 }
 
 fn begin(host: &mut impl FirstHost, client: ClientRef, replaced_cut: Option<u64>) {
-    let bytes = header::without_keys(&mut host.first_core(), header::Kind::Flushed);
+    let ancestry = own_files::ancestry(host).clone();
+    let bytes = header::without_keys(&mut host.first_core(), header::Kind::Flushed, Some(&ancestry));
     let settings = file_settings(host, None);
     let flushes = &mut state_mut(host).flushes.0;
     let is_needless = flushes.back().is_some_and(|last| last.taken.set(()).is_ok());

@@ -8,6 +8,7 @@ use crate::cluster::machine::SetSlot;
 use crate::cluster::migration::{End, Job};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::core::FirstCore;
+use crate::persistence::ancestry::Ancestry;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
@@ -58,7 +59,7 @@ impl Front {
     }
 
     /// Returns the bytes before the first key.
-    pub fn header(self, core: &mut FirstCore<'_>, kind: Kind, at_cut: &AtCut) -> Vec<u8> {
+    pub fn header(self, core: &mut FirstCore<'_>, kind: Kind, at_cut: &AtCut, ancestry: Option<&Ancestry>) -> Vec<u8> {
         let replication = &core.node().replication;
         let (history, fork) = (replication.history.id, replication.history.fork());
         let replication = match kind {
@@ -81,6 +82,10 @@ impl Front {
         file::header_in(self.dialect.format(at_cut.expiring_hashes > 0, at_cut.has_arrays), &facts, &mut header);
         if let Some(fork) = fork.filter(|_| facts.replication.is_some()) {
             file::auxiliary(file::FORK_FACT.as_bytes(), fork.to_string().as_bytes(), &mut header);
+        }
+        // A base is not the end of its files, and `files_record` has their ancestry.
+        if let Some(ancestry) = ancestry.filter(|_| kind != Kind::Base) {
+            file::auxiliary(file::ANCESTRY_FACT.as_bytes(), ancestry.to_string().as_bytes(), &mut header);
         }
         if !self.open_slots.is_empty() {
             let text = SlotChanges::whole_set(self.open_slots).to_string();
@@ -105,13 +110,13 @@ impl Front {
 }
 
 /// A snapshot without its footer, with everything that stays when all keys are removed.
-pub fn without_keys(core: &mut FirstCore<'_>, kind: Kind) -> Vec<u8> {
-    Front::of(core, Dialect::Redis7).header(core, kind, &AtCut::default())
+pub fn without_keys(core: &mut FirstCore<'_>, kind: Kind, ancestry: Option<&Ancestry>) -> Vec<u8> {
+    Front::of(core, Dialect::Redis7).header(core, kind, &AtCut::default(), ancestry)
 }
 
 /// A base of append-only files, with everything that stays when all keys are removed.
 pub fn base_without_keys(core: &mut FirstCore<'_>) -> Vec<u8> {
-    let mut base = without_keys(core, Kind::Base);
+    let mut base = without_keys(core, Kind::Base, None);
     let checksum = core.view.config.rdbchecksum.then(|| {
         let mut checksum = Checksum::new();
         checksum.update(&base);

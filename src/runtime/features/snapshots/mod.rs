@@ -7,8 +7,10 @@
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
 //! slices, as a background job. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
 //! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas, with its `queue`.
-//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`. `data_dir` keeps
-//! a new file from destroying other data.
+//! `file_stream` sends replicas a finished file. `flush` replaces the file after `FLUSHALL`.
+//!
+//! `data_dir` keeps a new file from destroying other data, and `own_files` tells it where the data in memory come from. Before a full
+//! synchronisation (`replacement`) or the loss of slots (`seizure`) deletes the only copy of keys, `rescue` saves them.
 
 mod direct;
 mod file;
@@ -17,7 +19,11 @@ pub mod flush;
 pub mod header;
 pub mod leftovers;
 mod output;
+pub mod own_files;
 pub mod queue;
+pub mod replacement;
+mod rescue;
+pub mod seizure;
 pub mod sink;
 pub mod stream;
 pub mod target;
@@ -26,8 +32,6 @@ mod walk;
 use std::fs::File;
 use std::path::PathBuf;
 
-use super::data_dir::place::{AppendOnlyFiles, OwnSnapshot, SnapshotPlace};
-use super::data_dir::set_aside::StoredFiles;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Clients, Cores, Pending};
 use super::replies::error_reply;
@@ -42,7 +46,7 @@ use crate::engine::memory::{CutContents, SnapshotRoom, SnapshotShortage};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::rdb::Dialect;
-use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
+use crate::persistence::snapshots::cut::{AtCut, Chunk, Count, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::Delivery;
@@ -51,6 +55,9 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
 use file::FileSettings;
 use header::Front;
+use own_files::OwnFiles;
+use replacement::Replacement;
+use seizure::Seizure;
 use target::{SnapshotTarget, Written};
 use walk::{CoreWalk, WINDOW_BYTES};
 
@@ -91,7 +98,10 @@ pub struct SnapshotsDriver {
     /// Replies to BGSAVE, until its cut has begun.
     starting: Vec<Waiting>,
     flushes: flush::Flushes,
-    own: OwnSnapshot,
+    own_files: Box<OwnFiles>,
+    replacement: Option<Box<Replacement>>,
+    seizures: Vec<Seizure>,
+    rescues_count: u64,
     /// The replication offset of the latest snapshot, if that is for a shutdown.
     last_offset: Option<u64>,
 }
@@ -122,6 +132,11 @@ impl Feature for SnapshotsDriver {
                 walk.abandon(core, number);
                 reserve_buffers(host);
             }
+            SnapshotMessage::Count { number, slots } => {
+                let count = rescue::count(host, number, slots.as_deref());
+                Self::send(host, CoreId::FIRST, SnapshotMessage::Counted(count));
+            }
+            SnapshotMessage::Counted(count) => host.on_first(|host| on_counted(host, count)),
             SnapshotMessage::AwaitFlush { client, waits } => flush::hold_output(host, client, waits),
             SnapshotMessage::CoreFlushed if core.view.config.save.is_empty() => {}
             SnapshotMessage::CoreFlushed => host.on_first(|host| host.node_mut().persistence.saving.schedule()),
@@ -137,14 +152,15 @@ impl Feature for SnapshotsDriver {
 
     /// Keeps the lock on the name until the process has ended, because a successor needs the ports and the other locks too.
     fn after_stop(host: &mut impl Host) {
-        std::mem::forget(std::mem::take(&mut state_mut(host).own));
+        std::mem::forget(std::mem::take(&mut state_mut(host).own_files.snapshot));
     }
 
     /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(host: &mut impl Host) {
         let Some(host) = &mut host.first().filter(|host| !host.core().view.disk.loading) else { return };
-        let (core, driver) = host.split::<Self>();
-        driver.own.follow(&core.view.config);
+        own_files::tick(host);
+        advance_rescues(host);
+        let core = host.core();
         let (now_s, changes, is_whole) =
             (core.time.clock.unix().seconds(), core.memory.ledger().changes(), core.has_whole_data());
         let node = host.node_mut();
@@ -409,6 +425,19 @@ pub fn take_file(host: &mut impl FirstHost) -> Option<File> {
     state_mut(host).saved.take()
 }
 
+fn on_counted(host: &mut impl FirstHost, count: Count) {
+    let SnapshotsDriver { replacement, seizures, .. } = state_mut(host);
+    let rescues =
+        replacement.iter_mut().map(|own| &mut own.rescue).chain(seizures.iter_mut().map(|own| &mut own.rescue));
+    rescues.for_each(|rescue| rescue.add(count));
+    advance_rescues(host);
+}
+
+fn advance_rescues(host: &mut impl FirstHost) {
+    replacement::advance(host);
+    seizure::advance(host);
+}
+
 fn reported(host: &mut impl FirstHost, report: Written) {
     match report {
         Written::Bytes(core, buffer) => {
@@ -616,32 +645,8 @@ fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> Cut
     }
 }
 
-/// Keeps the node's hold on `dbfilename`, which the start has taken.
-pub fn start(host: &mut impl FirstHost, own: OwnSnapshot) {
-    state_mut(host).own = own;
-}
-
-/// Tells a successor whether it must wait for this node's last snapshot.
-pub fn set_stopping(host: &impl Host, is_stopping: bool) {
-    state(host).own.set_stopping(is_stopping);
-}
-
-/// Where a snapshot of the present data goes that becomes `dbfilename`.
-pub fn place(host: &mut impl FirstHost) -> SnapshotPlace {
-    let config = &host.core().view.config;
-    let stored = StoredFiles::of(config, host.node().persistence.append_only.has_used(config));
-    let files = match config.appendonly {
-        false => AppendOnlyFiles::Outdated(stored),
-        true if host.core().awaits_base() => AppendOnlyFiles::Pending,
-        true => AppendOnlyFiles::Current(stored),
-    };
-    let (core, driver) = host.split::<SnapshotsDriver>();
-    driver.own.follow(&core.view.config);
-    driver.own.place(&core.view.config, files)
-}
-
 fn file_settings(host: &mut impl FirstHost, base: Option<Base>) -> FileSettings {
-    let place = base.is_none().then(|| place(host));
+    let place = base.is_none().then(|| own_files::place(host));
     let config = &host.core().view.config;
     match base {
         Some(base) => FileSettings {
@@ -672,10 +677,11 @@ fn write_header(host: &mut impl FirstHost, purpose: SaveFor, at_cut: &AtCut) {
     let books = &mut host.node_mut().replication;
     let place = books.intake.end_cut(&mut books.log);
     state_mut(host).last_offset = matches!(purpose, SaveFor::Shutdown(_)).then_some(place);
-    state(host).own.set_unchanged(matches!(purpose, SaveFor::Shutdown(_)) && at_cut.changes == 0);
+    state(host).own_files.snapshot.set_unchanged(matches!(purpose, SaveFor::Shutdown(_)) && at_cut.changes == 0);
     let front = std::mem::take(&mut state_mut(host).front);
     let kind = if purpose == SaveFor::Rewrite { header::Kind::Base } else { header::Kind::AtOffset(place) };
-    let header = front.header(&mut host.first_core(), kind, at_cut);
+    let ancestry = own_files::ancestry_of_snapshot(host, at_cut.changes, place);
+    let header = front.header(&mut host.first_core(), kind, at_cut, Some(&ancestry));
     if let Some(delivery) = delivery_of(purpose) {
         emit_on_first(host, NodeEvent::ReplicaCutPlaced { delivery, offset: place });
     }
@@ -701,7 +707,7 @@ fn abandon(host: &mut impl FirstHost, number: u64) {
 fn ended(host: &mut impl FirstHost, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
     emit_on_first(host, NodeEvent::SnapshotEnded { purpose, outcome });
     take_file(host).into_iter().for_each(|file| disk::discard(host, file));
-    state(host).own.set_unchanged(false);
+    state(host).own_files.snapshot.set_unchanged(false);
     match purpose {
         // A reload and a shutdown go on by themselves.
         SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,

@@ -19,7 +19,8 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::config::RdbVersionCheck;
-use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
+use crate::persistence::ancestry::{Ancestry, Point};
+use crate::persistence::rdb::{Head, LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::frames::{DamagedFrame, Decoder};
 use crate::replication::handshake::{Handshake, Introduction, Next};
 use crate::replication::machine::FullSync;
@@ -83,6 +84,8 @@ pub enum Report {
     SecondRefused,
     /// All data will come.
     Full(FullSync),
+    /// Their header has come, and they have this ancestry. This comes before `Received`.
+    Header(Ancestry),
     /// The stream behind them comes over this link. With `awaits_ack`, the primary sends nothing before it hears that its data
     /// have come.
     Stream { link: Made, awaits_ack: bool },
@@ -310,7 +313,8 @@ impl Attempt {
     ) -> Result<Report, String> {
         peer.timeout_line = TRANSFER_TIMED_OUT;
         let (target, by_mark, libraries) =
-            match self.receive(peer, self.target()?, is_compressed.then(Decoder::default)) {
+            match self.receive(peer, Point { id, offset: place }, self.target()?, is_compressed.then(Decoder::default))
+            {
                 Ok(received) => received,
                 Err(report) => {
                     let _ = fs::remove_file(&self.temporary);
@@ -359,11 +363,12 @@ impl Attempt {
         Ok(Target { file, folder, in_memory, bytes: 0, synced_bytes: 0 })
     }
 
-    /// Receives the data into the file; returns it, whether a mark stood behind them, and their libraries. It stops at
+    /// Receives the data that stand at `point` into the file; returns it, whether a mark stood behind them, and their libraries. It stops at
     /// the first thing that could not be loaded. The error is `Broken` or `Unusable`.
     fn receive<'a>(
         &self,
         peer: &mut Peer<'_>,
+        point: Point,
         mut target: Target<'a>,
         mut decoder: Option<Decoder>,
     ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), Report> {
@@ -388,6 +393,7 @@ impl Attempt {
         let reader = RecordReader::new(options).with_version_check(self.settings.version_check);
         let survey = Survey::new(reader, self.settings.databases, self.settings.limits);
         let mut surveyor = Surveyor::new(survey, self.settings.cores_count);
+        let mut header = Some(Vec::new());
         while !payload.is_empty() {
             let frame =
                 decoder.as_mut().map(|decoder| next_frame(peer, decoder)).transpose().map_err(Report::Broken)?;
@@ -397,6 +403,7 @@ impl Attempt {
             };
             let taken = payload.take(chunk, |bytes| {
                 surveyor.take(bytes).map_err(unreadable)?;
+                self.look_for_header(&mut header, bytes, point);
                 target.write(bytes)
             });
             let taken = taken.map_err(Report::Unusable)?;
@@ -414,6 +421,17 @@ impl Attempt {
             target.file.sync_all().map_err(|error| Report::Unusable(target.failed(&error)))?;
         }
         Ok((target, matches!(form, Form::Mark(_)), libraries))
+    }
+
+    /// Adds `bytes` to the beginning of the snapshot until that has its header, and then reports it.
+    fn look_for_header(&self, beginning: &mut Option<Vec<u8>>, bytes: &[u8], point: Point) {
+        let Some(gathered) = beginning else { return };
+        gathered.extend(bytes.iter().take(Head::BYTES_MAX - gathered.len()));
+        let head = Head::read(gathered);
+        if head.is_complete {
+            *beginning = None;
+            self.reporter.tell(Report::Header(Ancestry::of_primary(point, head.ancestry)));
+        }
     }
 
     /// Notes the room on the disk that a snapshot of about `total_bytes` still needs.

@@ -77,7 +77,7 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
             if files.exist() {
                 tracing::warn!(
                     "The append-only files are not loaded because of 'appendonly no'. Unless they are another node's, the \
-                     first snapshot with new data sets them aside"
+                     first snapshot with new data replaces them, and sets them aside if it lacks their data"
                 );
             }
             let (plan, loaded) = choose_snapshot(config, own.as_ref(), is_newcomer)?;

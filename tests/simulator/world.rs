@@ -630,7 +630,7 @@ impl World {
                 self.dropped.push((index, *slots));
             }
             Action::ReportSlots(changes) => self.reported.push((index, changes)),
-            Action::DropKeys(_) | Action::DropSeizedKeys(_) => {}
+            Action::DropKeys(_) | Action::DropSeizedKeys(_) | Action::HandOverKeys => {}
             Action::ApplyUsers(_) | Action::Publish { .. } | Action::MapChanged => {}
         }
     }

@@ -151,6 +151,8 @@ pub enum Action {
     DropKeys(Box<SlotSet>),
     /// The same for slots that another node has taken without a migration of whole slots. Any keys here may be the only copies.
     DropSeizedKeys(Box<SlotSet>),
+    /// This node's keys have moved to the shard that it now joins. So that shard's data may replace them without a copy.
+    HandOverKeys,
     /// Set the users with these names as the group has them now.
     ApplyUsers(Vec<Vec<u8>>),
     /// The shard map has a new version, which may decide on slots that are moving.

@@ -153,3 +153,14 @@ fn a_damaged_line_is_no_ancestry() {
         assert_eq!(Ancestry::parse(damaged), None, "{damaged}");
     }
 }
+
+#[test]
+fn a_write_just_before_a_demotion_is_not_covered_without_a_replica() {
+    let mut primary = Node::new(b'1');
+    primary.write(50, true);
+    let mut replica = primary.replica();
+    replica.lead(b'2');
+    (primary.seen.now_ms, primary.seen.is_replica) = (primary.seen.now_ms + 5000, true);
+    primary.write(1, false);
+    assert!(!replica.sent().covers(&primary.saved()));
+}

@@ -81,7 +81,7 @@ impl Tracker {
     /// Takes the state of the node. No data must be loading.
     pub fn observe(&mut self, seen: &Observation) {
         self.acknowledged_ms =
-            if seen.is_replica { Some(seen.now_ms) } else { self.acknowledged_ms.max(seen.acknowledged_ms) };
+            if seen.is_linked { Some(seen.now_ms) } else { self.acknowledged_ms.max(seen.acknowledged_ms) };
         let has_offsets = match self.present {
             Some(present) if present.id == seen.point.id => present.has_offsets,
             before => {

@@ -70,6 +70,8 @@ pub enum NodeEvent<'a> {
     OpenSlotsChanged(&'a SlotChanges),
     /// Another node has taken these slots without their keys, which this primary must delete.
     SlotsSeized(Box<SlotSet>),
+    /// The keys in memory have moved to the shard that this node now joins.
+    KeysHandedOver,
 
     // ---- from snapshots
     /// It is the turn of a rewrite's snapshot. The handler must call `snapshots::begin_file`.
@@ -163,6 +165,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::FailoverCaughtUp => writer::await_all_cores(host, Waiter::Failover, Durability::DurableNow),
         NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
         NodeEvent::SlotsSeized(slots) => snapshots::seizure::begin(host, slots),
+        NodeEvent::KeysHandedOver => snapshots::replacement::on_handed_over(host),
 
         NodeEvent::BaseDue(due) => manager::begin_base(host, due),
         NodeEvent::StreamDue(due) => snapshots::begin_stream(host, due, replication::replicas::open_stream),

@@ -114,12 +114,17 @@ pub(super) fn drop_lost_slots(scope: &mut Scope<'_, Ownership>) {
     if !scope.state.myself().is_primary() {
         return;
     }
-    // The shard map gives a slot to another shard only with its keys.
-    let unmapped = slots.without(&scope.state.map().governed_slots());
-    let seized: SlotSet = unmapped.iter().filter(|slot| !scope.own.is_granted(*slot)).collect();
+    let seized = seized_among(scope, &slots);
     let moved = slots.without(&seized);
     scope.outbox.actions.extend((!moved.is_empty()).then(|| Action::DropKeys(Box::new(moved))));
     scope.outbox.actions.extend((!seized.is_empty()).then(|| Action::DropSeizedKeys(Box::new(seized))));
+}
+
+/// Those of this primary's `lost` slots that have gone without their keys.
+fn seized_among(scope: &Scope<'_, Ownership>, lost: &SlotSet) -> SlotSet {
+    // The shard map gives a slot to another shard only with its keys.
+    let unmapped = lost.without(&scope.state.map().governed_slots());
+    unmapped.iter().filter(|slot| !scope.own.is_granted(*slot)).collect()
 }
 
 /// Copies whom this node should, or nobody.

@@ -7,8 +7,8 @@ use super::Ownership;
 use super::{roles, slots};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::Now;
 use crate::cluster::machine::scope::Scope;
+use crate::cluster::machine::{Action, Now};
 use crate::cluster::message::Header;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::queries::is_up;
@@ -106,7 +106,12 @@ pub(super) fn note_failover_of_primary(scope: &mut Scope<'_, Ownership>, now: No
 pub(super) fn follow_last_slot(scope: &mut Scope<'_, Ownership>, now: Now, owner: NodeIndex) {
     // A successor has the keys that this shard has imported. Another shard would replace them.
     let may_leave = scope.state.settings.allow_replica_migration && !slots::has_imported(scope.state);
-    if scope.state.is_one_shard(NodeIndex::MYSELF, owner) || may_leave {
+    if scope.state.is_one_shard(NodeIndex::MYSELF, owner) {
+        follow_new_primary(scope, now, owner);
+    } else if may_leave {
+        if are_keys_elsewhere(scope) {
+            scope.outbox.actions.push(Action::HandOverKeys);
+        }
         follow_new_primary(scope, now, owner);
     } else if scope.state.myself().is_primary() {
         let node = scope.state.node(owner);
@@ -115,6 +120,14 @@ pub(super) fn follow_last_slot(scope: &mut Scope<'_, Ownership>, now: Now, owner
             node.id,
             node.log_name()
         );
+    }
+}
+
+/// Whether another node answers for this one's keys, now that its shard has no slots: their new owner, or its running primary.
+fn are_keys_elsewhere(scope: &Scope<'_, Ownership>) -> bool {
+    match scope.state.myself().primary().map(|primary| scope.state.node(primary)) {
+        Some(primary) => primary.contact.is_kin && !primary.is_unreachable(),
+        None => scope.own.lost_slots.as_ref().is_none_or(|lost| super::seized_among(scope, lost).is_empty()),
     }
 }
 

@@ -659,6 +659,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             }
             Action::DropKeys(slots) => dropped = Some(slots),
             Action::DropSeizedKeys(slots) => seized = Some(slots),
+            Action::HandOverKeys => emit_on_first(host, NodeEvent::KeysHandedOver),
             Action::ReportSlots(changes) => emit_on_first(host, NodeEvent::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {
                 pubsub::publish(host.core_mut(), &channel, &message);

@@ -151,7 +151,8 @@ impl Copies {
         reason: Reason,
         put: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
-        let (shown, why) = (path.display(), reason.explanation());
+        let shown = if path.is_dir() { "the append-only files".into() } else { path.to_string_lossy() };
+        let why = reason.explanation();
         if !self.is_on {
             tracing::warn!("Not keeping {shown} because of 'set-aside-data no', although {why}");
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The ancestry of a node's append-only files: the file `<appendfilename>.ancestry` in `dir`.
+//! The ancestry of a node's append-only files: the file `<appenddirname>.<appendfilename>.ancestry` in `dir`.
 //!
 //! ```text
 //! <number of the base> <bytes> <margin in bytes> primary|replica
@@ -38,7 +38,7 @@ pub struct FilesRecord {
 
 impl FilesRecord {
     pub fn path(config: &Config) -> PathBuf {
-        Path::new(&config.dir).join(format!("{}.ancestry", config.appendfilename))
+        Path::new(&config.dir).join(format!("{}.{}.ancestry", config.appenddirname, config.appendfilename))
     }
 
     /// The record for files of this size. `None` if it is missing, damaged, or about other files.

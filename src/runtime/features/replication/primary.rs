@@ -75,6 +75,9 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
         _ => stream::apply_now(host),
     }
     step(host, |machines, cx| machines.following.follow(cx, order));
+    if order == FollowOrder::End {
+        own_files::on_promoted(host);
+    }
     if order == FollowOrder::End && host.core().view.disk.replaces_files {
         host.publish_disk(DiskView { replaces_files: false, ..host.core().view.disk.clone() });
     }

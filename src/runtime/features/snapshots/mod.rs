@@ -38,6 +38,7 @@ use super::replies::error_reply;
 use super::{Driver, Feature, FirstHost, Host, disk, retired};
 use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
 use crate::base::simulated;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
@@ -100,6 +101,8 @@ pub struct SnapshotsDriver {
     flushes: flush::Flushes,
     own_files: Box<OwnFiles>,
     replacement: Option<Box<Replacement>>,
+    /// The replication id under which all keys have moved to another shard.
+    handed_over: Option<HexId>,
     seizures: Vec<Seizure>,
     rescues_count: u64,
     /// The replication offset of the latest snapshot, if that is for a shutdown.

@@ -117,6 +117,13 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     review_copies(host);
 }
 
+/// The node has become a primary. It may write and be a replica again before the next tick.
+pub fn on_promoted(host: &mut impl FirstHost) {
+    if !host.core().view.disk.loading {
+        observe(host, state(host).own_files.tracker.changes());
+    }
+}
+
 /// Brings the ancestry up to date with so many `changes` of all cores. No data must be loading.
 pub(super) fn observe(host: &mut impl FirstHost, changes: u64) {
     let seen = observation(host, changes);

@@ -35,6 +35,11 @@ pub fn begin(host: &mut impl FirstHost, ancestry: Ancestry) {
     advance(host);
 }
 
+/// The keys in memory have moved to another shard. That holds until this node gets another replication id.
+pub fn on_handed_over(host: &mut impl FirstHost) {
+    state_mut(host).handed_over = Some(host.node().replication.history.id);
+}
+
 /// Takes the next steps. Returns true if the primary's data may be loaded.
 pub fn advance(host: &mut impl FirstHost) -> bool {
     let Some(mut own) = state_mut(host).replacement.take() else { return true };
@@ -78,7 +83,9 @@ pub fn on_loaded(host: &mut impl FirstHost, has_failed: bool) {
 fn find_holder(host: &mut impl FirstHost, new: &Ancestry, count: Count) -> Holder {
     own_files::observe(host, count.changes);
     let core = host.core();
-    if !count.has_keys && core.scripting.libraries().count() == 0 || new.covers(own_files::ancestry(host)) {
+    let is_empty = !count.has_keys && core.scripting.libraries().count() == 0;
+    let has_moved = state(host).handed_over == Some(host.node().replication.history.id);
+    if is_empty || has_moved || new.covers(own_files::ancestry(host)) {
         return Holder::Nothing;
     }
     let is_failing = host.node().persistence.append_only.failure().is_some();

@@ -3,6 +3,7 @@
 //! `tests/clusters/shared_folder.rs` has the sequences of starts and crashes. These tests need real locks, `/proc` or the tool.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -28,6 +29,19 @@ fn beside(first: &Server, args: &[&str]) -> Server {
 
 fn contains(path: PathBuf, words: &str) -> bool {
     fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(words))
+}
+
+/// The folders of the copies that nodes have set aside in `dir`, from the oldest to the newest.
+fn copies(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir.join("dump.rdb.set-aside")).into_iter().flatten();
+    let mut folders: Vec<_> = entries.map(|entry| entry.expect("a folder").path()).collect();
+    folders.sort();
+    folders
+}
+
+/// Whether exactly one copy was made, and has these words in the file `name`.
+fn is_kept(dir: &Path, name: &str, words: &str) -> bool {
+    matches!(&copies(dir)[..], [copy] if contains(copy.join(name), words))
 }
 
 #[test]
@@ -78,10 +92,9 @@ fn nodes_with_one_port_share_the_name_and_keep_the_latest_snapshot_of_each() {
     }
     second.kill().and_then(|()| second.wait()).expect("the node ends");
     assert!(is_up && name == "dbfilename\ndump.rdb\n", "{name}");
-    let paths = fs::read_dir(&first.dir).expect("the folder").map(|entry| entry.expect("a file").path());
-    let copies: Vec<_> = paths.filter(|path| text(path).contains("set-aside")).collect();
+    let copies = copies(&first.dir);
     assert!(contains(first.dir.join("dump.rdb"), "second-2"));
-    assert!(copies.len() == 2 && copies.iter().any(|copy| contains(copy.clone(), "first-2")), "{copies:?}");
+    assert!(copies.len() == 2 && copies.iter().any(|copy| contains(copy.join("dump.rdb"), "first-2")), "{copies:?}");
 }
 
 #[test]
@@ -89,7 +102,19 @@ fn a_backup_that_is_put_beside_a_running_node_outlasts_its_last_save() {
     let mut server = Server::slotcore(&["--save", "3600 1"]);
     fs::write(server.dir.join("dump.rdb"), "the backup").expect("a file");
     server.stop();
-    assert!(contains(server.dir.join("dump.rdb.set-aside-1"), "the backup"), "{}", server.log());
+    assert!(is_kept(&server.dir, "dump.rdb", "the backup"), "{}", server.log());
+}
+
+#[test]
+fn a_save_keeps_the_mode_of_the_file_that_it_replaces() {
+    let server = Server::slotcore(&["--save", "3600 1"]);
+    let path = server.dir.join("dump.rdb");
+    check(&mut server.connect(), &[("SET key 1", "+OK"), ("SAVE", "+OK")]);
+    for (mode, command) in [(0o600, "SAVE"), (0o640, "FLUSHALL")] {
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("a snapshot");
+        server.connect().must(command);
+        assert_eq!(fs::metadata(&path).expect("a snapshot").permissions().mode() & 0o777, mode, "{command}");
+    }
 }
 
 #[test]
@@ -101,16 +126,16 @@ fn files_that_were_not_loaded_are_set_aside_whole_and_never_replaced() {
         server.restart();
         wait_until_loaded(&server);
         server.connect().must(command);
-        let folder = server.dir.join(format!("appendonlydir/appendonly.aof.set-aside-{number}"));
-        assert!(holds_within(LONG, || server.log().contains(text(&folder))), "{}", server.log());
+        let is_logged = || copies(&server.dir).get(number - 1).is_some_and(|copy| server.log().contains(text(copy)));
+        assert!(holds_within(LONG, is_logged), "{}", server.log());
         assert!(holds_within(LONG, || server.connect().info_number("aof_rewrite_in_progress") == 0));
         server.add_args(&["--appendonly", "yes"]);
         server.restart();
         wait_until_loaded(&server);
     }
-    for number in 1..=3 {
-        let (dir, name) = (server.dir.join("appendonlydir"), format!("appendonly.aof.set-aside-{number}"));
-        let reader = Server::slotcore(&["--dir", text(&dir), "--appenddirname", &name, "--appendonly", "yes"]);
+    assert_eq!(copies(&server.dir).len(), 3);
+    for (number, copy) in (1..).zip(copies(&server.dir)) {
+        let reader = Server::slotcore(&["--dir", text(&copy), "--appendonly", "yes"]);
         wait_until_loaded(&reader);
         check(&mut reader.connect(), &[("GET round", &format!("'{number}'"))]);
     }
@@ -134,7 +159,7 @@ fn the_single_file_of_an_old_server_does_not_beat_a_newer_snapshot() {
     server.restart();
     wait_until_loaded(&server);
     check(&mut server.connect(), &[("GET key", "'new'")]);
-    assert!(contains(server.dir.join("appendonly.aof.set-aside-1"), "old"));
+    assert!(is_kept(&server.dir, "appendonly.aof", "old"));
 }
 
 #[test]
@@ -150,7 +175,7 @@ fn a_snapshot_of_another_server_that_the_files_do_not_cover_is_not_overwritten()
             server.connect().must(&format!("SET {key} 1"));
             server.stop();
         }
-        assert!(contains(dir.join("dump.rdb.set-aside-1"), "late"), "{writer:?}");
+        assert!(is_kept(&dir, "dump.rdb", "late"), "{writer:?}");
         fs::remove_dir_all(dir).expect("the folder");
     }
 }
@@ -163,8 +188,7 @@ fn files_that_have_lost_their_manifest_are_not_overwritten() {
     fs::remove_file(server.dir.join(MANIFEST)).expect("a manifest");
     server.restart();
     wait_until_loaded(&server);
-    let kept = server.dir.join("appendonlydir/appendonly.aof.set-aside-1/appendonly.aof.1.incr.aof");
-    assert!(contains(kept, "precious"), "{}", server.log());
+    assert!(is_kept(&server.dir, INCREMENT, "precious"), "{}", server.log());
 }
 
 #[test]

@@ -36,6 +36,7 @@ mod membership;
 mod moves;
 mod newest_copy;
 mod one_order;
+mod only_copy;
 mod partitions;
 mod pauses;
 mod program;

@@ -11,6 +11,7 @@ use slotcore::base::random::Random;
 
 use crate::cluster::{Client, Cluster, Value, WAIT_LIMIT, wait_until, words};
 use crate::linux::{self, Disk, Exit, Host, Process};
+use crate::only_copy::{Copy, copies};
 use crate::program;
 use crate::run::simulate;
 
@@ -78,6 +79,14 @@ impl Tenant {
         });
     }
 
+    fn wait_for_own_snapshot(&self) {
+        let path = format!("/data/dump.port-{}.rdb", self.port);
+        wait_until("the node has saved", || {
+            let path = path.clone();
+            self.host.run(move || Path::new(&path).exists())
+        });
+    }
+
     fn stop(&mut self) {
         linux::note(format_args!("stopping {}", self.port));
         let process = self.process.take().unwrap();
@@ -100,10 +109,10 @@ fn paths_below(folder: &Path) -> Vec<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { paths_below(&path) } else { vec![path] }).collect()
 }
 
-/// The names of the files that have been set aside.
+/// The files that have been set aside, each as the reason and its path in the copy.
 fn set_aside(host: Host) -> Vec<String> {
-    let paths = host.run(|| paths_below(Path::new("/data"))).into_iter().map(|path| path.display().to_string());
-    paths.filter(|path| path.contains("aside") || path.contains("superseded")).collect()
+    let names = |copy: Copy| copy.files.into_keys().map(move |path| format!("{}/{}", copy.reason, path.display()));
+    copies(host).into_iter().flat_map(names).collect()
 }
 
 /// Draws starts with either setting, writes, saves, switches and stops for the first `count` nodes.
@@ -219,8 +228,7 @@ fn a_crash_while_files_are_set_aside_leaves_them_whole() {
         node.host.lose_power();
         node.start("--appendonly yes");
         let names = set_aside(node.host);
-        let has =
-            |name| names.contains(&format!("/data/appendonlydir/appendonly.aof.set-aside-1/appendonly.aof.{name}"));
+        let has = |name| names.contains(&format!("not-loaded/appendonlydir/appendonly.aof.{name}"));
         let is_whole = ["manifest", "1.base.rdb", "1.incr.aof"].into_iter().all(has);
         assert!(if node.keys().contains("old") { names.is_empty() } else { is_whole }, "{names:?}");
     });
@@ -293,10 +301,49 @@ fn a_second_node_starts_from_the_shared_snapshot_and_keeps_its_name_after_a_cras
         let options = format!("{SAVE_POINTS} --appendonly {}", ["no", "yes"][seed as usize % 2]);
         second.start(&options);
         assert_eq!(second.ask("GET key"), "'1'");
+        second.wait_for_own_snapshot();
+        first.ask("SET first 1");
+        second.ask("SET second 1");
+        second.ask("SAVE");
         first.stop();
         second.kill();
         second.start(&options);
         assert_eq!(second.setting("dbfilename"), "dump.port-7001.rdb");
+        assert_eq!(second.ask("MGET first second"), "[nil, '1']");
+    });
+}
+
+#[test]
+fn a_snapshot_with_a_port_name_is_not_loaded_in_place_of_one_that_covers_it() {
+    simulate(1, |_| {
+        let [mut primary, mut replica] = Tenant::pair();
+        primary.start(&format!("{SAVE_POINTS} --repl-diskless-sync-delay 0"));
+        primary.ask("SET key old");
+        replica.start(&format!("{SAVE_POINTS} --replicaof 10.0.1.1 7000"));
+        wait_until("the replica is linked", || replica.ask("INFO replication").text().contains("link_status:up"));
+        replica.stop();
+        primary.ask("SET key new");
+        primary.stop();
+        replica.start(SAVE_POINTS);
+        assert_eq!((replica.setting("dbfilename"), replica.ask("GET key").text()), ("dump.rdb".into(), "new".into()));
+    });
+}
+
+#[test]
+fn a_node_takes_its_configured_name_back_when_that_is_free_and_covered() {
+    simulate(1, |_| {
+        let [mut primary, mut replica] = Tenant::pair();
+        primary.start(&format!("{SAVE_POINTS} --repl-diskless-sync-delay 0"));
+        primary.ask("SET key old");
+        replica.start(&format!("{SAVE_POINTS} --replicaof 10.0.1.1 7000"));
+        wait_until("the replica is linked", || replica.ask("INFO replication").text().contains("link_status:up"));
+        primary.stop();
+        replica.ask("REPLICAOF NO ONE");
+        replica.ask("SET key new");
+        replica.stop();
+        replica.start(SAVE_POINTS);
+        assert_eq!((replica.setting("dbfilename"), replica.ask("GET key").text()), ("dump.rdb".into(), "new".into()));
+        assert_eq!(set_aside(replica.host), [""; 0]);
     });
 }
 
@@ -310,6 +357,7 @@ fn a_cluster_node_loads_the_shared_snapshot_only_if_it_has_a_role() {
         second.start("--cluster-enabled yes");
         assert_eq!(second.ask("DBSIZE").integer(), 0);
         second.ask("CLUSTER ADDSLOTSRANGE 0 16383");
+        second.wait_for_own_snapshot();
         second.kill();
         second.host.run(|| fs::remove_file("/data/dump.port-7001.rdb").unwrap());
         second.start("--cluster-enabled yes");
@@ -327,6 +375,7 @@ fn a_node_that_comes_second_keeps_its_snapshot() {
         node.stop();
         other.start("--save \"\"");
         node.start(&options);
+        node.wait_for_own_snapshot();
         node.kill();
         node.host.run(|| fs::remove_file("/data/dump.rdb").unwrap());
         node.start(SAVE_POINTS);
@@ -387,40 +436,36 @@ fn new_files_do_not_cover_the_snapshot_of_another_process() {
     simulate(1, |_| {
         let [mut node, _] = Tenant::pair();
         node.start("");
+        node.ask("SET key 1");
         node.host.run(|| fs::write("/data/dump.rdb", "of another process").unwrap());
         node.ask("CONFIG SET appendonly yes");
         node.wait_for_rewrite();
         node.kill();
         node.start("--appendonly yes");
         node.ask("SAVE");
-        assert_eq!(set_aside(node.host), ["/data/dump.rdb.set-aside-1"]);
+        assert_eq!(set_aside(node.host), ["not-loaded/dump.rdb"]);
     });
 }
 
 #[test]
-fn files_that_do_not_name_their_node_count_by_their_times() {
+fn files_that_do_not_name_their_node_cover_no_snapshot_whatever_their_times() {
     simulate(2, |seed| {
-        let are_newer = seed % 2 == 0;
         let [mut node, _] = Tenant::pair();
         node.start("--appendonly yes --save \"\"");
-        for line in if are_newer { ["SAVE", "SET key 1"] } else { ["SET key 1", "SAVE"] } {
+        node.ask("SET early 1");
+        for line in if seed % 2 == 0 { ["SAVE", "SET key 1"] } else { ["SET key 1", "SAVE"] } {
             sleep(Duration::from_secs(1));
             node.ask(line);
         }
         node.kill();
-        node.host.run(|| fs::remove_file("/data/appendonlydir/appendonly.aof.user").unwrap());
-        if are_newer {
-            for _ in 0..2 {
-                node.start(SAVE_POINTS);
-                node.stop();
-            }
-        } else {
-            node.host.run(|| fs::write("/data/appendonlydir/appendonly.aof.incomplete", "stale\n").unwrap());
-        }
+        node.host.run(|| {
+            fs::remove_file("/data/appendonlydir/appendonly.aof.user").unwrap();
+            fs::remove_file("/data/dump.rdb.last").unwrap();
+        });
         node.start("--appendonly yes");
         node.ask("SAVE");
         assert_eq!(node.ask("EXISTS key").integer(), 1);
-        assert_eq!(set_aside(node.host), if are_newer { vec![] } else { vec!["/data/dump.rdb.set-aside-1"] });
+        assert_eq!(set_aside(node.host), ["not-loaded/dump.rdb"]);
     });
 }
 
@@ -449,7 +494,7 @@ fn the_newest_snapshot_of_a_shard_leads_also_after_two_starts_with_append_only_f
 }
 
 #[test]
-fn switching_appendonly_every_night_keeps_one_old_copy() {
+fn switching_appendonly_every_night_keeps_nothing() {
     simulate(2, |_| {
         let [mut node, _] = Tenant::pair();
         node.start("--appendonly yes");
@@ -461,8 +506,7 @@ fn switching_appendonly_every_night_keeps_one_old_copy() {
             }
             node.wait_for_rewrite();
         }
-        let names = set_aside(node.host);
-        assert_eq!(names.iter().filter(|name| name.ends_with("manifest")).count(), 1, "{names:?}");
+        assert_eq!(set_aside(node.host), [""; 0]);
     });
 }
 

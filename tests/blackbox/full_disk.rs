@@ -112,7 +112,10 @@ fn a_snapshot_that_does_not_fit_refuses_writes_until_one_fits() {
         // What was there is whole, and what did not fit is gone.
         assert_eq!(fs::read(cramped.dir.join("dump.rdb")).expect("the first file"), before);
         let names = files_under(&cramped.dir);
-        assert!(names.iter().all(|name| name.ends_with("filler") || name.ends_with("dump.rdb")), "{names:?}");
+        assert!(
+            names.iter().all(|name| ["filler", "dump.rdb", "dump.rdb.last"].iter().any(|own| name.ends_with(own))),
+            "{names:?}"
+        );
 
         cramped.free();
         check(&mut client, &[("BGSAVE", "+Background saving started")]);

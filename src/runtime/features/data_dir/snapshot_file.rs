@@ -15,6 +15,8 @@ use std::io::Read;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
 use crate::persistence::ancestry::Ancestry;
 use crate::persistence::rdb::Head;
 
@@ -86,7 +88,11 @@ impl SnapshotFile {
     pub fn read(path: &Path) -> Option<SnapshotFile> {
         let version = SnapshotVersion::of(path)?;
         let mut bytes = Vec::new();
-        _ = File::open(path).and_then(|file| file.take(Head::BYTES_MAX as u64).read_to_end(&mut bytes));
+        _ = File::open(path).and_then(|file| {
+            // Without this, the kernel would read megabytes ahead into a page cache that may have no room.
+            _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+            file.take(Head::BYTES_MAX as u64).read_to_end(&mut bytes)
+        });
         let note = fs::read_to_string(note_path(path)).unwrap_or_default();
         let is_noted = |provenance: &Provenance| note == format!("{version} {}\n", provenance.name());
         let provenance = [Provenance::Saved, Provenance::Received].into_iter().find(is_noted);

@@ -84,8 +84,6 @@ pub struct MigrationDriver {
     revocations: revocations::Revocations,
     /// Core 0 only, in cluster mode.
     custody: Option<Box<ownership::Custody>>,
-    /// Core 0 only.
-    unsaved_keys: Vec<unsaved_keys::UnsavedKeys>,
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,

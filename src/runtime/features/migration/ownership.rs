@@ -36,6 +36,7 @@ use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 pub(super) struct Custody {
     ownership: Ownership,
     receipts: Receipts,
+    pub unsaved_keys: Vec<unsaved_keys::UnsavedKeys>,
     /// The view of the cluster at the last review.
     generation: Option<u64>,
     /// When the next review is due without a new view, in monotonic milliseconds.
@@ -100,7 +101,7 @@ impl Custody {
     }
 }
 
-fn custody(host: &mut impl Host) -> &mut Custody {
+pub(super) fn custody(host: &mut impl Host) -> &mut Custody {
     state_mut(host).custody.get_or_insert_default()
 }
 
@@ -306,9 +307,19 @@ pub(super) fn ask_about(
     words: &[&str],
     slots: &SlotSet,
 ) -> Result<TargetAttempt, String> {
-    let words = ["CLUSTER", "SYNCSLOTS"].iter().chain(words).map(|word| (*word).to_owned());
-    let words: Vec<String> = words.chain(slots.iter().map(|slot| slot.to_string())).collect();
+    let words = words.iter().map(|word| (*word).to_owned()).chain(slots.iter().map(|slot| slot.to_string()));
     let patience = Duration::from_millis(host.core().view.config.cluster_node_timeout.max(1));
+    ask_within(host, node, words, patience)
+}
+
+/// Sends `node` CLUSTER SYNCSLOTS with these words, and waits for `patience` at most.
+pub(super) fn ask_within(
+    host: &mut impl FirstHost,
+    node: HexId,
+    words: impl IntoIterator<Item = String>,
+    patience: Duration,
+) -> Result<TargetAttempt, String> {
+    let words: Vec<String> = ["CLUSTER", "SYNCSLOTS"].map(str::to_owned).into_iter().chain(words).collect();
     let settings = link_settings(host, Peer::Target, node, &words)?;
     TargetAttempt::begin(Settings { patience, ..settings }, host.waker())
 }

@@ -7,9 +7,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::export::link_settings;
-use super::link::{Peer, Report, Settings, TargetAttempt};
-use super::{safeguard, state_mut};
+use super::link::{Report, TargetAttempt};
+use super::ownership::{ask_within, custody};
+use super::{safeguard, state};
 use crate::base::hex::HexId;
 use crate::persistence::copies::Reason;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
@@ -32,7 +32,7 @@ pub(super) fn note_moves(host: &mut impl FirstHost, targets: &[HexId]) {
         return;
     }
     let (doubt, now_ms) = (own_files::doubt_snapshot(host, Reason::MovedKeys), host.now_ms());
-    let all = &mut state_mut(host).unsaved_keys;
+    let all = &mut custody(host).unsaved_keys;
     let own = match all.iter().position(|own| own.doubt.is(&doubt)) {
         Some(at) => &mut all[at],
         None => all.push_mut(UnsavedKeys { doubt, targets: Vec::new(), questions: Vec::new(), has_failed: false }),
@@ -47,17 +47,17 @@ pub(super) fn note_moves(host: &mut impl FirstHost, targets: &[HexId]) {
 
 /// Periodic work: asks the targets once a copy is made, and takes their answers.
 pub(super) fn tick(host: &mut impl FirstHost) {
-    if state_mut(host).unsaved_keys.is_empty() {
+    if state(host).custody.as_ref().is_none_or(|custody| custody.unsaved_keys.is_empty()) {
         return;
     }
-    let mut all = std::mem::take(&mut state_mut(host).unsaved_keys);
+    let mut all = std::mem::take(&mut custody(host).unsaved_keys);
     all.retain_mut(|own| match own.doubt.outcome().map(Option::<&PathBuf>::cloned) {
         None => true,
         Some(None) => false,
         Some(Some(copy)) => !own.advance(host, copy),
     });
     own_files::await_targets(host, !all.is_empty());
-    state_mut(host).unsaved_keys = all;
+    custody(host).unsaved_keys = all;
 }
 
 impl UnsavedKeys {
@@ -100,7 +100,6 @@ impl UnsavedKeys {
 
 fn ask(host: &mut impl FirstHost, target: HexId, since_ms: u64) -> Result<TargetAttempt, String> {
     let [limit_ms, age_ms] = [safeguard::SYNCHRONISING_LIMIT_MS, host.now_ms() - since_ms].map(|ms| ms.to_string());
-    let words = ["CLUSTER", "SYNCSLOTS", "SECURE", &limit_ms, "SAVED", &age_ms].map(str::to_owned);
-    let patience = Duration::from_millis(safeguard::SYNCHRONISING_LIMIT_MS);
-    TargetAttempt::begin(Settings { patience, ..link_settings(host, Peer::Target, target, &words)? }, host.waker())
+    let words = ["SECURE", &limit_ms, "SAVED", &age_ms].map(str::to_owned);
+    ask_within(host, target, words, Duration::from_millis(safeguard::SYNCHRONISING_LIMIT_MS))
 }

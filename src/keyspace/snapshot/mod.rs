@@ -387,10 +387,8 @@ impl Keyspace {
 
     /// Goes on in one bucket. False when all databases are done.
     fn walk_step(&mut self, walk: &mut Walk, left: &mut usize) -> bool {
-        let Some(database) = self.databases.iter().find(|database| database.cut_number == walk.db) else {
-            return false;
-        };
-        let Some(slot) = database.next_held(walk.slot) else {
+        let Some(db) = self.database_of_cut(walk.db) else { return false };
+        let Some(slot) = self.databases[db].next_held(walk.slot) else {
             (walk.db, walk.slot, walk.hash) = (walk.db + 1, 0, 0);
             return true;
         };
@@ -401,9 +399,16 @@ impl Keyspace {
         true
     }
 
+    /// The present number of the database that had this one at the snapshot point. Only SWAPDB changes it, so the search
+    /// begins there.
+    fn database_of_cut(&self, number: usize) -> Option<usize> {
+        let count = self.databases.len();
+        (number..count).chain(0..number.min(count)).find(|db| self.databases[*db].cut_number == number)
+    }
+
     /// Goes on where the walk stands, in a slot that has keys.
     fn bucket_step(&mut self, walk: &mut Walk, slot: usize, left: &mut usize) {
-        let database = self.databases.iter_mut().find(|database| database.cut_number == walk.db);
+        let database = self.database_of_cut(walk.db).map(|db| &mut self.databases[db]);
         let Some(table) = database.and_then(|database| database.table_mut(slot)) else { return };
         let (db, reader, sink) = (walk.db, EntryReader::new(&self.access, &self.packing), &mut walk.sink);
         let (mut skipped, mut large) = (1, None);

@@ -7,7 +7,7 @@ use crate::base::text::{lines, trim};
 use crate::base::words::split_words;
 use crate::config::process_variable;
 
-const VARIABLE: &str = "SLOTCORE_RENAME_COMMAND";
+pub const VARIABLE: &str = "SLOTCORE_RENAME_COMMAND";
 
 /// Pairs: a command's own name, and the one that it has at the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,18 +4,16 @@
 //! marker, so that `restore` does not take the snapshots that are finished for the whole data set.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::Value;
 
-use super::file_failure;
+use super::entries_of;
 use super::json::{self, field};
 use crate::admin::Failure;
 use crate::admin::monitor::text::printable;
 use crate::base::slot::{Slot, SlotSet};
-use crate::base::sorting::CompactSort;
 
 pub const MANIFEST_FILE: &str = "manifest.json";
 pub const MARKER_FILE: &str = "INCOMPLETE";
@@ -145,9 +143,7 @@ fn primary_ids(nodes: &Value) -> Result<Vec<String>, String> {
 /// # Errors
 /// The folder cannot be read.
 pub fn rdb_files(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let entries = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<PathBuf> = entries.map_err(|error| file_failure(folder, &error))?;
+    let mut paths = entries_of(folder)?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "rdb"));
-    paths.compact_sort();
     Ok(paths)
 }

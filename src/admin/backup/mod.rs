@@ -23,6 +23,7 @@
 //! | `series` | time series whose rules come from TS.INFO |
 //! | `trial` | whether a node can load a server's snapshot |
 //! | `manifest`, `json` | the files of a backup folder, and the reader of those in JSON |
+//! | `origins`, `replay` | for `restore`: the files that a path stands for, and append-only files as a snapshot |
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
 //! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
@@ -43,9 +44,11 @@ mod layout;
 mod libraries;
 mod loader;
 mod manifest;
+mod origins;
 mod pieces;
 mod pipeline;
 mod probe;
+mod replay;
 mod restore;
 mod save;
 mod series;
@@ -57,14 +60,15 @@ pub mod trial;
 mod values;
 mod writes;
 
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::Failure;
 use super::arguments::Settings;
 use super::arguments::copy::Job;
 use super::output::{Output, keys};
 use crate::base::folder::reason;
+use crate::base::sorting::CompactSort;
 
 /// The most bytes that are read from a file or a link at a time.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -79,6 +83,14 @@ pub fn run(job: &Job, settings: &Settings, output: &mut Output) -> Result<(), Fa
         Job::Restore { node, paths, load } => restore::restore(node, paths, *load, settings, output),
         Job::Import { node, from, load, follow } => import::import(node, from, *load, *follow, settings, output),
     }
+}
+
+/// The entries of a folder, sorted.
+fn entries_of(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = entries.map_err(|error| file_failure(folder, &error))?;
+    paths.compact_sort();
+    Ok(paths)
 }
 
 fn file_failure(path: &Path, error: &io::Error) -> Failure {

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::io::{self, BufRead, BufReader, Seek};
+use std::path::PathBuf;
 
 use sha2::{Digest, Sha256};
 
 use super::indexes::Indexes;
 use super::loader::Loader;
-use super::manifest::{MARKER_FILE, Manifest, ShardFile, is_shard_file, missing_primary, rdb_files};
+use super::manifest::ShardFile;
+use super::origins::{self, Origin};
 use super::pipeline::Pipeline;
 use super::splitter::{Item, Splitter};
-use super::{CHUNK_BYTES, file_failure, keys, megabytes};
+use super::{CHUNK_BYTES, file_failure, keys, megabytes, replay};
 use crate::admin::Failure;
 use crate::admin::arguments::Settings;
 use crate::admin::arguments::copy::LoadOptions;
@@ -24,6 +25,8 @@ use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
 /// One RDB file to load.
 struct Input {
     path: PathBuf,
+    /// If `path` stands for append-only files: the snapshot of their data.
+    replayed: Option<File>,
     bytes: u64,
     /// Keys of other slots are skipped.
     slots: SlotSet,
@@ -55,7 +58,7 @@ impl Contents {
     }
 }
 
-/// Loads backup folders, folders of RDB files, and RDB files into the cluster or server behind `entry`.
+/// Loads what `paths` stand for ([`origins::find`]) into the cluster or server behind `entry`.
 ///
 /// # Errors
 /// A file is missing or damaged, in which case nothing was written, or those of the loader.
@@ -66,10 +69,11 @@ pub fn restore(
     settings: &Settings,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let mut inputs = Vec::new();
+    let mut found = Vec::new();
     for path in paths {
-        inputs.extend(inputs_at(path)?);
+        found.extend(origins::find(path, output)?);
     }
+    let inputs = found.into_iter().map(|origin| Input::of(origin, output)).collect::<Result<Vec<_>, _>>()?;
     let pipeline = Pipeline::open(entry, &settings.credentials, settings.wait)?;
     let total_bytes = inputs.iter().map(|input| input.bytes).sum::<u64>().max(1);
 
@@ -120,41 +124,25 @@ fn load(inputs: &[Input], total_bytes: u64, loader: &mut Loader, output: &mut Ou
     loader.update_history()
 }
 
-/// Returns the RDB files that `path` stands for.
-fn inputs_at(path: &Path) -> Result<Vec<Input>, Failure> {
-    if !path.is_dir() {
-        return Ok(vec![Input::new(path.to_owned(), None)?]);
-    }
-    if let Some(manifest) = Manifest::read(path)? {
-        return manifest.shards.into_iter().map(|shard| Input::new(path.join(&shard.file), Some(shard))).collect();
-    }
-    let refuse = |why: &str| Err(Failure::line(format!("{} {why}", path.display())));
-    let files = rdb_files(path)?;
-    if path.join(MARKER_FILE).exists() || files.iter().any(|file| is_shard_file(file)) {
-        return refuse("has an incomplete backup, without a manifest; to load its files anyway, name these files");
-    }
-    if let Some(id) = missing_primary(path, &files)? {
-        return refuse(&format!("has no file of the primary {id} in nodes.json; to load the others, name these files"));
-    }
-    if files.is_empty() {
-        return refuse("has neither a backup nor files that end in .rdb");
-    }
-    if files.iter().any(|file| file.to_string_lossy().ends_with(".base.rdb")) {
-        return refuse(
-            "has append-only files, whose RDB part lacks the latest writes; start a node on it, and import that",
-        );
-    }
-    files.into_iter().map(|file| Input::new(file, None)).collect()
-}
-
 impl Input {
-    fn new(path: PathBuf, listed: Option<ShardFile>) -> Result<Input, Failure> {
-        let metadata = fs::metadata(&path).map_err(|error| file_failure(&path, &error))?;
+    fn of(origin: Origin, output: &mut Output) -> Result<Input, Failure> {
+        let (path, replayed, listed) = match origin {
+            Origin::Snapshot(path, listed) => (path, None, listed),
+            Origin::AppendOnly(files) => (files.path().to_owned(), Some(replay::to_snapshot(&files, output)?), None),
+        };
+        let metadata = replayed.as_ref().map_or_else(|| fs::metadata(&path), File::metadata);
+        let metadata = metadata.map_err(|error| file_failure(&path, &error))?;
         if !metadata.is_file() {
             return Err(Failure::line(format!("{} is not a regular file, and cannot be read twice", path.display())));
         }
         let slots = listed.as_ref().map_or_else(SlotSet::full, ShardFile::slot_set);
-        Ok(Input { path, bytes: metadata.len(), slots, listed })
+        Ok(Input { path, replayed, bytes: metadata.len(), slots, listed })
+    }
+
+    fn open(&self) -> io::Result<File> {
+        let Some(mut file) = self.replayed.as_ref() else { return File::open(&self.path) };
+        file.rewind()?;
+        file.try_clone()
     }
 
     fn splitter(&self) -> Splitter {
@@ -163,7 +151,7 @@ impl Input {
 
     fn read(&self, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
         let failure = |error| file_failure(&self.path, &error);
-        let mut reader = BufReader::with_capacity(CHUNK_BYTES, File::open(&self.path).map_err(failure)?);
+        let mut reader = BufReader::with_capacity(CHUNK_BYTES, self.open().map_err(failure)?);
         loop {
             let chunk = reader.fill_buf().map_err(failure)?;
             if chunk.is_empty() {

@@ -7,6 +7,7 @@ mod indexes;
 mod newer_servers;
 mod peer;
 mod series;
+mod set_aside;
 mod targets;
 
 use std::collections::BTreeMap;

@@ -309,6 +309,17 @@ tests:
           - {labels: '{alertname="SlotcoreAofFsyncSlow", instance="failing"}', value: 1}
           - {labels: '{alertname="SlotcoreAofRewriteFailed", instance="failing"}', value: 1}
 
+  - name: data are set aside
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_set_aside_copy_bytes{job="slotcore", instance="kept", folder="/data/a", reason="full-sync"}', values: 900x40}
+      - {series: 'slotcore_set_aside_copy_bytes{job="slotcore", instance="deleted", folder="/data/a", reason="full-sync"}', values: 900x3 stale}
+    promql_expr_test:
+      - expr: count by (alertname, instance, folder) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreDataSetAside", instance="kept", folder="/data/a"}', value: 1}
+
   - name: certificates expire
     interval: 1m
     input_series:

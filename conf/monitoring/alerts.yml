@@ -309,6 +309,16 @@ groups:
           summary: "{{ $labels.instance }} cannot rewrite its append-only files"
           description: "The files grow until a rewrite succeeds. Check the disk and the log."
 
+      - alert: SlotcoreDataSetAside
+        expr: slotcore_set_aside_copy_bytes > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has set aside {{ $value | humanize1024 }}B of data: {{ $labels.reason }}"
+          description: >-
+            {{ $labels.folder }} may be their only copy. `slotcore cluster restore` reads it. Delete it when you no longer
+            need it. See docs/guides/persistence.md#copies-that-are-set-aside in the manual.
+
       - alert: SlotcoreCertificateExpiring
         expr: slotcore_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 10m

@@ -33,6 +33,7 @@ pub mod lzf;
 pub mod member;
 pub mod murmur;
 pub mod number;
+pub mod path_text;
 pub mod random;
 pub mod repeats;
 pub mod shared_number;

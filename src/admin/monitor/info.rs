@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::model::{
     BusAuthentication, BusRefusal, Compression, Core, Failures, FullSync, Group, GroupMember, GuardActions, Load,
-    MemoryAccounts, ProcessMemory, Stats, SyncSet,
+    MemoryAccounts, ProcessMemory, SetAside, SetAsideFolder, Stats, SyncSet,
 };
-use super::text::{is_host, printable};
+use super::text::{is_host, printable, unescaped};
 use crate::admin::client::HostPort;
 use crate::admin::trees::CollectTree;
 use crate::base::guards::Guard;
@@ -218,6 +218,7 @@ impl Info {
                 errors,
                 guards: self.guards(),
                 bus_refusals: self.bus_refusals(),
+                set_aside: self.set_aside(),
             },
             bus: self.bus_authentication(),
         }
@@ -242,6 +243,18 @@ impl Info {
         let mut guards: Vec<GuardActions> = acted.take(GUARDS_MAX).collect();
         guards.compact_sort_by_key(|guard| !guard.is_active);
         guards
+    }
+
+    fn set_aside(&self) -> SetAside {
+        let copy = |(_, line): (u64, &str)| SetAsideFolder {
+            folder: unescaped(item(line, "folder")),
+            reason: printable(item(line, "reason").as_bytes()),
+            bytes: count(line, "bytes"),
+        };
+        SetAside {
+            count: self.number("set_aside_copies").unwrap_or(0),
+            listed: self.numbered("set_aside_copy").into_iter().map(copy).collect(),
+        }
     }
 
     pub fn bus_refusals(&self) -> Vec<BusRefusal> {

@@ -392,6 +392,27 @@ pub struct Failures {
     /// The first of the addresses in [`BusAuthentication::refused_count`].
     #[serde(skip)]
     pub bus_refusals: Vec<BusRefusal>,
+    #[serde(skip)]
+    pub set_aside: SetAside,
+}
+
+/// The copies of data that a node has set aside.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetAside {
+    /// Also of those that INFO does not list.
+    pub count: u64,
+    /// From the oldest to the newest.
+    pub listed: Vec<SetAsideFolder>,
+}
+
+/// One of these copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetAsideFolder {
+    /// The path on the node's host. It may have any byte.
+    pub folder: Vec<u8>,
+    /// The word in INFO, such as `full-sync`.
+    pub reason: String,
+    pub bytes: u64,
 }
 
 /// A link on the bus that has failed authentication.

@@ -348,6 +348,20 @@ fn limits_and_files_give_findings() {
 }
 
 #[test]
+fn the_newest_copies_that_are_set_aside_are_one_warning_each() {
+    let line = |number| format!(r"set_aside_copy{number}:reason=full-sync,bytes=2048,folder=/a\x0a$(b)/{number}");
+    let lines: Vec<String> = (0..7).map(line).collect();
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 5, 1, &format!("set_aside_copies:7 {}", lines.join(" ")), &SIX);
+    let [newest, _, _, _, _, rest] = tracker.snapshot().findings.as_slice() else { panic!("{:?}", titles(&tracker)) };
+    assert_eq!(newest.severity, Severity::Warning);
+    assert_eq!(newest.title, "10.0.0.5:6379 has set aside 2.00 KiB of data (full-sync)");
+    assert!(newest.advice.contains(r"in /a\x0a$(b)/6, because "), "{newest:?}");
+    assert_eq!(newest.command, r"slotcore cluster restore SPARE_HOST:PORT $'/a\x0a\x24\x28b\x29/6'");
+    assert_eq!(rest.title, "10.0.0.5:6379 has 7 copies that are set aside");
+}
+
+#[test]
 fn check_gets_only_the_findings_for_which_it_has_no_line() {
     let mut tracker = six_nodes();
     let view = ["1 master - 1 1-5460", SIX[1], SIX[2], SIX[3], "5 slave,fail? 2 2", SIX[5]];

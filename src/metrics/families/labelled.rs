@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::Source::Computed;
-use super::{Family, computed, counter, gauge, histogram, info_text};
+use super::{Family, computed, counter, field, gauge, histogram, info_text};
 use crate::base::consumers;
 use crate::base::guards::{Effect, Guard};
 use crate::base::verdict::Question::{self, Promotion, Reads, Writes};
@@ -66,6 +66,14 @@ pub(super) const FAMILIES: &[Family] = &[
         "sync_wait_duration_seconds",
         Computed(&["sync_waits", "sync_waits_usec"], sync_waits),
         "How long replies have waited for the in-sync set.",
+    ),
+    // Copies that are set aside.
+    gauge("set_aside_copies", field("set_aside_copies"), "Copies of data that the node has set aside."),
+    gauge("set_aside_bytes", field("set_aside_bytes"), "Size of all copies that are set aside."),
+    gauge(
+        "set_aside_copy_bytes",
+        Computed(&["set_aside_copy"], set_aside_copies),
+        "Size of one copy that is set aside. The labels give its folder and the reason.",
     ),
     // Cores.
     gauge(
@@ -229,6 +237,12 @@ fn reservations(scrape: &Scrape<'_>, out: &mut Samples) {
 fn fsyncs(scrape: &Scrape<'_>, out: &mut Samples) {
     if scrape.figures.config.appendonly {
         out.add_histogram(&[], &scrape.figures.stats.fsyncs, FSYNC_BOUNDS_NS);
+    }
+}
+
+fn set_aside_copies(scrape: &Scrape<'_>, out: &mut Samples) {
+    for copy in &scrape.figures.set_aside.listed {
+        out.add(&[("folder", &copy.folder), ("reason", copy.reason.name())], copy.bytes as f64);
     }
 }
 

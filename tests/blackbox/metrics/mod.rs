@@ -3,6 +3,7 @@
 mod node;
 mod probes;
 mod prometheus;
+mod set_aside;
 mod settings;
 mod verdict;
 

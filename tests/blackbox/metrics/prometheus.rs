@@ -8,6 +8,7 @@ use std::process::Child;
 use nix::sys::signal::Signal;
 use serde::Deserialize;
 
+use super::set_aside::scrape_with_copy;
 use super::{Scrape, Watched, eventually, get, program, promtool};
 use crate::cluster::nodes::{CLUSTER, PATIENT, id_of, join, replicate};
 use crate::support::Kind;
@@ -182,7 +183,7 @@ fn prometheus_finds_all_metrics_of_a_cluster_and_alerts_when_a_node_is_killed() 
     assert_eq!(scrapes[0].sum("core_slots"), 8182.0);
     assert!(scrapes[0].sum("aof_fsync_duration_seconds_count") > 0.0);
     let mut named = &words_after("slotcore_", RULES) | &words_after("slotcore_", BOARD);
-    let of_other_modes = [scrape_sync_mode(), scrape_group()];
+    let of_other_modes = [scrape_sync_mode(), scrape_group(), scrape_with_copy()];
     named.retain(|name| scrapes.iter().chain(&of_other_modes).all(|scrape| scrape.values(name).is_empty()));
     assert!(named.is_empty(), "the rules or the board name metrics that do not exist: {named:?}");
 

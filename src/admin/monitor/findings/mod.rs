@@ -6,6 +6,7 @@ mod group;
 mod guards;
 mod outages;
 mod refusals;
+mod set_aside;
 
 use super::model::{Finding, Node, Severity, Shard, Snapshot, Stats, Status, slots_count};
 use crate::admin::output::{count, duration};
@@ -69,6 +70,7 @@ fn apply_rules(mut findings: Findings<'_>) -> Vec<Finding> {
             if let Some(stats) = &node.stats {
                 findings.check_limits(node, stats);
                 findings.check_files(node, stats);
+                findings.check_set_aside(node, &stats.failures.set_aside);
             }
         }
     }

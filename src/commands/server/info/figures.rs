@@ -1,6 +1,7 @@
 //! What INFO and MEMORY know: each core's share, and the figures of the whole node once the shares are merged.
 
 use super::common::CommonFigures;
+use super::set_aside::SetAsideFigures;
 use crate::base::account;
 use crate::base::clock::Clock;
 use crate::base::guards::GuardSet;
@@ -114,6 +115,7 @@ struct NodeShare {
     loading: Loading,
     rewrite: RewriteFigures,
     saving: SavingFigures,
+    set_aside: SetAsideFigures,
     bus: BusFigures,
     cluster_info: Option<String>,
     readiness: Result<(), ProbeFailure>,
@@ -195,6 +197,7 @@ pub struct Figures<'a> {
     pub group: Option<GroupStatus>,
     pub loading: Loading,
     pub saving: SavingFigures,
+    pub set_aside: SetAsideFigures,
     pub bus: BusFigures,
     /// The text of CLUSTER INFO, if it was asked for.
     pub cluster_info: Option<String>,
@@ -253,6 +256,7 @@ impl Share {
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.time.clock),
             saving: node.persistence.saving.figures(),
+            set_aside: SetAsideFigures::of(&node.persistence.copies),
             bus: BusFigures {
                 links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().peers().links().count()),
                 links_bytes: node.links_bytes(),
@@ -447,6 +451,7 @@ impl<'a> Figures<'a> {
             group: None,
             loading: Loading::default(),
             saving: SavingFigures::default(),
+            set_aside: SetAsideFigures::default(),
             bus: BusFigures::default(),
             cluster_info: None,
             readiness: Err(ProbeFailure::Starting),
@@ -510,6 +515,7 @@ impl<'a> Figures<'a> {
             self.loading = node.loading;
             self.rewrite = node.rewrite;
             self.saving = node.saving;
+            self.set_aside.clone_from(&node.set_aside);
             self.bus = node.bus.clone();
             self.cluster_info.clone_from(&node.cluster_info);
             self.readiness = node.readiness;

@@ -6,6 +6,7 @@
 mod common;
 mod fields;
 mod figures;
+mod set_aside;
 
 pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};

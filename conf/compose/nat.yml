@@ -1,5 +1,5 @@
-# A cluster of any size behind the ports of this machine: for clients that do not reach the containers' own addresses, as on other
-# machines or under Docker Desktop.
+# A throw-away cluster of any size behind the ports of this machine: `down` loses its data.
+# It is for clients that do not reach the containers' own addresses, as on other machines or under Docker Desktop.
 #
 #     SLOTCORE_ANNOUNCE_IP=192.0.2.10 docker compose -f conf/compose/nat.yml up -d --build --scale node=9
 #     (docker-compose: from within conf/compose)
@@ -9,7 +9,7 @@
 # this machine has on the containers' network, and those ports; again when a restart has changed them. The nodes find one
 # another by name as in scale.yml, and then use the announced addresses among themselves, too.
 #
-# The ports are open to whoever reaches this machine: set SLOTCORE_PASSWORD in .env.
+# The ports are open to whoever reaches this machine, so compose refuses this file until you set SLOTCORE_PASSWORD in .env.
 x-image: &image
   image: ${SLOTCORE_IMAGE:-slotcore}
   restart: unless-stopped
@@ -21,7 +21,7 @@ x-image: &image
 services:
   node:
     <<: *image
-    # ENV_UNREAD is set only where the link to .env is missing (see .gitattributes). Compose then refuses, since it lacks the password.
+    # ENV_UNREAD is set only where the link to .env is missing (see .gitattributes). Compose then refuses, since it lacks the settings.
     extends: {file: backends.yml, service: "${SLOTCORE_IO_BACKEND:-auto}${ENV_UNREAD:-}"}
     build:
       context: ../..
@@ -45,7 +45,7 @@ services:
       SLOTCORE_REPL_DISKLESS_SYNC_DELAY: "0"
       SLOTCORE_APPENDONLY: "yes"
       SLOTCORE_SHUTDOWN_ON_SIGTERM: failover
-      SLOTCORE_REQUIREPASS: ${SLOTCORE_PASSWORD:-}
+      SLOTCORE_REQUIREPASS: ${SLOTCORE_PASSWORD:?set it in .env, because other machines reach these ports. On Windows, add --env-file .env}
       SLOTCORE_MASTERAUTH: ${SLOTCORE_PASSWORD:-}
       SLOTCORE_CLUSTER_SECRET: ${SLOTCORE_CLUSTER_SECRET:-}
       SLOTCORE_PROTECTED_MODE: "no"

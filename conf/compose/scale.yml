@@ -1,4 +1,4 @@
-# A cluster of any size from one service: the nodes find one another by its name.
+# A throw-away cluster of any size: `down` loses its data. It has one service, by whose name the nodes find one another.
 #
 #     docker compose -f conf/compose/scale.yml up -d --build --scale node=9      (docker-compose: from within conf/compose)
 #

@@ -26,7 +26,7 @@ def check(root: str) -> str:
             must(b"\r" not in pathlib.Path(folder, script).read_bytes(), f"{script} gets CRLF line ends")
         place = pathlib.Path(folder, "conf/compose")
         must("=" in (place / ".env").read_text(), "conf/compose/.env becomes a line that compose refuses")
-        nat = Compose("windows", ["nat.yml"], place, {})
+        nat = Compose("windows", ["nat.yml"], place, {"SLOTCORE_PASSWORD": "word"})
         said = nat("config", may_fail=True)
         must("--env-file" in said, f"nat.yml opens ports although it has not read .env: {said[:300]}")
     return "Windows: scripts keep their line ends, compose reads its files, and nat.yml asks for --env-file"

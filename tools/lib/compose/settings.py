@@ -28,6 +28,9 @@ def check(root: str) -> str:
         text = text.replace(f"\n{name}=\n", f"\n{name}={value}\n")
     environment.pop("SLOTCORE_CLUSTER_SECRET", None)
     text = text.replace("\nSLOTCORE_CLUSTER_SECRET=\n", "\nSLOTCORE_CLUSTER_SECRET=new-secret old-secret\n")
+    environment.pop("SLOTCORE_PASSWORD", None)
+    must_need_password(root, environment)
+    text = text.replace("\nSLOTCORE_PASSWORD=\n", "\nSLOTCORE_PASSWORD=word\n")
     with tempfile.NamedTemporaryFile("w") as settings:
         print(text, file=settings, flush=True)
         for name, count in NODE_SERVICES.items():
@@ -38,7 +41,14 @@ def check(root: str) -> str:
                 must(services.count(words) == count, f"{name} gives '{words}' to {services.count(words)} services")
             given = services.count("SLOTCORE_CLUSTER_SECRET: new-secret old-secret")
             must(given == (0 if file.name == "group.yml" else count), f"{name} gives the secret to {given} services")
-    return ".env: all nodes get maxmemory and further directives, and those of a cluster the secret"
+    return ".env: all nodes get further directives, and those of a cluster the secret; nat.yml needs a password"
+
+
+def must_need_password(root: str, environment: dict[str, str]) -> None:
+    """nat.yml opens ports to other machines, so the settings of .env.example must not be enough for it."""
+    command = (*os.environ["COMPOSE"].split(), "--env-file", f"{root}/.env.example", "-f", "nat.yml", "config")
+    said = run(*command, cwd=f"{root}/conf/compose", env=environment, may_fail=True)
+    must("other machines reach these ports" in said, f"nat.yml starts without a password: {said[:300]}")
 
 
 def must_be_in_force(port: int, password: str) -> None:

@@ -7,7 +7,9 @@ use nix::unistd::Pid;
 
 use super::manual::Section;
 use super::site::{PASSWORD, Site, copy_folder, wait_for};
-use crate::support::{Client, check};
+use crate::cluster::nodes::wait_until_loaded;
+use crate::support::server::fresh_dir;
+use crate::support::{Client, Kind, Server, check};
 
 const TARGET: &str = "10.0.1.1:6379";
 
@@ -21,6 +23,28 @@ fn fill(client: &mut Client) {
 
 fn assert_filled(client: &mut Client) {
     check(client, &[("STRLEN app:string", ":1"), ("HLEN app:hash", ":1"), ("LLEN app:list", ":1")]);
+}
+
+#[test]
+fn the_shipped_configuration_takes_over_a_snapshot_and_loses_no_write_in_a_kill() {
+    let shipped = include_str!("../../../conf/slotcore.conf");
+    let folder = fresh_dir();
+    let file = folder.join("slotcore.conf");
+    fs::write(&file, shipped.replace("\nappendonly yes\n", "\n")).expect("a configuration");
+    let mut server = Server::start_with_file(Kind::Slotcore, &file, &["--save", "3600 1"]);
+    assert_eq!(server.connect().info_number("aof_enabled"), 0);
+    fill(&mut server.connect());
+    // An upgrade of the package replaces the file, and then restarts the node.
+    fs::write(&file, shipped).expect("a configuration");
+    for (signal, count) in [(Signal::SIGTERM, ":1"), (Signal::SIGKILL, ":2"), (Signal::SIGKILL, ":3")] {
+        check(&mut server.connect(), &[("INCR count", count)]);
+        server.signal(signal);
+        server.wait_for_exit();
+        server.restart();
+        wait_until_loaded(&server);
+        assert_filled(&mut server.connect());
+    }
+    fs::remove_dir_all(folder).expect("the folder can be removed");
 }
 
 #[test]
@@ -81,7 +105,7 @@ fn the_shipped_users_import_and_follow() {
 fn a_node_turns_on_append_only_files_and_its_own_files_are_restored() {
     let mut site = Site::secured("");
     let [first, second] = ["127.0.0.1:6379", "10.0.0.2:6379"];
-    let folder = site.start(first, "conf/slotcore.conf", "").dir.clone();
+    let folder = site.start(first, "conf/slotcore.conf", "appendonly no\n").dir.clone();
     fill(&mut site.connect(first, "application"));
     let mut administrator = site.connect(first, "administrator");
 
@@ -99,7 +123,7 @@ fn a_node_turns_on_append_only_files_and_its_own_files_are_restored() {
         site.run("", command);
     }
 
-    let folder = site.start(second, "conf/slotcore.conf", "appendonly yes\n").dir.clone();
+    let folder = site.start(second, "conf/slotcore.conf", "").dir.clone();
     assert!(!site.node(second).log().contains("dump.rdb"));
     let restore = |site: &mut Site, put_files: &dyn Fn(&Site)| {
         site.node(second).stop();

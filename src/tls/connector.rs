@@ -91,6 +91,11 @@ impl Connector {
         Ok(Connector { client: Arc::new(client), sni: None })
     }
 
+    /// Whether it shows a certificate to a server that asks for one.
+    pub fn has_certificate(&self) -> bool {
+        self.client.client_auth_cert_resolver.has_certs()
+    }
+
     /// A session with the server at `host`. If `host` is a name, it is sent as SNI. It is never compared with the
     /// certificate.
     pub fn connect(&self, host: &str) -> Session {

@@ -153,9 +153,13 @@ pub fn tools() -> Command {
 pub fn dashboard() -> Command {
     watcher("dashboard", "Serve a web page about a cluster, or about a node and its replicas")
         .arg(
-            value("listen", "ip:port", "Where to serve the page. Beyond loopback, it asks for a password")
-                .default_value("127.0.0.1:8379")
-                .value_parser(value_parser!(SocketAddr)),
+            value(
+                "listen",
+                "ip:port",
+                "Where to serve the page. It is open only on loopback, for nodes without a login",
+            )
+            .default_value("127.0.0.1:8379")
+            .value_parser(value_parser!(SocketAddr)),
         )
         .arg(plain_flag("allow-data", "Offer the key browser and the console, to those who log in to the nodes"))
         .arg(plain_flag("allow-changes", "Let the page fail over, move slots, add and remove nodes, and edit keys"))

@@ -48,6 +48,11 @@ impl Guard {
         Ok(Guard { hosts, password_digest: password.map(digest), token: secret()?, failures: BTreeMap::new() })
     }
 
+    /// What a login returns. Whoever has it needs no password.
+    pub fn token(&self) -> &str {
+        &self.token
+    }
+
     /// Checks the Host header, and for all but GET and HEAD the origin.
     ///
     /// # Errors

@@ -27,12 +27,14 @@ use std::rc::Rc;
 use clap::ArgMatches;
 use nix::sys::signal::{SigSet, Signal};
 
+use super::client::Credentials;
 use super::monitor::Monitor;
 use super::output::Output;
 use super::target::Target;
 use super::{EXIT_OK, Failure, arguments, threads};
 use crate::config::{PASSWORD_FILE_VARIABLE, password_in, process_variable};
 use crate::http;
+use crate::tls::Connector;
 use accounts::Accounts;
 use gate::Gate;
 use guard::Guard;
@@ -55,19 +57,27 @@ pub fn run(given: &ArgMatches, console_use_of: fn(&str) -> super::ConsoleUse) ->
     let listener = TcpListener::bind(listen).and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (address, listener) = listener
         .map_err(|error| Failure::line(format!("cannot listen on {listen} ({error}); name another with --listen")))?;
+    let Credentials { password: nodes_password, password_file, tls, .. } = &target.credentials;
+    // The page would lend these rights to every user of the machine.
+    let logs_in =
+        nodes_password.is_some() || password_file.is_some() || tls.as_ref().is_some_and(Connector::has_certificate);
     let monitor = if given.get_flag("wait") { Monitor::start_waiting(target) } else { Monitor::start(target)? };
 
     let mut output = Output::new();
     let mut password = chosen_password;
     // With a host name, a proxy brings other machines to the loopback address.
-    if password.is_none() && (!listen.ip().to_canonical().is_loopback() || given.contains_id("allow-host")) {
+    let is_public = !listen.ip().to_canonical().is_loopback() || given.contains_id("allow-host");
+    let makes_password = password.is_none() && (is_public || logs_in);
+    if makes_password {
         let random = guard::secret().map_err(|error| failed("cannot make a password", error))?;
         output.line(&format!("Log in with the password {random}, or choose one in {PASSWORD_VARIABLE}."));
         password = Some(random.into_bytes());
     }
     let hosts = arguments::many(given, "allow-host");
     let guard = Guard::new(hosts, password.as_deref()).map_err(|error| failed("cannot make a token", error))?;
-    output.line(&format!("The dashboard of {} is at http://{address}/", monitor.snapshot().entry));
+    // A browser sends no fragment, so the token reaches no log of a proxy.
+    let fragment = if makes_password { format!("#token={}", guard.token()) } else { String::new() };
+    output.line(&format!("The dashboard of {} is at http://{address}/{fragment}", monitor.snapshot().entry));
 
     let gate = Gate {
         allows_data: given.get_flag("allow-data"),

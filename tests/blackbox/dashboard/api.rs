@@ -12,6 +12,7 @@ use crate::admin::{cluster, ended};
 use crate::recipes::manual::Section;
 use crate::support::ports::free_port;
 use crate::support::{Kind, Server, StopAtEnd, holds_within};
+use crate::tls::authority::Authority;
 
 fn statuses(state: &Json) -> Vec<String> {
     let nodes = |shard: &Json| [vec![shard.at("primary")], shard.at("replicas").items()].concat();
@@ -183,12 +184,47 @@ fn beyond_loopback_it_asks_for_a_password_that_it_prints() {
     let server = Server::slotcore(&[]);
     let dashboard = Dashboard::start(&server, &["--listen", "0.0.0.0:0"]);
     for path in ["state/0".to_owned(), format!("clients/{}", server.address())] {
-        assert_eq!(dashboard.get(&format!("/api/{path}")).status, 401);
+        assert_eq!(request(&dashboard.address, &format!("GET /api/{path}"), &[], "").status, 401);
     }
     assert_eq!(dashboard.post("/api/login", "").status, 401);
     let password = dashboard.greeting.split("password ").nth(1).unwrap().split(',').next().unwrap();
     let token = format!("Bearer {}", dashboard.post("/api/login", password).json().text());
     assert_eq!(request(&dashboard.address, "GET /api/state/0", &[("Authorization", &token)], "").status, 200);
+}
+
+#[test]
+fn a_dashboard_that_logs_in_to_its_nodes_needs_a_login_on_loopback_too() {
+    let server = Server::slotcore(&["--requirepass", "word"]);
+    let file = server.dir.join("password");
+    std::fs::write(&file, "word").unwrap();
+    let command = || Dashboard::command(&server.address(), &[]);
+    let dashboards = [
+        Dashboard::start(&server, &["-a", "word"]),
+        Dashboard::spawn(command().env("REDISCLI_AUTH", "word")),
+        Dashboard::spawn(command().env("SLOTCORE_PASSWORD_FILE", &file)),
+    ];
+    for dashboard in dashboards {
+        let origin = format!("http://{}", dashboard.address);
+        for start in ["GET /api/state/0", "GET /api/slow-log", "POST /api/largest-keys"] {
+            assert_eq!(request(&dashboard.address, start, &[("Origin", &origin)], "").status, 401, "{start}");
+        }
+        assert_eq!(dashboard.get("/api/state/0").status, 200);
+    }
+    // The log of a dashboard with a chosen password lets nobody in.
+    let chosen = Dashboard::spawn(command().env("REDISCLI_AUTH", "word").env("DASHBOARD_PASSWORD", "chosen"));
+    assert!(!chosen.greeting.contains("token") && chosen.get("/api/state/0").status == 401, "{}", chosen.greeting);
+}
+
+#[test]
+fn a_client_certificate_counts_as_a_login_to_the_nodes() {
+    let authority = Authority::new();
+    let node = authority.node(Kind::Slotcore, &["--tls-auth-clients", "optional"]);
+    let [ca, certificate, key] = ["ca.crt", "node.crt", "node.key"].map(|file| authority.path(file));
+    for (identity, status) in [(&[][..], 200), (&["--cert", &certificate, "--key", &key], 401)] {
+        let options = [&["--tls", "--cacert", &ca], identity].concat();
+        let dashboard = Dashboard::spawn(&mut Dashboard::command(&format!("127.0.0.1:{}", node.tls_port), &options));
+        assert_eq!(request(&dashboard.address, "GET /api/state/0", &[], "").status, status);
+    }
 }
 
 #[test]

@@ -33,7 +33,9 @@ impl User<'_> {
 
     fn send(&self, start: &str, body: &str) -> Response {
         let origin = format!("http://{}", self.dashboard.address);
-        request(&self.dashboard.address, start, &[("Origin", origin.as_str()), ("X-Account", &self.token)], body)
+        let headers =
+            [("Origin", origin.as_str()), ("Authorization", &self.dashboard.authorization), ("X-Account", &self.token)];
+        request(&self.dashboard.address, start, &headers, body)
     }
 
     /// The names that a whole search finds, and how many are hidden.

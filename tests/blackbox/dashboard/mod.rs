@@ -30,8 +30,10 @@ pub struct Dashboard {
     child: Child,
     /// `host:port` on loopback.
     pub address: String,
-    /// What it has printed before its address.
+    /// What it has printed, up to its address.
     greeting: String,
+    /// The value of the header Authorization, with the token in the address that it has printed.
+    authorization: String,
     _output: BufReader<ChildStdout>,
 }
 
@@ -55,16 +57,19 @@ impl Dashboard {
         while !text.contains("http://") {
             assert!(output.read_line(&mut text).unwrap() > 0, "the dashboard has ended: {text}");
         }
-        let port = text.trim_end().trim_end_matches('/').rsplit(':').next().unwrap();
-        Dashboard { child, address: format!("127.0.0.1:{port}"), greeting: text, _output: output }
+        let (port, fragment) = text.trim_end().rsplit(':').next().unwrap().split_once('/').unwrap();
+        let authorization = fragment.replace("#token=", "Bearer ");
+        Dashboard { child, address: format!("127.0.0.1:{port}"), authorization, greeting: text, _output: output }
     }
 
     fn get(&self, path: &str) -> Response {
-        http::request(&self.address, &format!("GET {path}"), &[], "")
+        http::request(&self.address, &format!("GET {path}"), &[("Authorization", &self.authorization)], "")
     }
 
     fn post(&self, path: &str, body: &str) -> Response {
-        http::request(&self.address, &format!("POST {path}"), &[("Origin", &format!("http://{}", self.address))], body)
+        let origin = format!("http://{}", self.address);
+        let headers = [("Origin", origin.as_str()), ("Authorization", &self.authorization)];
+        http::request(&self.address, &format!("POST {path}"), &headers, body)
     }
 
     /// The id under which the page shows a node, once it has asked it.

@@ -90,6 +90,22 @@ fn the_page_shows_six_nodes_a_failover_and_a_reshard_and_makes_changes() {
 }
 
 #[test]
+fn the_printed_address_logs_in_and_loses_its_token() {
+    let server = Server::slotcore(&["--requirepass", "word"]);
+    let browser = Browser::start();
+    for is_open_already in [false, true] {
+        let dashboard = Dashboard::start(&server, &["-a", "word"]);
+        if is_open_already {
+            browser.open(&format!("http://{}/", dashboard.address));
+            browser.wait_for("document.activeElement.name === 'password'");
+        }
+        browser.open(dashboard.greeting.split_whitespace().next_back().unwrap());
+        browser.wait_for_text(".node-link", &server.address());
+        assert_eq!(browser.evaluate("location.hash").text(), "");
+    }
+}
+
+#[test]
 fn a_user_logs_in_with_the_keyboard_and_markup_from_clients_stays_text() {
     let server = Server::slotcore(&["--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000"]);
     let dashboard =

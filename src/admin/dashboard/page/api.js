@@ -50,6 +50,14 @@ export async function logIn(password) {
   sessionStorage.setItem(TOKEN_KEY, await request("POST", "login", { body: password }));
 }
 
+/** Logs in with the token in the address that the dashboard has printed, and takes it out of the address. */
+export function takeToken() {
+  const token = /^#token=([0-9a-f]+)$/.exec(location.hash)?.[1];
+  if (!token) return;
+  sessionStorage.setItem(TOKEN_KEY, token);
+  history.replaceState(null, "", "#");
+}
+
 /**
  * Returns a sentence for an error of `request`.
  * @param {unknown} error

@@ -1,7 +1,7 @@
 // The start of the page: polls the server, chooses the view from the address, and draws the header and the login.
 
 import { ActivityPage } from "./activity.js";
-import { explain, logIn, Refusal, request } from "./api.js";
+import { explain, logIn, Refusal, request, takeToken } from "./api.js";
 import { progress } from "./changes.js";
 import { HISTORY_S } from "./charts.js";
 import { ConsolePage } from "./console.js";
@@ -41,6 +41,7 @@ const PAGES = new Map(
 
 /** @type {State | undefined} */
 let state;
+takeToken();
 let route = readRoute();
 let needsLogin = false;
 let loginError = "";
@@ -168,6 +169,7 @@ if (theme) document.documentElement.dataset.theme = theme;
 onRedraw(draw);
 addEventListener("hashchange", () => {
   const before = route;
+  takeToken();
   route = readRoute();
   if (route.page !== before.page) before.page.close?.();
   redraw();

@@ -328,6 +328,11 @@ impl Config {
         self.cluster_enabled || self.is_in_group()
     }
 
+    /// Whether replies may leave when only a tail of the append-only files has their writes.
+    pub fn uses_tails(&self) -> bool {
+        self.appendonly && self.aof_tail && self.appendfsync != AppendFsync::Always
+    }
+
     /// Whether this is a cluster node with more than database 0.
     #[inline]
     pub fn has_cluster_databases(&self) -> bool {

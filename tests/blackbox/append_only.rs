@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -39,16 +39,23 @@ pub fn manifest(server: &Server) -> String {
     fs::read_to_string(server.dir.join("appendonlydir/appendonly.aof.manifest")).expect("a manifest")
 }
 
+/// Whether the manifest has the empty line at which Redis and Valkey refuse to start.
+pub fn has_stop_line(server: &Server) -> bool {
+    manifest(server).contains("\n\n")
+}
+
 /// What redis-check-aof says of the folder; it must be content.
 pub fn check_aof(server: &Server) {
-    let path = server.dir.join("appendonlydir/appendonly.aof.manifest");
+    let dir = copy_for_redis(server);
+    let path = dir.join("appendonlydir/appendonly.aof.manifest");
     let output = Command::new("redis-check-aof").arg(path).output().expect("redis-check-aof runs");
+    fs::remove_dir_all(dir).expect("the copy can be removed");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success() && said.contains("All AOF files and manifest are valid"), "{said}");
 }
 
-/// A redis-server that has loaded a copy of the node's files.
-pub fn read_by_redis(server: &Server) -> Server {
+/// A `dir` with a copy of the node's files. Those of a running node get all writes, and lose the manifest's stop line.
+fn copy_for_redis(server: &Server) -> PathBuf {
     aof::wait_until_written(server);
     let dir = fresh_dir();
     fs::create_dir_all(dir.join("appendonlydir")).expect("a folder");
@@ -61,7 +68,15 @@ pub fn read_by_redis(server: &Server) -> Server {
         }
         fs::copy(file.path(), dir.join("appendonlydir").join(file.file_name())).expect("a copy");
     }
-    let dir_name = dir.display().to_string();
+    if server.is_started() {
+        aof::remove_stop_line(&dir);
+    }
+    dir
+}
+
+/// A redis-server that has loaded a copy of the node's files.
+pub fn read_by_redis(server: &Server) -> Server {
+    let dir_name = copy_for_redis(server).display().to_string();
     let redis = Server::redis(&["--appendonly", "yes", "--dir", &dir_name]);
     let mut client = redis.connect();
     assert!(holds_within(LONG, || client.info_number("loading") == 0), "{}", redis.log());
@@ -95,7 +110,7 @@ fn redis_reads_what_each_core_has_written() {
 
 #[test]
 fn a_core_that_owns_slots_has_a_file_of_its_own() {
-    let alone = server("everysec", &[]);
+    let alone = server("always", &[]);
     let text = manifest(&alone);
     let (seal, files) = text.split_once('\n').expect("lines");
     assert!(seal.starts_with("# slotcore writers 1 crc64 "), "{text}");
@@ -663,6 +678,7 @@ fn a_node_that_began_with_files_makes_them_anew_after_a_pause() {
     client.must("SET a 1");
     client.must("CONFIG SET appendonly no");
     client.must("SET b 2");
+    assert!(holds_within(LONG, || !has_stop_line(&server)));
     fs::remove_dir_all(server.dir.join("appendonlydir")).expect("the folder can be removed");
     client.must("CONFIG SET appendonly yes");
     let path = server.dir.join("appendonlydir/appendonly.aof.manifest");

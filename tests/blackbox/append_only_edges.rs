@@ -14,7 +14,7 @@ use crate::append_only::{LONG, check_aof, expect, manifest, read_by_redis, refus
 use crate::cluster::moving::tags;
 use crate::cluster_one_node::own_all_slots;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within, uninterrupted};
+use crate::support::{Client, Kind, Server, aof, check, holds_within, uninterrupted};
 
 const NO_END: &str = "-ERR Errors trying to SHUTDOWN. Check logs.";
 /// No key comes out of a snapshot until this is taken back.
@@ -150,6 +150,7 @@ fn a_node_that_ends_without_a_file_for_what_came_after_a_flush_has_acknowledged_
     server.stop();
     assert_eq!(client.read_until_closed(), b"");
     fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
+    aof::remove_stop_line(&server.dir);
     check_aof(&server);
     check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":100")]);
 }
@@ -161,6 +162,7 @@ fn a_transaction_with_a_flush_needs_no_new_file() {
     check(&mut client, &[("EXEC", "[+OK, +OK]")]);
     server.stop();
     fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
+    aof::remove_stop_line(&server.dir);
     check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":1"), ("GET later", "'1'")]);
 }
 

@@ -11,7 +11,7 @@ use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within, kinds, small_disk};
+use crate::support::{Client, Kind, Server, aof, check, holds_within, kinds, small_disk};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const DISK_BYTES: u64 = 8 << 20;
@@ -66,6 +66,7 @@ fn loaded_by(kind: Kind, from: &Path, args: &[&str]) -> Server {
         fs::create_dir_all(to.parent().expect("a folder")).expect("a folder");
         fs::copy(file, to).expect("a copy");
     }
+    aof::remove_stop_line(&dir);
     let dir_name = dir.display().to_string();
     let server = Server::start(kind, &[args, &["--dir", &dir_name, "--enable-debug-command", "yes"]].concat());
     let mut client = server.connect();

@@ -8,10 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::append_only::{LONG, server};
+use nix::sys::signal::Signal;
+
+use crate::append_only::{LONG, has_stop_line, manifest, server};
 use crate::cluster::nodes::wait_until_loaded;
 use crate::stored_formats::dir_with;
 use crate::support::client::encode;
+use crate::support::ports::free_port;
 use crate::support::{Kind, Server, holds_within};
 
 const ACKNOWLEDGED: i64 = 1000;
@@ -63,6 +66,80 @@ fn check_aof_completes_the_files_for_redis() {
         }
         assert_eq!(load(Kind::Redis, dir).0, ACKNOWLEDGED);
     });
+}
+
+#[test]
+fn redis_and_valkey_refuse_the_files_of_a_killed_node_until_check_aof_has_completed_them() {
+    let peers =
+        Kind::newer_peers("redis_and_valkey_refuse_the_files_of_a_killed_node_until_check_aof_has_completed_them");
+    for kind in [Kind::Redis].into_iter().chain(peers) {
+        let mut server = server("everysec", &[]);
+        let mut client = server.connect();
+        (0..ACKNOWLEDGED).for_each(|_| _ = client.must("INCR b"));
+        server.signal(Signal::SIGKILL);
+        server.wait_for_exit();
+        assert!(manifest(&server).contains("check-aof --fix"), "{}", manifest(&server));
+
+        let args = ["--appendonly", "yes"].map(str::to_owned);
+        let mut peer = Server::command(kind, None, free_port(), &server.dir, &args).spawn().unwrap();
+        holds_within(LONG, || peer.try_wait().unwrap().is_some());
+        _ = peer.kill();
+        assert_eq!(peer.wait().unwrap().code(), Some(1), "{kind:?}");
+
+        for (flag, part) in [("", "Redis and Valkey refuse the manifest until"), ("--fix", "removed the line")] {
+            assert!(has_stop_line(&server));
+            let output = check_aof(&server.dir, ":", flag, "manifest");
+            assert!(String::from_utf8_lossy(&output.stdout).contains(part), "{output:?}");
+        }
+        assert_eq!(load(kind, &server.dir).0, ACKNOWLEDGED, "{kind:?}");
+    }
+}
+
+#[test]
+fn the_manifest_has_its_stop_line_only_while_the_node_may_use_tails() {
+    for more in [&[][..], &["--cluster-enabled", "yes", "--cores", "2"]] {
+        let mut server = server("everysec", more);
+        assert!(has_stop_line(&server));
+        server.stop();
+        assert!(!has_stop_line(&server));
+        server.restart();
+        wait_until_loaded(&server);
+        assert!(has_stop_line(&server));
+        server.connect().must("CONFIG SET appendonly no");
+        assert!(holds_within(LONG, || !has_stop_line(&server)));
+        server.connect().must("CONFIG SET appendonly yes");
+        assert!(holds_within(LONG, || has_stop_line(&server)));
+    }
+    for (server, turn_on) in
+        [(server("always", &[]), "appendfsync no"), (server("everysec", &["--aof-tail", "no"]), "aof-tail yes")]
+    {
+        assert!(!has_stop_line(&server));
+        server.connect().must(&format!("CONFIG SET {turn_on}"));
+        assert!(holds_within(LONG, || has_stop_line(&server)));
+    }
+}
+
+#[test]
+fn a_stop_keeps_a_manifest_that_was_put_in_the_place_of_the_nodes_own() {
+    let mut server = server("everysec", &[]);
+    let restored = "file restored.aof seq 1 type i\n";
+    fs::write(server.dir.join("appendonlydir/appendonly.aof.manifest"), restored).unwrap();
+    server.stop();
+    assert_eq!(manifest(&server), restored);
+}
+
+#[test]
+fn a_node_starts_and_makes_no_tail_if_it_cannot_write_the_stop_line() {
+    let mut server = server("everysec", &[]);
+    server.connect().must("SET b 0");
+    server.stop();
+    fs::create_dir(server.dir.join("appendonlydir/temp-appendonly.aof.manifest")).unwrap();
+    server.restart();
+    wait_until_loaded(&server);
+    assert!(holds_within(LONG, || server.log().contains("Can't use AOF tails")), "{}", server.log());
+    let mut client = server.connect();
+    (0..ACKNOWLEDGED).for_each(|_| _ = client.must("INCR b"));
+    assert!(!has_stop_line(&server) && tails(&server.dir).is_empty());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! What a server has appended to its files: the commands of its incremental append-only files.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{Server, holds_within};
@@ -26,6 +26,14 @@ pub fn wait_until_written(server: &Server) {
     if server.is_started() {
         let mut client = server.connect();
         assert!(holds_within(WRITTEN_LIMIT, || client.info("aof_buffer_length").is_none_or(|bytes| bytes == "0")));
+    }
+}
+
+/// Lets Redis read the files in `dir` as they are, without the repairs of `check-aof --fix`. No tail may hold a write.
+pub fn remove_stop_line(dir: &Path) {
+    let path = dir.join("appendonlydir/appendonly.aof.manifest");
+    if let Ok(text) = fs::read_to_string(&path) {
+        fs::write(path, text.replace("\n\n", "\n")).expect("a manifest");
     }
 }
 

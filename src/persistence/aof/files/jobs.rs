@@ -11,6 +11,8 @@ use crate::persistence::aof::orders::{AppendFile, FileOrder, Succession, SwitchK
 const SPARE_FILES_COUNT: usize = 4;
 /// With `aof-timestamp-enabled` it may have so many times that: after a rewrite, nobody can go back to an earlier time.
 const TIMESTAMPS_FILES_FACTOR: usize = 8;
+/// A stop line that could not be written is tried again so much later. The node works without tails meanwhile.
+const STOP_LINE_RETRY_MS: u64 = 60_000;
 
 /// Work on the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +31,9 @@ pub enum FolderJob {
     AddFlush { time_s: i64, cores: Vec<CoreId> },
     /// `aof-disable-auto-gc` has this value now: files that are no longer needed stay, or go.
     KeepHistory(bool),
-    /// Delete the files that no manifest names.
+    /// Give the manifest its stop line, without which no core makes a tail.
+    AddStopLine,
+    /// No core has a file any more. Delete the files that no manifest names, and remove the stop line.
     ClearAway,
 }
 
@@ -44,6 +48,10 @@ pub struct FolderFacts {
     pub increments_count: usize,
     /// The manifest says that files are being switched.
     pub is_switching: bool,
+    /// The manifest keeps Redis and Valkey from starting.
+    pub has_stop_line: bool,
+    /// If it does not: from when the line may be added, in monotonic milliseconds.
+    pub stop_line_due_ms: Option<u64>,
 }
 
 /// What a job has left. `F` is a file.
@@ -78,6 +86,14 @@ impl Files {
                 self.overlap = None;
             }
             return if is_for_rewrite { self.on_rewrite_prepared(cx) } else { self.advance(cx) };
+        }
+        if job == FolderJob::AddStopLine {
+            if let Some(line) = failure {
+                tracing::warn!("Can't use AOF tails: {line}. Replies wait for each write instead.");
+                let stop_line_due_ms = Some(cx.facts.now_ms + STOP_LINE_RETRY_MS);
+                self.folder = Some(FolderFacts { stop_line_due_ms, ..folder });
+            }
+            return self.advance(cx);
         }
         if let Some(line) = &failure {
             tracing::warn!("{line}");
@@ -196,7 +212,14 @@ impl Files {
             let cores = self.cores_at(SwitchKind::Cut);
             return Some(FolderJob::Rebase { written: rewrite.path(), first: rewrite.place.first, cores });
         }
-        (folder.is_switching && self.overlap.is_none() && self.stage == Stage::On).then_some(FolderJob::Settle)
+        if self.overlap.is_some() || self.stage != Stage::On {
+            return None;
+        }
+        if folder.is_switching {
+            return Some(FolderJob::Settle);
+        }
+        let is_due = folder.stop_line_due_ms.is_some_and(|due_ms| due_ms <= cx.facts.now_ms);
+        (is_due && cx.config.uses_tails()).then_some(FolderJob::AddStopLine)
     }
 
     /// The cores whose oldest switch is of this kind.

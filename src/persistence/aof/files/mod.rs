@@ -211,7 +211,7 @@ impl Files {
 
     /// Closes the folder if the cores are done, and begins the files if they are wanted. Returns true if they begin.
     pub fn attend<F>(&mut self, cx: &mut Context<'_, F>) -> bool {
-        if self.have_ended() && self.folder.is_some_and(|folder| folder.has_unnamed) {
+        if self.have_ended() && self.folder.is_some_and(|folder| folder.has_unnamed || folder.has_stop_line) {
             self.begin_job(cx, FolderJob::ClearAway);
         } else if self.have_ended() {
             self.stage = Stage::Off;

@@ -187,6 +187,21 @@ fn the_end_of_a_switch_is_noted_again_after_a_failure() {
 }
 
 #[test]
+fn the_stop_line_is_added_when_tails_are_turned_on_and_a_failure_refuses_no_write() {
+    let mut bench = Bench::new();
+    let folder = FolderFacts { stop_line_due_ms: Some(0), ..FolderFacts::default() };
+    bench.files.folder = Some(folder);
+    bench.config.aof_tail = false;
+    assert_eq!(job_of(bench.step(|files, cx| files.advance(cx))), None);
+    bench.config.aof_tail = true;
+    assert_eq!(job_of(bench.step(|files, cx| files.advance(cx))), Some(FolderJob::AddStopLine));
+    assert_eq!(job_of(bench.step(|files, cx| files.job_ended(cx, folder, Err("full".to_owned())))), None);
+    assert!(bench.books.failure().is_none());
+    bench.facts.now_ms += 60_000;
+    assert_eq!(job_of(bench.step(|files, cx| files.advance(cx))), Some(FolderJob::AddStopLine));
+}
+
+#[test]
 fn a_taker_gets_its_spare_file_when_the_givers_have_written() {
     let (mut bench, [giver, taker]) = (Bench::new(), cores());
     bench.step(|files, cx| assert!(!files.prepare_relocation(cx, 7, CoreSet::of(taker))));

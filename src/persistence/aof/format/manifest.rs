@@ -19,6 +19,9 @@
 //! With several writers, the history has an empty file, the *canary*. Redis, Valkey and earlier releases delete all history when
 //! they start. So while the manifest names the canary, no other server has gone on with the files.
 //!
+//! While tails may hold writes, the seal is followed by the *stop line*: an empty line, and a comment that says how to remove it.
+//! Redis and Valkey read no tails, and refuse a manifest with an empty line. Earlier releases read tails, and skip the line.
+//!
 //! What an editor adds when it saves the file does not count, nor for the checksum: another encoding, other line ends,
 //! blanks at the end of a line, and empty lines.
 
@@ -39,6 +42,11 @@ const SEAL_WORDS: [&[u8]; 2] = [b"slotcore", b"crc64"];
 const SEAL_BROKEN: &str = "The checksum of slotcore's own line does not match the manifest, which was damaged or edited. \
                            If its other lines are as they should be, remove this line, or run 'slotcore check-aof --fix' on it";
 const SWITCHING: &str = "# switching from ";
+/// The comments below the stop line. They must not have one of [`SEAL_WORDS`], or earlier releases would refuse them.
+const STOP_REASON: &str =
+    "# Redis and Valkey must stop at the empty line above: they would miss the writes in the .tail files.\n";
+const STOP_REMEDY: &str =
+    "# To remove the line, stop the node normally, or run Slotcore's 'check-aof --fix' on this manifest.\n";
 /// The canary's name is `appendfilename` and this.
 const CANARY: &str = ".canary";
 const NO_LINE_END: &str =
@@ -67,6 +75,8 @@ pub struct Manifest {
     pub writers: Option<usize>,
     /// The incremental files from this number on may have been written to before the earlier ones were durable.
     pub switching_from: Option<u64>,
+    /// Redis and Valkey refuse the manifest, because tails may hold writes.
+    pub has_stop_line: bool,
 }
 
 /// Why a manifest is refused, in Redis's words.
@@ -113,7 +123,9 @@ impl Manifest {
 
     fn of_lines(lines: &[Line]) -> Result<Manifest, ManifestError> {
         let switching = lines.iter().find_map(|line| line.bytes.trim_ascii_end().strip_prefix(SWITCHING.as_bytes()));
-        let mut manifest = Manifest { switching_from: switching.and_then(parse_sequence), ..Manifest::default() };
+        let switching_from = switching.and_then(parse_sequence);
+        let has_stop_line = lines.iter().any(|line| line.follows_empty_line && line.bytes == STOP_REASON.as_bytes());
+        let mut manifest = Manifest { switching_from, has_stop_line, ..Manifest::default() };
         for line in lines.iter().filter(|line| !line.bytes.starts_with(b"#")) {
             manifest.take_line(&line.bytes).map_err(|reason| line.error(reason))?;
         }
@@ -161,12 +173,15 @@ impl Manifest {
         Ok(())
     }
 
-    /// The manifest's text, to be read by this node and by Redis.
+    /// The manifest's text, to be read by this node and, unless it has the stop line, by Redis.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut head = SEAL.to_vec();
         head.extend_from_slice(self.writers.unwrap_or(0).to_string().as_bytes());
         head.extend_from_slice(SEAL_CHECKSUM);
         let mut out = vec![b'\n'];
+        if self.has_stop_line {
+            out.extend_from_slice([STOP_REASON, STOP_REMEDY].concat().as_bytes());
+        }
         if let Some(sequence) = self.switching_from {
             out.extend_from_slice(format!("{SWITCHING}{sequence}\n").as_bytes());
         }
@@ -184,6 +199,8 @@ impl Manifest {
         }
         let digits = seal_digits(&head, &out);
         head.extend_from_slice(digits.as_bytes());
+        // The checksum covers no empty line.
+        head.extend(self.has_stop_line.then_some(b'\n'));
         head.append(&mut out);
         head
     }
@@ -226,20 +243,22 @@ struct Line {
     number: usize,
     /// As a node writes it: in UTF-8, without blanks at the end, and with LF.
     bytes: Vec<u8>,
+    follows_empty_line: bool,
 }
 
 impl Line {
     /// The lines of a manifest. There is at least one.
     fn all(text: &[u8]) -> Result<Vec<Line>, ManifestError> {
         let text = to_utf8(text).map_err(|reason| error_at(0, b"", reason))?;
-        let mut all = Vec::new();
+        let mut all: Vec<Line> = Vec::new();
         let mut numbered = lines(&text).zip(1..).peekable();
         while let Some((bytes, number)) = numbered.next() {
             let Some(last) = bytes.iter().rposition(|byte| !matches!(byte, b' ' | b'\t')) else { continue };
             if numbered.peek().is_none() {
                 return Err(error_at(number, bytes, NO_LINE_END));
             }
-            all.push(Line { number, bytes: [&bytes[..=last], b"\n"].concat() });
+            let follows_empty_line = all.last().map_or(0, |line| line.number) + 1 < number;
+            all.push(Line { number, bytes: [&bytes[..=last], b"\n"].concat(), follows_empty_line });
         }
         if all.is_empty() { Err(error_at(0, b"", "Found an empty AOF manifest")) } else { Ok(all) }
     }
@@ -327,6 +346,7 @@ mod tests {
             canary: None,
             writers: Some(2),
             switching_from: Some(2),
+            has_stop_line: false,
         };
         let text = manifest.to_bytes();
         let expected = "# slotcore writers 2 crc64 DIGITS\n# switching from 2\n\
@@ -411,6 +431,7 @@ mod tests {
             canary: None,
             writers: Some(2),
             switching_from: Some(4),
+            has_stop_line: false,
         };
         manifest.to_bytes()
     }
@@ -443,6 +464,17 @@ mod tests {
                 assert_eq!(Manifest::parse(&form), Manifest::parse(text.as_bytes()), "{line_end:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_stop_line_is_an_empty_line_that_the_seal_does_not_cover() {
+        let plain = Manifest::parse(&of_two_cores()).unwrap();
+        let stopping = Manifest { has_stop_line: true, ..plain.clone() };
+        let text = String::from_utf8(stopping.to_bytes()).unwrap();
+        assert_eq!(text.lines().nth(1), Some(""));
+        assert_eq!(Manifest::parse(text.as_bytes()), Ok(stopping));
+        // The comments alone stop nobody.
+        assert_eq!(Manifest::parse(text.replace("\n\n", "\n").as_bytes()), Ok(plain));
     }
 
     #[test]

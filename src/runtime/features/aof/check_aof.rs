@@ -3,7 +3,8 @@
 //! Says what redis-check-aof says. With `--fix` a file that does not end with a whole command or transaction is trimmed to where it
 //! was whole last, each core's last file like the only one of a stock server: a truncated file that is not the last one keeps a
 //! stock server from starting. The RDB part of a base is never trimmed. A manifest that was edited by hand gets a checksum that matches.
-//! Before all that, `--fix` completes the files from their tails. `rewind` has `--truncate-to-timestamp`.
+//! Before all that, `--fix` completes the files from their tails, and at the end it removes the manifest's stop line.
+//! `rewind` has `--truncate-to-timestamp`.
 //!
 //! What the tool cuts off stays in a file beside it, unless it is one torn record.
 
@@ -18,7 +19,7 @@ use self::summary::{FileSummary, cannot_open, check_snapshot, summarize};
 use super::contents::{DataFile, End, Flaw, ScanWindow, inspect};
 use super::dropped;
 use super::file_set::FileSet;
-use super::folder::replace_manifest;
+use super::folder::{remove_stop_line, replace_manifest};
 use super::marker::{Gap, Marker};
 use super::repair::{self, TruncateError};
 use super::tail::recovery::{IfFull, Tails};
@@ -64,7 +65,22 @@ pub fn check(path: &Path, fix: Option<WithoutCopy>, said: &mut dyn FnMut(String)
             .map_err(|error| format!("Failed to write the AOF manifest {}: {}", path.display(), reason(&error)))?;
         said(format!("Successfully mended the checksum of the AOF manifest {}", path.display()));
     }
+    check_stop_line(set, fix.is_some(), said)?;
     said("All AOF files and manifest are valid".to_owned());
+    Ok(())
+}
+
+/// Looks for the line at which Redis and Valkey refuse the manifest. With `fix` it is removed, so the files must be complete.
+fn check_stop_line(set: FileSet<'_>, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    if set.manifest.has_stop_line && fix {
+        remove_stop_line(set)?;
+        said("Successfully removed the line at which Redis and Valkey refuse the manifest".to_owned());
+    } else if set.manifest.has_stop_line {
+        said(
+            "Redis and Valkey refuse the manifest until the node stops normally, or you use the --fix option."
+                .to_owned(),
+        );
+    }
     Ok(())
 }
 

@@ -63,6 +63,8 @@ pub struct Folder {
     is_uncertain: bool,
     /// `aof-disable-auto-gc`: files that are no longer needed stay.
     keeps_history: bool,
+    /// Every manifest with incremental files gets the stop line. A tail may exist as soon as one has had it.
+    allows_tails: bool,
 }
 
 impl Folder {
@@ -166,6 +168,7 @@ impl Folder {
             remains_count: 0,
             is_uncertain: false,
             keeps_history: config.aof_disable_auto_gc,
+            allows_tails: config.uses_tails(),
         };
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
         Ok(folder)
@@ -349,6 +352,10 @@ impl Folder {
         {
             self.commit(Manifest { writers: Some(entries.len()), ..self.manifest.clone() })?;
         }
+        if self.allows_tails {
+            // A node must start on a full disk. A job tries again, and logs a failure.
+            _ = self.add_stop_line();
+        }
         self.written_to = entries.iter().map(|entry| entry.sequence).collect();
         entries.iter().map(|entry| self.open_increment(entry)).collect()
     }
@@ -393,12 +400,21 @@ impl Folder {
                 folder.delete_history();
                 Ok(Vec::new())
             }
+            FolderJob::AddStopLine => folder.add_stop_line().map(|()| Vec::new()),
             FolderJob::ClearAway => {
+                remove_stop_line(folder.files()).unwrap_or_else(|line| tracing::warn!("{line}"));
+                (folder.allows_tails, folder.manifest.has_stop_line) = (false, false);
                 folder.needless.append(&mut folder.unnamed);
                 Ok(Vec::new())
             }
         });
         done.map_err(|error| format!("append-only dir {}: {}", self.path.display(), reason(&error)))
+    }
+
+    /// Lets the cores make tails, which Redis and Valkey would not read.
+    fn add_stop_line(&mut self) -> io::Result<()> {
+        self.allows_tails = true;
+        if self.manifest.has_stop_line { Ok(()) } else { self.commit(self.manifest.clone()) }
     }
 
     /// Does something that makes files. What was made for nothing is deleted, as soon as the disk has a manifest that does not name it.
@@ -541,6 +557,7 @@ impl Folder {
     /// Makes `manifest` the folder's: after a crash it has this one or the one before.
     fn commit(&mut self, mut manifest: Manifest) -> io::Result<()> {
         manifest.canary = manifest.due_canary(&self.file_name);
+        manifest.has_stop_line = (manifest.has_stop_line || self.allows_tails) && !manifest.increments.is_empty();
         if let Some(canary) = manifest.canary.as_ref().filter(|_| self.manifest.canary.is_none()) {
             // The file is only for tools that copy all that a manifest names.
             _ = File::create(self.path_of(canary));
@@ -607,6 +624,27 @@ pub fn replace_manifest(set: FileSet<'_>) -> io::Result<()> {
     owner::hand_over(&File::open(&temporary)?, &before);
     fs::rename(temporary, path)?;
     folder::sync(set.folder)
+}
+
+/// Lets Redis and Valkey start from the files of `set` again. No tail may hold a write, or get one. Leaves a manifest
+/// alone that is not the one of `set`: an operator may have put a backup in its place.
+///
+/// # Errors
+/// One line for the operator.
+pub fn remove_stop_line(set: FileSet<'_>) -> Result<(), String> {
+    let path = set.folder.join(format::manifest_name(set.file_name));
+    let is_in_place = || fs::read(&path).is_ok_and(|text| Manifest::parse(&text).as_ref() == Ok(set.manifest));
+    if !(set.manifest.has_stop_line && is_in_place()) {
+        return Ok(());
+    }
+    let manifest = &Manifest { has_stop_line: false, ..set.manifest.clone() };
+    replace_manifest(FileSet { manifest, ..set }).map_err(|error| {
+        format!(
+            "Can't write the AOF manifest {}: {}. Redis and Valkey still refuse it.",
+            path.display(),
+            reason(&error)
+        )
+    })
 }
 
 /// Writes what is to become the manifest of this name.

@@ -5,6 +5,7 @@ use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 
 use super::ancestry_notes::AncestryNotes;
+use super::folder::remove_stop_line;
 use super::marker::{Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
@@ -106,21 +107,22 @@ impl Feature for ManagerDriver {
         files(host).have_ended()
     }
 
-    /// Notes the clean stop, once all cores have their writes on the disk. Keeps the lock on the folder until the process has
-    /// ended, because other cores may still write.
+    /// Removes the manifest's stop line and notes the clean stop, once all cores have their writes on the disk. Keeps the lock on
+    /// the folder until the process has ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
         if let Some(host) = &mut host.first().filter(|host| base_of_whole_files(host).is_some()) {
             state_mut(host).notes.take().unwrap_or_default().write_last(host);
         }
-        let is_needed = host.core().view.config.has_bus() && files(host).are_on() && !are_pending(host);
+        let needs_note = host.core().view.config.has_bus() && files(host).are_on() && !are_pending(host);
         let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
         let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
-        if let Some(folder) = state_mut(host).folder.take().map(ManuallyDrop::new).filter(|_| is_needed) {
+        if let Some(folder) = state_mut(host).folder.take().map(ManuallyDrop::new) {
             host.last_stop().set_work(move || {
                 let expect = |_| if is_member { clean_stop::expect(folder.files()) } else { Ok(()) };
-                if let Err(error) = clean_stop::write(folder.files()).and_then(expect) {
+                if needs_note && let Err(error) = clean_stop::write(folder.files()).and_then(expect) {
                     tracing::warn!("Can't note that the append-only files are synced: {error}");
                 }
+                remove_stop_line(folder.files()).unwrap_or_else(|line| tracing::warn!("{line}"));
             });
         }
         if host.core().log.file().writer().is_all_durable() {
@@ -428,5 +430,7 @@ fn facts_of(folder: &Folder) -> FolderFacts {
         keeps_history: folder.keeps_history(),
         increments_count: folder.files().manifest.increments.len(),
         is_switching: folder.files().manifest.switching_from.is_some(),
+        has_stop_line: folder.files().manifest.has_stop_line,
+        stop_line_due_ms: (!folder.files().manifest.has_stop_line).then_some(0),
     }
 }

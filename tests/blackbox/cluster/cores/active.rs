@@ -4,7 +4,7 @@ use nix::sys::signal::Signal;
 
 use super::super::nodes::{LIMIT, meet, node, replicate, wait_until_linked};
 use super::{alone, has_several_cores, set_active, start_again};
-use crate::support::{Client, Kind, Server, check, holds_within, server};
+use crate::support::{Client, Kind, Server, aof, check, holds_within, server};
 
 /// Appends `text` to keys of all cores.
 fn append_everywhere(client: &mut Client, text: &str) {
@@ -45,6 +45,7 @@ fn files_stay_few_and_keep_the_order_of_all_writes() {
     assert!(are_few, "{} files", incremental_files_count(&server));
     server.signal(Signal::SIGKILL);
     server.wait_for_exit();
+    aof::remove_stop_line(&server.dir);
     let redis = crate::append_only::read_by_redis(&server);
     for mut client in [redis.connect(), start_again(&mut server)] {
         (0..200).for_each(|number| assert_eq!(client.must(&format!("GET key{number}")).text(), expected));

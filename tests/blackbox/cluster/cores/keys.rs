@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::super::moving::slot_of;
 use super::super::nodes::{LIMIT, meet, node, replicate, wait_until_linked};
 use super::{alone, core_of, has_several_cores, hop, start_again};
-use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within, server};
+use crate::support::{Client, Kind, Server, StopAtEnd, aof, check, holds_within, server};
 
 /// Keys of every kind, small and large, some with a time to live.
 fn fill(client: &mut Client, tag: &str) {
@@ -159,6 +159,7 @@ fn append_only_files_have_changes_of_all_cores_in_their_order() {
         }
         server.signal(Signal::SIGKILL);
         server.wait_for_exit();
+        aof::remove_stop_line(&server.dir);
         let redis = crate::append_only::read_by_redis(&server);
         check(
             &mut redis.connect(),

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use super::summary::{FileSummary, summarize};
 use super::{
-    WithoutCopy, appendfilename_of, check_spanning_records, check_tails, is_manifest, keep_copies, locate, lock,
-    read_manifest, truncate,
+    WithoutCopy, appendfilename_of, check_spanning_records, check_stop_line, check_tails, is_manifest, keep_copies,
+    locate, lock, read_manifest, truncate,
 };
 use crate::base::folder::{self, reason};
 use crate::runtime::features::aof::clean_stop;
@@ -66,6 +66,7 @@ pub fn truncate_to_timestamp(
             format!("Failed to mark the files in {} as complete: {}", folder.display(), reason(&error))
         })?;
     }
+    set.map_or(Ok(()), |set| check_stop_line(set, true, said))?;
     said("All AOF files and manifest are valid".to_owned());
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::statfs::{self, FsType};
 
 use super::segments::{self, Segments};
-use crate::persistence::aof::format::FileEnd;
+use crate::persistence::aof::format::{FileEnd, Manifest, manifest_name};
 use crate::runtime::features::data_dir::names::TAIL_SUFFIX;
 use crate::runtime::io::mapping::FileMapping;
 
@@ -114,6 +114,20 @@ pub fn new_path(prefix: &Path, sequence: u64, now_us: u64) -> PathBuf {
     let mut path = prefix.as_os_str().to_owned();
     path.push(format!(".{sequence}-{now_us}{TAIL_SUFFIX}"));
     path.into()
+}
+
+/// Checks that Redis and Valkey refuse the manifest, which they then do until the cores have given up their files. `prefix`
+/// ends with `appendfilename`. This waits for the disk.
+///
+/// # Errors
+/// `WouldBlock` if there is no manifest with a stop line yet, or an error of the disk.
+pub fn check_stop_line(prefix: &Path) -> io::Result<()> {
+    let name = manifest_name(&prefix.file_name().unwrap_or_default().to_string_lossy());
+    match fs::read(prefix.with_file_name(name)) {
+        Ok(text) if Manifest::parse(&text).is_ok_and(|manifest| manifest.has_stop_line) => Ok(()),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Err(ErrorKind::WouldBlock.into()),
+    }
 }
 
 fn check_file_system(file: &File) -> io::Result<()> {

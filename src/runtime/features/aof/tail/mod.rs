@@ -4,7 +4,8 @@
 //! kernel at once and survives a kill, so the replies may leave. The backend still writes every byte, in larger batches.
 //!
 //! The tail is only a short cut. Whenever it takes nothing, the replies wait for the write. `segments` has its format, `file`
-//! creates it, and `recovery` completes the append-only files from it after a crash.
+//! creates it, and `recovery` completes the append-only files from it after a crash. Redis and Valkey cannot do that, so a tail is
+//! created only when the manifest on the disk has the line that stops them (`format::manifest`).
 //!
 //! A page fault in a mapped file can wait for the disk, and would stop the core with its reads. The first store to a page
 //! faults, and so does the first one after the kernel has written the page back. So another thread takes these faults ahead of
@@ -40,6 +41,8 @@ const ROOM_FACTOR: usize = 2;
 const ROOM_BYTES_MIN: usize = 16 << 10;
 /// After a failure, the next tail is created so much later.
 const RETRY_AFTER_US: u64 = 60_000_000;
+/// If the manifest lacks its stop line, it is read again so much later.
+const STOP_LINE_AFTER_US: u64 = 100_000;
 
 enum State {
     /// With the reason, and the monotonic microsecond from which a tail may be created.
@@ -84,9 +87,13 @@ impl Tail {
             State::Mapped(file) if !file.has_unwritten() => self.touch(now_us),
             State::Absent(_, retry_us) if now_us >= *retry_us => {
                 let path = file::new_path(&unwritten.file.prefix, unwritten.file.sequence, now_us);
+                let prefix = unwritten.file.prefix.clone();
                 self.sequence = unwritten.file.sequence;
                 self.touched_until_us = now_us + TOUCH_LASTS_US;
-                self.send_away(TailStatus::Idle, move || TailFile::create(path).map(Box::new));
+                self.send_away(TailStatus::Idle, move || {
+                    file::check_stop_line(&prefix)?;
+                    TailFile::create(path).map(Box::new)
+                });
             }
             State::Absent(..) | State::Away(..) | State::Mapped(_) => {}
         }
@@ -131,6 +138,9 @@ impl Tail {
             }
             State::Away(_, returned) => match returned.try_recv() {
                 Ok(Ok(file)) => self.state = State::Mapped(file),
+                Ok(Err(error)) if error.kind() == ErrorKind::WouldBlock => {
+                    self.state = State::Absent(TailStatus::Idle, now_us + STOP_LINE_AFTER_US);
+                }
                 Ok(Err(error)) => self.give_up(&error, now_us),
                 Err(_) => {}
             },

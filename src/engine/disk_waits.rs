@@ -33,6 +33,8 @@ pub struct Attempt {
     /// Whether the request must run again, and which job must end before.
     pub is_put_off: bool,
     pub job: Option<(FileKind, FileJob)>,
+    /// It runs again when no snapshot is finishing any more (`Saving::is_finishing`).
+    pub awaits_snapshot: bool,
 }
 
 /// What a job works on. Jobs of different kinds do not wait for each other.
@@ -53,6 +55,15 @@ impl DiskWaits {
         let Some(attempt) = &mut self.attempt else { return Ok(()) };
         attempt.is_put_off = true;
         Err(CommandError::AwaitsDisk)
+    }
+
+    /// Like [`DiskWaits::put_off`], until the snapshot that is finishing has ended.
+    ///
+    /// # Errors
+    /// `AwaitsDisk`.
+    pub fn await_snapshot(&mut self) -> Result<(), CommandError> {
+        self.attempt.iter_mut().for_each(|attempt| attempt.awaits_snapshot = true);
+        self.put_off()
     }
 
     /// Returns the result of `job`. Jobs run in the order in which they were asked for.

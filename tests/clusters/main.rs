@@ -18,6 +18,7 @@ mod failing_disks;
 mod failovers;
 mod file_switches;
 mod files;
+mod flushes;
 mod full_replicas;
 mod full_syncs;
 mod group_users;

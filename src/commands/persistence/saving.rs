@@ -55,11 +55,18 @@ pub const COMMANDS: &[CommandRow] = &[
 
 const IN_PROGRESS: CommandError = CommandError::text_static("ERR Background save already in progress");
 
+/// Refuses to save a part of the data, and puts the request off while a snapshot is finishing. In a transaction it goes on.
+fn prepare(cx: &mut FirstContext<'_>) -> CommandResult {
+    match () {
+        () if !cx.core.has_whole_data() => Err(INCOMPLETE),
+        () if cx.core.is_snapshot_finishing() => cx.core.node_mut().disk_waits.await_snapshot(),
+        () => Ok(()),
+    }
+}
+
 /// SAVE.
 fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    if !cx.core.has_whole_data() {
-        return Err(INCOMPLETE);
-    }
+    prepare(cx)?;
     let now_s = cx.core.time.clock.unix().seconds();
     let saving = &mut cx.core.node_mut().persistence.saving;
     if saving.is_under_way() {
@@ -79,14 +86,12 @@ fn bgsave(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         Some(word) if args.len() == 2 && is_word(word, "CANCEL") => return cancel(cx),
         Some(_) => return Err(CommandError::Syntax),
     };
-    if !cx.core.has_whole_data() {
-        return Err(INCOMPLETE);
-    }
+    prepare(cx)?;
     let (now_s, in_transaction) = (cx.core.time.clock.unix().seconds(), cx.caller.must_not_wait);
     let persistence = &mut cx.core.node_mut().persistence;
     let is_busy = persistence.is_rewriting();
     let saving = &mut persistence.saving;
-    if saving.is_under_way() {
+    if saving.is_under_way() && !(in_transaction && saving.is_finishing()) {
         return Err(IN_PROGRESS);
     }
     if is_busy || in_transaction {

@@ -43,6 +43,11 @@ impl Core {
         self.view.records_in_files() && !self.view.disk.loading && !has_base
     }
 
+    /// See `Saving::is_finishing` (core 0).
+    pub fn is_snapshot_finishing(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.persistence.saving.is_finishing())
+    }
+
     /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
     /// then may a file be written from it.
     pub fn has_whole_data(&self) -> bool {

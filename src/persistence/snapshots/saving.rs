@@ -57,8 +57,7 @@ pub struct Saving {
     current: Option<CurrentSave>,
     /// BGSAVE was asked for at a time when it could not begin, or was given up.
     scheduled: bool,
-    /// All keys were removed: the file is to follow at once.
-    flushed: bool,
+    after_flush: AfterFlush,
     moves: Moves,
     /// The number of the last snapshot that has ended with a file or with a failure, and whether it has a file.
     last_ended: (u64, bool),
@@ -78,6 +77,16 @@ pub struct Saving {
     signalled: bool,
     /// What was loaded last broke off: the file has more.
     is_partial: bool,
+}
+
+/// The snapshot that follows at once when all keys were removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum AfterFlush {
+    #[default]
+    NotNeeded,
+    Due,
+    /// It is the one that begins next.
+    Next,
 }
 
 /// The counters of INFO, which CONFIG RESETSTAT sets to zero.
@@ -107,6 +116,7 @@ struct CurrentSave {
     keys_processed: u64,
     /// By BGSAVE CANCEL: it is not made again later.
     is_cancelled: bool,
+    follows_flush: bool,
 }
 
 /// What INFO shows.
@@ -133,6 +143,12 @@ impl Saving {
     /// Whether a snapshot is under way.
     pub fn is_under_way(&self) -> bool {
         self.current.is_some()
+    }
+
+    /// Whether the snapshot under way is what a flush or BGSAVE CANCEL has left. For their clients these commands are over, so
+    /// a command that needs a snapshot waits for its end, and is not refused.
+    pub fn is_finishing(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.follows_flush || current.is_cancelled)
     }
 
     /// Whether this process has ever begun a snapshot.
@@ -183,7 +199,7 @@ impl Saving {
     /// All keys were removed. With save points the file must not bring them back.
     pub fn note_flush(&mut self, config: &Config) {
         self.is_partial = false;
-        self.flushed = !config.save.is_empty();
+        self.after_flush = if config.save.is_empty() { AfterFlush::NotNeeded } else { AfterFlush::Due };
     }
 
     /// A flush could neither replace nor remove the file. This counts like a failed background snapshot.
@@ -264,6 +280,10 @@ impl Saving {
         }
         self.last_try_s = now_s;
         self.moves.arrived_s.take_if(|_| purpose == SaveFor::Background);
+        let follows_flush = self.after_flush == AfterFlush::Next;
+        if matches!(purpose, SaveFor::Background | SaveFor::Foreground) {
+            self.after_flush = AfterFlush::NotNeeded;
+        }
         self.current = Some(CurrentSave {
             purpose,
             begun_s: now_s,
@@ -271,6 +291,7 @@ impl Saving {
             keys_total: 0,
             keys_processed: 0,
             is_cancelled: false,
+            follows_flush,
         });
     }
 
@@ -331,7 +352,8 @@ impl Saving {
         if self.current.is_some() || is_busy || self.shutting_down {
             return false;
         }
-        if std::mem::take(&mut self.flushed) {
+        if self.after_flush == AfterFlush::Due {
+            self.after_flush = AfterFlush::Next;
             return true;
         }
         // The clock may have gone back.
@@ -497,5 +519,17 @@ mod tests {
         saving.note_flush(&config(&[(3600, 1)]));
         assert!(saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
         assert!(!saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
+        saving.begin(SaveFor::Background, 1);
+        assert!(saving.is_finishing());
+    }
+
+    #[test]
+    fn a_snapshot_that_a_client_asks_for_stands_in_for_that_of_a_flush() {
+        let (mut saving, config) = (Saving::new(0), config(&[(3600, 1)]));
+        saving.note_flush(&config);
+        saving.begin(SaveFor::Background, 1);
+        assert!(!saving.is_finishing());
+        saving.end(SaveFor::Background, Some(true), 1);
+        assert!(!saving.is_due(&config, 1, 5, false));
     }
 }

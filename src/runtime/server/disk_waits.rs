@@ -27,8 +27,15 @@ use crate::runtime::features::search;
 pub struct DiskWait {
     call: OwnedCall,
     target: ReplyTarget,
-    /// Without one, the request waits for its turn with nodes.conf.
-    task: Option<Task<FileResult>>,
+    awaited: Awaited,
+}
+
+enum Awaited {
+    Job(Task<FileResult>),
+    /// The request's turn with nodes.conf.
+    NodesFile,
+    /// The end of a snapshot that is finishing.
+    Snapshot,
 }
 
 impl CoreServer {
@@ -43,7 +50,8 @@ impl CoreServer {
     ) {
         let requester = Requester::Client(target.client.id);
         if let Some(node) = self.core.node.as_mut().filter(|_| !call.caller.must_not_wait) {
-            node.disk_waits.attempt = Some(Attempt { requester, result, is_put_off: false, job: None });
+            let attempt = Attempt { requester, result, is_put_off: false, job: None, awaits_snapshot: false };
+            node.disk_waits.attempt = Some(attempt);
         }
         let mut reply = Box::new(ReplyBuffer::new());
         handle(&mut self.core, &mut reply);
@@ -51,12 +59,16 @@ impl CoreServer {
         if self.first().is_some_and(|mut host| search::take_deferred(&mut host, call, target)) {
             return self.replies().report(target, Progress::Delayed);
         }
-        let Some(Attempt { is_put_off: true, job, .. }) = attempt else {
+        let Some(Attempt { is_put_off: true, job, awaits_snapshot, .. }) = attempt else {
             self.on_first(|host| bus::end_orders(host, requester));
             return self.finish_for_node(scope, target, reply);
         };
-        let task = job.zip(self.first()).map(|(job, mut host)| start(&mut host, job));
-        self.disk_waits.push(DiskWait { call: OwnedCall::new(call), target, task });
+        let awaited = match job.zip(self.first()) {
+            Some((job, mut host)) => Awaited::Job(start(&mut host, job)),
+            None if awaits_snapshot => Awaited::Snapshot,
+            None => Awaited::NodesFile,
+        };
+        self.disk_waits.push(DiskWait { call: OwnedCall::new(call), target, awaited });
         self.replies().report(target, Progress::Delayed);
         let updates = take_state_updates(&mut self.core);
         self.publish(updates, None);
@@ -75,8 +87,12 @@ impl CoreServer {
     fn run_ready(&mut self) -> bool {
         let mut has_run = false;
         for wait in std::mem::take(&mut self.disk_waits) {
-            let result = wait.task.as_ref().and_then(Task::poll);
-            if result.is_some() || wait.task.is_none() && is_turn_of(&self.core, wait.target) {
+            let ended = match &wait.awaited {
+                Awaited::Job(task) => task.poll().map(Some),
+                Awaited::NodesFile => is_turn_of(&self.core, wait.target).then_some(None),
+                Awaited::Snapshot => (!self.core.is_snapshot_finishing()).then_some(None),
+            };
+            if let Some(result) = ended {
                 self.run_again(&wait.call.as_call(), wait.target, result);
                 has_run = true;
             } else {

@@ -387,6 +387,7 @@ fn is_reload_due(host: &impl Host) -> bool {
     state(host).loader.is_asked()
         && !awaits_slots(host)
         && !snapshots::flush::is_pending(host)
+        && !host.core().is_snapshot_finishing()
         && !manager::are_pending(host)
         && manager::rewrite(host).is_none()
         && !Condition::ShutdownRequested.holds(host)

@@ -97,7 +97,13 @@ fn queries_find_the_series_of_all_cores_also_in_a_transaction() {
         ("TS.MGET FILTER half=1", "-ERR TSDB: current user doesn't have read permission..."),
     ];
     check(client, &table);
-    assert_eq!(client.must("TS.QUERYINDEX all=1").items().len(), 199);
+    // The user may read s1, s10 to s19 and s100 to s199.
+    let listed = client.must("TS.QUERYINDEX all=1");
+    assert!(listed.items().len() == 111 && listed.items().iter().all(|key| key.text().starts_with("s1")), "{listed}");
+    let (client, script) = (&mut server.connect(), "EVAL \"return redis.call('TS.QUERYINDEX', 'all=1')\" 0");
+    client.must("ACL SETUSER writer on nopass %W~* %R~s20 +@timeseries +@transaction +eval");
+    check(client, &[("AUTH writer any", "+OK"), ("TS.QUERYINDEX own=1", "[]"), (script, "['s20']")]);
+    check(client, &[("MULTI", "+OK"), ("TS.QUERYINDEX all=1", "+QUEUED"), ("EXEC", "[['s20']]")]);
 }
 
 #[test]

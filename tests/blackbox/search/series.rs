@@ -73,8 +73,13 @@ fn a_series_counts_once_while_its_slot_moves_key_by_key() {
 fn each_shard_checks_the_rights_of_the_user() {
     let shards = Shards::start();
     add_series(&shards);
-    shards.clients("root")[1].must("ACL SETUSER application resetkeys ~other:*");
+    let [mut first, mut second, _] = shards.clients("root");
+    second.must("ACL SETUSER application resetkeys ~other:*");
+    let mut readable: Vec<String> = first.must("KEYS app:s*").items().iter().map(|key| key.text()).collect();
+    readable.sort();
+    assert!((1..SERIES_COUNT).contains(&readable.len()));
     for client in &mut shards.clients("application") {
+        assert_eq!(listed(client, "kind=probe"), readable);
         let reply = client.line("TS.MGET FILTER kind=probe").to_string();
         assert!(reply.starts_with('-') && reply.contains("permission"), "{reply}");
     }

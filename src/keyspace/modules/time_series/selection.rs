@@ -145,8 +145,9 @@ impl Selection {
             && self.slots.as_ref().is_none_or(|slots| slots.contains(key.slot));
         let passes = |series: &&TimeSeries| is_in_scope && query.filters.iter().all(|one| one.passes(&series.labels));
         let Some(series) = series_at(keyspace, self.db, key).filter(passes) else { return Ok(None) };
-        if query.kind != QueryKind::Keys && !may_read(key.bytes) {
-            return Err(NOT_READABLE.into());
+        if !may_read(key.bytes) {
+            // A list of names leaves the series out. A reply with samples would be incomplete, or have wrong sums.
+            return if query.kind == QueryKind::Keys { Ok(None) } else { Err(NOT_READABLE.into()) };
         }
         let record_at = self.partial.len();
         let needs_labels = query.shown_labels != ShownLabels::None || query.grouping.is_some();

@@ -38,6 +38,11 @@ pub fn value(bytes: &[u8]) -> String {
     if is_hidden() { REDACTED.to_owned() } else { text(bytes) }
 }
 
+/// Returns the sentence that tells how to see a hidden [`value`], with its separator. It is empty if nothing is hidden.
+pub fn how_to_show() -> &'static str {
+    if is_hidden() { ". With hide-user-data-from-log no, this message names the key" } else { "" }
+}
+
 /// Returns the error of a user's command for the log. Such an error may repeat any argument, so only its code, such as
 /// `WRONGTYPE`, remains if user data are hidden.
 pub fn command_error(line: &[u8]) -> String {

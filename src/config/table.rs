@@ -172,7 +172,7 @@ directives! {
     log_format: LogFormat = LogFormat::Legacy; "log-format", choice(), [], Now;
     log_timestamp_format: LogTimestampFormat = LogTimestampFormat::Legacy; "log-timestamp-format", choice(), [], Now;
     /// Off by default, as in Redis. In Valkey it is on.
-    hide_user_data_from_log: bool = false; "hide-user-data-from-log", YesNo, [], Now;
+    hide_user_data_from_log: bool = true; "hide-user-data-from-log", YesNo, [], Now;
     syslog_enabled: bool = false; "syslog-enabled", YesNo, [IMMUTABLE], Now;
     syslog_ident: String = "redis".to_owned(); "syslog-ident", text_or_empty(), [IMMUTABLE], Now;
     syslog_facility: SyslogFacility = SyslogFacility::Local0; "syslog-facility", choice(), [IMMUTABLE], Now;

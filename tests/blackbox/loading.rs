@@ -809,7 +809,7 @@ fn what_is_no_command_is_refused_with_its_place() {
         (b"*2\r\n$6\r\nNOSUCH\r\n$1\r\na\r\n", "Unknown command 'NOSUCH' reading the append only file"),
         (b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEB\r\n", "Unknown command 'EXEB' reading the append only file"),
         (b"*2\r\n$3\r\nSET\r\n$1\r\na\r\n", "wrong number of arguments for 'SET'"),
-        (b"*4\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n2\r\n$6\r\nNOSUCH\r\n", "'set' has failed: ERR syntax error"),
+        (b"*4\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n2\r\n$6\r\nNOSUCH\r\n", "'set' has failed: ERR *redacted*"),
         (b"*3\r\n$5\r\nLPUSH\r\n$1\r\na\r\n$1\r\n2\r\n", "'lpush' has failed: WRONGTYPE"),
     ] {
         fs::write(dir.path(INCREMENT), [&whole, tail].concat()).expect("a file");

@@ -15,7 +15,8 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 pub fn prepare() {
     base::simulated::declare_simulated_system();
     ROWS.build_table_once();
-    log::open(&Config::default()).unwrap();
+    // The log of a failed seed must show keys, and the message of a panic.
+    log::open(&Config { hide_user_data_from_log: false, ..Config::default() }).unwrap();
 }
 
 /// Runs a node with these options, on epoll, and returns its exit code.

@@ -70,7 +70,7 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
 pub fn refusal(key: &[u8], what: &str) -> String {
     let key = user_data::value(key.get(..SHOWN_KEY_BYTES).unwrap_or(key).escape_ascii().to_string().as_bytes());
     let advice = if what.starts_with(SERIES_WITH_RULES) { RULES_ADVICE } else { KEY_ADVICE };
-    format!("the key '{key}' is {what}, which is not supported{advice}")
+    format!("the key '{key}' is {what}, which is not supported{advice}{}", user_data::how_to_show())
 }
 
 /// The sentence that refuses an opcode. Its length is not known, so a key behind it cannot be found.

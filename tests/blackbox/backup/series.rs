@@ -123,6 +123,9 @@ fn unknown_rules_are_refused_by_key_and_the_check_agrees() {
     let refused = peer_with_unknown_rules(0);
     let replica = standalone(Kind::Slotcore, &[]);
     follow(&replica, refused.address.rsplit_once(':').unwrap().1.parse().unwrap());
+    let hint = "With hide-user-data-from-log no, this message names the key";
+    assert!(holds_within(LIMIT, || replica.log().contains(hint)), "{}", replica.log());
+    replica.connect().must("CONFIG SET hide-user-data-from-log no");
     assert!(holds_within(LIMIT, || replica.log().contains(REFUSAL)), "{}", replica.log());
     let loaded = Peer::start("redis_version:8.8.0", snapshot(9, 0, &[]));
     for (peer, status, verdict) in [(refused, 1, REFUSAL), (loaded, 0, "a node loads its snapshot")] {

@@ -120,7 +120,7 @@ fn a_json_log_has_only_json_also_on_standard_error() {
 }
 
 #[test]
-fn keys_and_client_names_are_hidden_on_request() {
+fn keys_and_client_names_are_shown_only_on_request() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
@@ -128,7 +128,7 @@ fn keys_and_client_names_are_hidden_on_request() {
     let server = Server::slotcore(&["--enable-debug-command", "yes", "--loglevel", "debug", "--cores", "1"]);
     let client = &mut server.connect();
     client.must("DEBUG SET-SKIP-CHECKSUM-VALIDATION 1");
-    for (name, shown) in [("public", "public"), ("secret", "*redacted*")] {
+    for (name, shown) in [("secret", "*redacted*"), ("public", "public")] {
         client.must(&format!("CLIENT SETNAME {name}"));
         client.line(&format!(r#"RESTORE {name} 0 "\x0b\x02ab\x09\x0012345678""#));
         client.must(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
@@ -136,13 +136,13 @@ fn keys_and_client_names_are_hidden_on_request() {
         let log = server.log();
         assert!(log.contains(&format!("RESTORE of key {shown}: ")), "{log}");
         assert_eq!(log.matches(&format!(" name={shown}')")).count(), 2, "{log}");
-        client.must("CONFIG SET hide-user-data-from-log yes");
+        client.must("CONFIG SET hide-user-data-from-log no");
     }
     assert!(!server.log().contains("secret"), "{}", server.log());
 }
 
 #[test]
-fn keys_in_damaged_files_are_hidden_on_request() {
+fn keys_in_damaged_files_are_shown_only_on_request() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
@@ -150,22 +150,21 @@ fn keys_in_damaged_files_are_hidden_on_request() {
     let empty_and_twice = rdb(b"\x02\x07secret1\x00\x00\x07secret2\x01a\x00\x07secret2\x01b");
     let failing = encode(&["XCLAIM", "secret3", "group", "consumer", "0", "1-1"]);
     for (aof, secrets) in [(empty_and_twice, &["secret1", "secret2"][..]), (failing, &["secret3"])] {
-        let log = failed_start(&aof, &[]);
+        let log = failed_start(&aof, &["--hide-user-data-from-log", "no"]);
         assert!(secrets.iter().all(|secret| log.contains(secret)), "{log}");
-        let log = failed_start(&aof, &["--hide-user-data-from-log", "yes"]);
+        let log = failed_start(&aof, &[]);
         assert!(!log.contains("secret") && log.contains("*redacted*"), "{log}");
     }
 }
 
 #[test]
-fn a_user_name_in_the_primarys_refusal_is_hidden_on_request() {
+fn a_user_name_in_the_primarys_refusal_is_hidden() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
     let primary = Server::slotcore(&[]);
     primary.connect().must("ACL SETUSER secret on >password +ping");
-    let replica =
-        Server::slotcore(&["--hide-user-data-from-log", "yes", "--masteruser", "secret", "--masterauth", "password"]);
+    let replica = Server::slotcore(&["--masteruser", "secret", "--masterauth", "password"]);
     replica.connect().must(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
     assert!(holds_within(LIMIT, || replica.log().contains("NOPERM *redacted*")), "{}", replica.log());
     assert!(!replica.log().contains("secret"), "{}", replica.log());

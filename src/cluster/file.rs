@@ -13,6 +13,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nix::sys::statfs;
+
 use crate::base::folder;
 
 /// No file of a cluster, which has some thousand nodes at most, comes near this.
@@ -26,6 +28,10 @@ const SYNCED_SUFFIX: &str = ".synced";
 const USERS_SUFFIX: &str = ".users";
 /// Only the process with the lock uses this name. It replaces what a killed one has left.
 const TEMPORARY_SUFFIX: &str = ".tmp";
+/// The types that `statfs` gives for an SMB share: of smbfs, and of cifs with SMB 1 and with later versions.
+const SMB_TYPES: [u32; 3] = [0x517b, 0xff53_4d42, 0xfe53_4d42];
+const SMB_ADVICE: &str = "The file is on an SMB share. SMB cannot replace a file that is open, and the node keeps this one \
+    open to lock it. Set cluster-config-file to a path on a local disk, a block volume or NFS";
 
 /// The file and the lock on it.
 pub struct NodesFile {
@@ -107,7 +113,10 @@ impl NodesFile {
     /// When the disk says so; the old content stays.
     pub fn save(&mut self, content: &[u8]) -> io::Result<()> {
         let temporary = with_suffix(&self.path, TEMPORARY_SUFFIX);
-        self.put(&temporary, content, true, |new, path| std::fs::rename(new, path))?;
+        let rename = |new: &Path, path: &Path| {
+            std::fs::rename(new, path).map_err(|error| explain_failed_rename(error, file_system_type(path)))
+        };
+        self.put(&temporary, content, true, rename)?;
         sync_folder(&self.path)?;
         if std::mem::take(&mut self.has_synced_copy) {
             // A copy that stays does no harm: it is not used beside a complete file.
@@ -260,6 +269,20 @@ fn write(path: &Path, mode: u32, content: &[u8], is_synced: bool) -> io::Result<
     Ok(file)
 }
 
+/// The type of the file system that has the folder of `path`.
+fn file_system_type(path: &Path) -> Option<u32> {
+    let found = statfs::fstatfs(File::open(path.parent()?).ok()?).ok()?;
+    Some(found.filesystem_type().0 as u32)
+}
+
+/// Adds the cause to the error of an SMB share, which sounds like wrong permissions.
+fn explain_failed_rename(error: io::Error, file_system_type: Option<u32>) -> io::Error {
+    match file_system_type.is_some_and(|found| SMB_TYPES.contains(&found)) {
+        true => io::Error::new(error.kind(), format!("{}. {SMB_ADVICE}", folder::reason(&error))),
+        false => error,
+    }
+}
+
 fn sync_folder(path: &Path) -> io::Result<()> {
     folder::sync(path.parent().unwrap_or(Path::new("/")))
 }
@@ -286,6 +309,17 @@ mod tests {
         fn drop(&mut self) {
             let _ = std::fs::remove_dir_all(&self.0);
         }
+    }
+
+    #[test]
+    fn only_on_smb_a_failed_rename_names_smb() {
+        let said = |found| explain_failed_rename(io::Error::from_raw_os_error(libc::EACCES), found).to_string();
+        for found in SMB_TYPES {
+            assert_eq!(said(Some(found)), format!("Permission denied. {SMB_ADVICE}"));
+        }
+        let local = file_system_type(Path::new("/proc/nodes.conf"));
+        assert_eq!(local, Some(0x9fa0));
+        assert!(!said(local).contains("SMB") && !said(None).contains("SMB"));
     }
 
     #[test]

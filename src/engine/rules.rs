@@ -1,4 +1,4 @@
-//! What the state of the node refuses: a failed disk, too few replicas, the role, a group's fence, loading, a slow script.
+//! What the state of the node refuses: a failed disk, too few replicas, the role, a group's fence, a lack of data, a slow script.
 //!
 //! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
 //! protect the data, if the state may have changed since. `routing` has the rules for slots.
@@ -7,7 +7,7 @@ use super::call::RoutingOptions;
 use super::core::Core;
 use super::error::CommandError;
 use super::origin::{Check, Origin};
-use super::spec::{CommandSpec, Flags, Trait};
+use super::spec::{CommandSpec, Flags, Group, Keys, Trait};
 use super::table::table;
 use super::transaction_queue::Queued;
 use crate::base::verdict::Reason;
@@ -57,8 +57,12 @@ const EARLY_RULES: [(Reason, Rule); 5] = [
     (Reason::TooFewReplicas, replicas_refusal),
     (Reason::Replica, role_refusal),
 ];
-const LATE_RULES: [(Reason, Rule); 3] =
-    [(Reason::LinkDown, stale_refusal), (Reason::Loading, loading_refusal), (Reason::BusyScript, busy_refusal)];
+const LATE_RULES: [(Reason, Rule); 4] = [
+    (Reason::LinkDown, stale_refusal),
+    (Reason::Loading, loading_refusal),
+    (Reason::BusyScript, busy_refusal),
+    (Reason::NoData, no_data_refusal),
+];
 
 /// Whether the rules below accept every data command of a single core, except writes to a read-only replica.
 #[inline]
@@ -66,7 +70,7 @@ pub(super) fn accept_data_commands(core: &Core) -> bool {
     core.view.cluster.ok
         && core.view.disk.refusal.is_none()
         && !lacks_replicas(core)
-        && !is_stale(core)
+        && !(is_unlinked(core) && (is_stale(core) || !core.view.replication.has_synced))
         && !core.view.disk.loading
         && !core.scripting.parked.is_busy()
 }
@@ -112,7 +116,7 @@ pub(super) fn redirection(core: &Core, asked: Asked<'_>, client: RoutingOptions)
 /// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
 /// whether the node takes new work: Redis would have run the request before their state changed.
 pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    role_refusal(core, asked).or_else(|| loading_refusal(core, asked))
+    role_refusal(core, asked).or_else(|| loading_refusal(core, asked)).or_else(|| no_data_refusal(core, asked))
 }
 
 /// Returns why an accepted transaction with a script must not begin. The script asks these rules again when it writes,
@@ -175,6 +179,24 @@ fn stale_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     (is_stale(core) && asked.any(core, |flags| !flags.has(Flags::STALE))).then_some(STALE)
 }
 
+/// Keeps a replica without data from saying that keys do not exist.
+#[inline]
+fn no_data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    let reads = || {
+        reads_own_keys(core, asked.spec) || asked.queue.iter().any(|queued| reads_own_keys(core, queued.command.spec()))
+    };
+    (lacks_data(core) && reads()).then_some(CommandError::Loading)
+}
+
+/// Whether a command is a read whose reply comes from the keys of this node.
+#[cold]
+fn reads_own_keys(core: &Core, spec: &CommandSpec) -> bool {
+    // DBSIZE reports on the node, as INFO does. In a cluster, a replica without data passes queries on to its primary.
+    let is_query = spec.flags.has(Flags::MODULE);
+    let is_exempt = matches!(spec.group, Group::Server) || is_query && core.view.cluster.enabled;
+    spec.flags.has(Flags::READONLY) && !(matches!(spec.keys, Keys::None) && is_exempt)
+}
+
 /// [`disk_refusal`], if a snapshot is the cause.
 #[inline]
 fn snapshot_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
@@ -224,6 +246,19 @@ pub fn script_write_refusal(core: &Core, origin: Origin, follows_writes: bool) -
     }
 }
 
+/// Why a script of a replica that [`is_unlinked`] must not run this command, in the form of a script's errors.
+#[cold]
+pub fn unlinked_script_refusal(core: &Core, origin: Origin, spec: &CommandSpec) -> Option<String> {
+    match () {
+        () if !origin.applies(Check::Health) => None,
+        () if is_stale(core) && !spec.flags.has(Flags::STALE) => {
+            Some("Can not execute the command on a stale replica".to_owned())
+        }
+        () if lacks_data(core) && reads_own_keys(core, spec) => Some(format!("-{}", CommandError::Loading.text())),
+        () => None,
+    }
+}
+
 /// Whether fewer replicas are up to date than `min-replicas-to-write` requires.
 #[inline]
 pub fn lacks_replicas(core: &Core) -> bool {
@@ -240,10 +275,22 @@ pub(super) fn is_read_only(core: &Core) -> bool {
     core.view.replication.role.is_replica() && core.view.config.replica_read_only
 }
 
+/// Whether this is a replica without a link to its primary.
+#[inline]
+pub fn is_unlinked(core: &Core) -> bool {
+    core.view.replication.role == Role::Replica { is_linked: false }
+}
+
+/// Whether this replica has no keys on any core, and has not learnt from its primary that there are none.
+#[inline]
+pub fn lacks_data(core: &Core) -> bool {
+    is_unlinked(core) && !core.view.replication.has_synced && !core.has_keys_on_any_core()
+}
+
 /// Whether this replica has no link to its primary, and `replica-serve-stale-data` is off.
 #[inline]
 pub fn is_stale(core: &Core) -> bool {
-    core.view.replication.role == Role::Replica { is_linked: false } && !core.view.config.replica_serve_stale_data
+    is_unlinked(core) && !core.view.config.replica_serve_stale_data
 }
 
 /// Redis's error for a write that could not be saved.

@@ -57,6 +57,9 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
         // Sentinel heeds this.
         verdict.add(Question::Promotion, (core.view.config.replica_priority == 0).then_some(Reason::NoFailover));
     }
+    // It still answers, but its data get older without a limit.
+    let is_halted = node.replication.upstream.as_ref().is_some_and(|upstream| upstream.halt.is_some());
+    verdict.add(Question::Reads, is_halted.then_some(Reason::Halted));
     let of_disk = core.view.disk.refusal.as_ref().map(|refusal| match refusal {
         WriteRefusal::Snapshot => Reason::SaveFailed,
         WriteRefusal::AppendOnly(_) => Reason::AofFailed,
@@ -72,7 +75,7 @@ fn condition_without_cluster(core: &Core, upstream: &Upstream) -> Condition {
     match () {
         () if core.view.hides_data() || upstream.has_large_buffer => Condition::Loading,
         () if upstream.halt.is_some() => Condition::Halted,
-        () if !upstream.resumes && !upstream.is_linked() => Condition::Missing,
+        () if !upstream.resumes && !upstream.is_linked() || rules::lacks_data(core) => Condition::Missing,
         () if !upstream.has_synced => Condition::Unsynchronised,
         () => Condition::Current,
     }

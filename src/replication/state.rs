@@ -71,6 +71,8 @@ pub enum HoldStage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationView {
     pub role: Role,
+    /// This replica has had the data of its present primary, and has not dropped them since.
+    pub has_synced: bool,
     /// What this core records goes to core 0 for the log.
     pub feeds: bool,
     /// This node is a primary, and some replica is connected.
@@ -178,6 +180,7 @@ impl Replication {
     pub fn view(&self, good_replicas: usize) -> ReplicationView {
         ReplicationView {
             role: self.role(),
+            has_synced: self.upstream.as_ref().is_some_and(|upstream| upstream.has_synced && upstream.resumes),
             feeds: self.feeds_log(),
             has_replicas: self.upstream.is_none() && !self.replicas.list.is_empty(),
             holds_writes: self.are_writes_held(),

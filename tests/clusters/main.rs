@@ -35,6 +35,7 @@ mod leaving_scripts;
 mod linux;
 mod membership;
 mod moves;
+mod new_replicas;
 mod newest_copy;
 mod one_order;
 mod only_copy;

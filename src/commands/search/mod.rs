@@ -21,6 +21,7 @@ use crate::engine::error::CommandError;
 use crate::engine::node_search::{Attempt, Errand};
 use crate::engine::origin::{Check, Origin};
 use crate::engine::row::{CommandRow, Run};
+use crate::engine::rules;
 use crate::engine::search;
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::engine::table::table;
@@ -121,6 +122,11 @@ fn may_use(
         accounts.get(user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
     };
     !origin.applies(Check::Rights) || accounts.trusts(user) || table().find_recorded(&args[0], None).is_some_and(allows)
+}
+
+/// Whether a replica in a cluster answers this client from its own keys. Otherwise it asks its primary.
+fn may_read_replica(cx: &FirstContext<'_>) -> bool {
+    cx.caller.routing.is_readonly() && !rules::lacks_data(&cx.core)
 }
 
 fn defaults_of(core: &Core) -> Defaults {

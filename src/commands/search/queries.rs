@@ -69,7 +69,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
             && match kind {
                 // The cursor may be from the time when this node was the primary.
                 Kind::Cursor => has_cursor(cx, call),
-                _ => cx.caller.routing.is_readonly() && call.attempt.earlier_count == 0,
+                _ => super::may_read_replica(cx) && call.attempt.earlier_count == 0,
             };
         if call.is_forwarded {
             return Err(CommandError::text_static("TRYAGAIN The primary of this shard has changed"));

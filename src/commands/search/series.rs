@@ -19,7 +19,7 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let query = series_task::parse(args)?;
     let cluster = cx.core.view.cluster.enabled.then(|| {
         let cluster = call.for_cluster(cx);
-        ClusterCall { reads_replica: cluster.reads_replica && cx.caller.routing.is_readonly(), ..cluster }
+        ClusterCall { reads_replica: cluster.reads_replica && super::may_read_replica(cx), ..cluster }
     });
     let job = Job::series(order(cx, &call, cx.caller.db.into()), cluster, call.resp, async move |partials, reply| {
         write_merged(&query, partials, reply).await.map_err(error_of)

@@ -43,6 +43,16 @@ impl Core {
         self.view.records_in_files() && !self.view.disk.loading && !has_base
     }
 
+    /// Tells the other cores whether this one has keys. It does so with each tick, after a load, and when the role changes.
+    pub fn offer_keys(&self) {
+        self.memory.ledger().offer_keys(self.keyspace.has_keys());
+    }
+
+    /// Whether this core has keys, or another one had some at its last [`Core::offer_keys`].
+    pub fn has_keys_on_any_core(&self) -> bool {
+        self.keyspace.has_keys() || self.memory.ledger().has_keys()
+    }
+
     /// See `Saving::is_finishing` (core 0).
     pub fn is_snapshot_finishing(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.persistence.saving.is_finishing())

@@ -347,8 +347,10 @@ impl Run {
         if (spec.flags.has(Flags::NOSCRIPT) && !core.view.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
-        if rules::is_stale(core) && origin.applies(Check::Health) && !spec.flags.has(Flags::STALE) {
-            return refused("Can not execute the command on a stale replica".to_owned());
+        if rules::is_unlinked(core)
+            && let Some(text) = rules::unlinked_script_refusal(core, origin, spec)
+        {
+            return refused(text);
         }
         self.judge_rights(core, command, args).map_err(Halt::Refused)?;
         self.judge_write(core, spec).map_err(Halt::Refused)?;

@@ -111,7 +111,7 @@ pub struct Records {
 impl Records {
     fn take(core: &mut Core) -> Records {
         core.memory.ledger().offer_changes(0);
-        core.memory.ledger().offer_keys(core.keyspace.has_keys());
+        core.offer_keys();
         Records {
             logged: core.observed.command_logs.take_all(),
             latency: core.observed.latency.take_all(),

@@ -152,6 +152,7 @@ impl CoreServer {
             }
             // What this core has recorded in its old role belongs in the log, which may end for this core now.
             replication::feed::flush_journal(self);
+            self.core.offer_keys();
         }
         let was_failing_over = self.core.view.replication.is_failing_over;
         let led_set = self.core.log.is_sync_primary();

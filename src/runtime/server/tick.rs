@@ -32,9 +32,7 @@ impl CoreServer {
         self.core.memory.ledger().offer_changes(self.core.keyspace.stats.dirty);
         self.core.memory.ledger().offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
         self.core.memory.ledger().offer_module_kinds(self.core.keyspace.module_kinds());
-        if self.core.view.config.cluster_enabled {
-            self.core.memory.ledger().offer_keys(self.core.keyspace.has_keys());
-        }
+        self.core.offer_keys();
         if self.core.view.config.has_cluster_databases() {
             self.core.memory.ledger().offer_other_databases(self.core.keyspace.uses_other_databases());
         }

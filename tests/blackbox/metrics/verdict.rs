@@ -29,7 +29,7 @@ const FOR_EVER_MS: u32 = 600_000;
 struct State {
     node: Watched,
     question: Question,
-    /// How the reply to GET or SET begins. `None` if the request is held, or the question is about promotion.
+    /// How the reply to GET or SET begins. `None` if the request is held, served or redirected, or the question is about promotion.
     refusal: Option<&'static str>,
     /// Whatever keeps the node in its state.
     _kept: Box<dyn Any>,
@@ -112,7 +112,8 @@ fn enter(reason: Reason) -> Option<State> {
         }
         Reason::NoData => {
             let (node, primary) = cluster_pair(false, [PATIENT, &["--repl-diskless-sync-delay", "600"]]);
-            state(node, Promotion, None, primary)
+            node.expect(&[("may_be_promoted", 0.0)]);
+            state(node, Reads, None, primary)
         }
         Reason::Outdated => {
             let (node, primary) = cluster_pair(false, [&["--cluster-replica-validity-factor", "1"], &[]]);
@@ -127,7 +128,8 @@ fn enter(reason: Reason) -> Option<State> {
         }
         Reason::Halted => {
             let (node, primary) = replica_after(&encode(&["NOSUCH", "k"]), &[]);
-            state(node, Promotion, None, primary)
+            node.expect(&[("may_be_promoted", 0.0)]);
+            state(node, Reads, None, primary)
         }
         Reason::SaveFailed => {
             let node = Watched::start(&["--save", "3600 1"]);

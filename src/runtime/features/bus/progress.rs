@@ -47,7 +47,7 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
 /// Tells the machine of a cluster's node whether it has keys. Those of the other cores count as of their last tick.
 pub fn report_keys(core: &mut FirstCore<'_>) {
     if core.view.config.cluster_enabled {
-        let has_keys = core.keyspace.has_keys() || core.memory.ledger().has_keys();
+        let has_keys = core.has_keys_on_any_core();
         core.node_mut().cluster.iter_mut().for_each(|cluster| cluster.note(Fact::HasKeys(has_keys)));
     }
 }

@@ -277,6 +277,7 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     }
     if came_to == Slice::Ended {
         host.core_mut().suspend_journal(false);
+        host.core().offer_keys();
         let slots = host.core().view.config.has_bus().then(|| Box::new(slots_with_keys(host.core())));
         LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::Loaded(slots));
     } else {

@@ -206,6 +206,8 @@ fn a_silent_target_of_a_slot_move_is_reported_as_a_timeout() {
 fn requests_wait_while_a_small_snapshot_is_loaded() {
     on_two_nodes(["--repl-diskless-sync-delay 0", "--appendonly yes"], |primary, replica| {
         primary.must("SET k new");
+        // Without a key it would refuse all reads until the load.
+        replica.must("SET old 1");
         let mut client = replica.client();
         follow(replica, primary.host);
         let reply = (0..100_000).map(|_| client.ask("GET k").to_string()).find(|reply| reply != "nil");

@@ -14,7 +14,7 @@ use super::nodes::{
 use super::proxy::{Proxy, Way};
 use super::seed;
 use crate::support::random::Random;
-use crate::support::{Kind, Server, holds_within, kinds};
+use crate::support::{Kind, Server, check, holds_within, kinds};
 
 /// Enough that a full synchronisation has a middle.
 const KEYS: u64 = 250;
@@ -329,7 +329,7 @@ fn a_password_is_needed_where_there_is_one() {
             let tried = || rejections(&mut client, auth) > before;
             assert!(holds_within(SYNC_LIMIT, tried), "{:?} does not try with {auth:?}", replica.kind);
             assert!(Info::ask(&mut theirs).is("master_link_status", "down"));
-            assert!(theirs.line("GET k").is_nil());
+            check(&mut theirs, &[("GET k", if replica.kind.is_slotcore() { "-LOADING..." } else { "nil" })]);
         }
         for (user, auth) in [("", "open"), ("default", "open")] {
             theirs.must(&format!("CONFIG SET masteruser \"{user}\" masterauth {auth}"));

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use slotcore::runtime::check_aof::{self, WithoutCopy};
@@ -17,13 +17,27 @@ use crate::support::{Kind, Server, check, holds_within};
 /// Returns a new folder for a node, with the append-only files of a fixture.
 pub fn dir_with(fixture: &str) -> PathBuf {
     let dir = fresh_dir();
-    let folder = dir.join("appendonlydir");
-    fs::create_dir_all(&folder).expect("a folder");
-    for file in fs::read_dir(format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"))).expect("the fixture") {
-        let file = file.expect("a file");
-        fs::copy(file.path(), folder.join(file.file_name())).expect("a copy");
-    }
+    copy_fixture(Path::new(fixture), &dir.join("appendonlydir"));
     dir
+}
+
+/// Copies a folder of `tests/fixtures` with all that is in it.
+fn copy_fixture(fixture: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a folder");
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    for entry in fs::read_dir(fixtures.join(fixture)).expect("the fixture").map(|entry| entry.expect("a file")) {
+        match entry.path().is_dir() {
+            true => copy_fixture(&entry.path(), &to.join(entry.file_name())),
+            false => _ = fs::copy(entry.path(), to.join(entry.file_name())).expect("a copy"),
+        }
+    }
+}
+
+/// Starts a node in `dir` with these options, and waits until it has loaded its files.
+fn start_in(dir: &Path, options: &[&str]) -> Server {
+    let server = Server::slotcore(&[&["--dir", dir.to_str().expect("a path of text")], options].concat());
+    wait_until_loaded(&server);
+    server
 }
 
 /// Format 3 adds the open slots to snapshots. Its commands add the count of a group's reads, and `UnLinK` for a key
@@ -539,5 +553,52 @@ fn the_files_of_format_22_open_whole() {
         assert!(holds_within(LIMIT, || state(client) == "ok"), "{}", node.log());
     }
     drop(nodes);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
+/// Format 23 has the ancestry of both kinds of files, and the folder of copies.
+#[test]
+fn the_files_of_format_23_open_whole_and_cover_each_other() {
+    for appendonly in ["yes", "no"] {
+        let dir = fresh_dir();
+        copy_fixture(Path::new("format-23"), &dir);
+        let server = start_in(&dir, &["--appendonly", appendonly]);
+        check(&mut server.connect(), &[("KEYS *", "['live']"), ("SET more 1", "+OK"), ("SAVE", "+OK")]);
+        let mut copies = fs::read_dir(dir.join("dump.rdb.set-aside")).expect("the fixture has it");
+        let copy = copies.next().expect("a copy").expect("a folder").path();
+        assert!(copies.next().is_none(), "{}", server.log());
+        assert_eq!(server.connect().info_number("set_aside_copies"), 1);
+        check(&mut start_in(&copy, &["--appendonly", "yes"]).connect(), &[("KEYS *", "['kept']")]);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+/// It also has the stop line in the manifest of a node that was killed.
+#[test]
+fn the_manifest_of_format_23_opens_whole() {
+    let dir = dir_with("stop-line");
+    check(&mut start_in(&dir, &["--appendonly", "yes"]).connect(), &[("KEYS *", "['killed']")]);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
+/// Two nodes of 0.15 have shared this folder, and the first one has set a snapshot and append-only files aside.
+#[test]
+fn a_folder_with_port_names_and_earlier_copies_opens_whole() {
+    let dir = fresh_dir();
+    copy_fixture(Path::new("port-names-and-set-aside"), &dir);
+    let mut second = start_in(&dir, &[]);
+    second.stop();
+    fs::rename(dir.join("dump.port-7001.rdb"), dir.join(format!("dump.port-{}.rdb", second.port))).expect("a file");
+    second.restart();
+    wait_until_loaded(&second);
+    check(&mut second.connect(), &[("MGET first second", "['1', '1']"), ("SAVE", "+OK")]);
+    check(&mut start_in(&dir, &[]).connect(), &[("KEYS *", "['first']"), ("SAVE", "+OK")]);
+    assert!(!dir.join("dump.rdb.set-aside").exists());
+    let snapshot = start_in(&dir, &["--dbfilename", "dump.rdb.set-aside-1"]);
+    check(&mut snapshot.connect(), &[("KEYS *", "['set-aside-snapshot']")]);
+    let options = ["--appenddirname", "appendonly.aof.set-aside-1", "--appendonly", "yes"];
+    check(&mut start_in(&dir.join("appendonlydir"), &options).connect(), &[("KEYS *", "['set-aside-files']")]);
+    drop((second, snapshot));
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }

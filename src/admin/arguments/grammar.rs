@@ -90,7 +90,7 @@ pub fn cluster() -> Command {
             .arg(
                 Arg::new("paths")
                     .value_name("folder|file")
-                    .help("A backup, a folder of RDB files, or RDB files")
+                    .help("A backup, a copy that a node has set aside, append-only files, or RDB files")
                     .num_args(1..)
                     .required(true)
                     .value_parser(value_parser!(PathBuf)),

@@ -520,7 +520,8 @@ fn refuse(core: &mut Core, text: String) -> Supply {
     Supply::Refused(text.into_bytes())
 }
 
-const OTHER_CORE: &str = "Script attempted to access keys of another core. Load this file with --cores 1";
+/// The error of a script in a file that a cluster node loads with several cores. It has no user data.
+pub const OTHER_CORE: &str = "Script attempted to access keys of another core. Load this file with --cores 1";
 const ELSEWHERE: &str = "This Redis command is not allowed from script: it concerns other cores of this node";
 
 /// What the script says of itself against how the node stands: as if the script were a command with these flags

@@ -20,6 +20,8 @@ pub mod parked;
 pub mod replayed;
 pub mod run;
 
+pub use call::OTHER_CORE;
+
 use super::call::Call;
 use super::execute;
 use crate::engine::core::Core;

@@ -12,8 +12,8 @@ use crate::engine::core::Core;
 use crate::engine::execute;
 use crate::engine::origin::Origin;
 use crate::engine::scheduler::TimeSlice;
-use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
+use crate::engine::scripting::{OTHER_CORE, libraries};
 use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
 use crate::keyspace::{Disposal, Key, LoadedValue, Lookup, Object};
@@ -280,11 +280,15 @@ impl Part {
             (*next, *spans_begin) = (*next + 1, item.spans_end);
             if let Err(error) = result {
                 let (chunk, name) = (&parcel.chunk, call.command.spec().name);
+                // The operator needs this remedy also while user data are hidden.
+                let reason = match error.text().contains(OTHER_CORE) {
+                    true => OTHER_CORE.to_owned(),
+                    false => user_data::command_error(&error.line()),
+                };
                 self.failed(format!(
-                    "Error reading the append only file {}, offset {}: the command '{name}' has failed: {}",
+                    "Error reading the append only file {}, offset {}: the command '{name}' has failed: {reason}",
                     chunk.file,
                     chunk.offset + item.place.start as u64,
-                    user_data::command_error(&error.line())
                 ));
                 break;
             }

@@ -263,6 +263,8 @@ fn the_flags_say_which_commands_a_loading_stale_or_busy_node_refuses() {
     // This primary never answers.
     let primary = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     other.must("CONFIG SET replica-serve-stale-data no replica-read-only no");
+    // A replica without keys is not only stale: it also refuses the read-only scripts that may run on stale data.
+    other.must("SET old 1");
     other.must(&format!("REPLICAOF 127.0.0.1 {}", primary.local_addr().expect("an address").port()));
     check_while("stale", "-MASTERDOWN");
     other.must("REPLICAOF NO ONE");

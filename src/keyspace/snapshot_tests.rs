@@ -182,6 +182,36 @@ fn a_write_waits_for_its_own_large_value_and_the_open_one() {
 }
 
 #[test]
+fn a_saved_key_does_not_wait_for_the_copy_of_another_unless_that_value_has_moved() {
+    let (mut keyspace, expected, [saved, copied]) = amid_a_large_value();
+    while keyspace.is_large_in_snapshot(0, saved) {
+        assert!(slice(&mut keyspace, 1).is_none());
+    }
+    keyspace.write(0, copied).overwrite(0, b"y");
+    assert_eq!([saved, copied].map(|key| keyspace.is_large_in_snapshot(0, key)), [false, true]);
+    let value = keyspace.take(0, copied).unwrap();
+    keyspace.put(0, saved, value);
+    assert!(keyspace.is_large_in_snapshot(0, saved));
+    assert_eq!(finish(&mut keyspace), Some(expected));
+}
+
+#[test]
+fn each_of_many_strings_keeps_its_own_pages_while_buffers_move() {
+    let mut keyspace = keyspace(1);
+    let names: Vec<_> = (0..20).map(tagged).collect();
+    names.iter().for_each(|name| keyspace.write(0, Key::new(name)).set_shared(LARGE.to_vec().into()));
+    let expected = begin(&mut keyspace);
+    for offset in [0, 500] {
+        for key in names.iter().map(|name| Key::new(name)) {
+            keyspace.write(0, key).overwrite(offset, b"y");
+            keyspace.write(0, key).append(&LARGE);
+        }
+    }
+    assert_eq!(keyspace.kept_for_snapshot_bytes(), 20 * 2 * 16);
+    assert_eq!(finish(&mut keyspace), Some(expected));
+}
+
+#[test]
 fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
     let ways: [fn(&mut Keyspace, Key<'_>); 5] = [
         |keyspace, key| keyspace.write(0, key).set_integer(1),

@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::copied_keys::CopiedKeys;
 use super::old_pages::OldPages;
+use super::shared_strings::SharedStrings;
 use crate::base::account::{CopyCost, CopyCosts};
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
@@ -37,9 +39,10 @@ enum Cost {
 pub(super) struct KeptEntries {
     /// The one that is being saved.
     pub open: Option<Kept>,
-    /// A saved copy that is being freed. Until then, writes still copy the parts that it shares.
-    saved: Option<(Object, CopyCost)>,
-    strings: VecDeque<Kept>,
+    /// The keys of all copies, including the open and the saved one.
+    pub keys: CopiedKeys,
+    saved: Option<Saved>,
+    strings: SharedStrings,
     collections: VecDeque<Kept>,
     removed: VecDeque<Kept>,
     removed_bytes: u64,
@@ -47,7 +50,20 @@ pub(super) struct KeptEntries {
     parts: CopyCosts,
 }
 
+/// A saved copy that is being freed. Until then, writes still copy the parts that it shares.
+struct Saved {
+    db: usize,
+    key: Box<[u8]>,
+    object: Object,
+    cost: CopyCost,
+}
+
 impl Kept {
+    /// The address of the buffer, while a key may have that too.
+    pub fn buffer_address(&self) -> Option<usize> {
+        self.shared_buffer().map(|bytes| bytes.as_ptr().addr())
+    }
+
     /// The buffer, while a key may have it too.
     fn shared_buffer(&self) -> Option<&Bytes> {
         match (&self.cost, self.entry.borrow().plain()?) {
@@ -57,7 +73,7 @@ impl Kept {
     }
 
     /// Whether it is the copy of a string that its key has replaced.
-    fn has_own_buffer(&self) -> bool {
+    pub fn has_own_buffer(&self) -> bool {
         matches!(self.cost, Cost::Buffer) && self.shared_buffer().is_none_or(Bytes::is_unique)
     }
 }
@@ -70,14 +86,8 @@ impl KeptEntries {
 
     /// About the memory that only the copies have.
     pub fn copies_bytes(&self) -> u64 {
-        let replaced = self.open.iter().chain(&self.strings).filter(|kept| kept.has_own_buffer());
+        let replaced = self.open.iter().chain(self.strings.newest()).filter(|kept| kept.has_own_buffer());
         self.parts.bytes() + self.pages_bytes + replaced.map(|kept| entry_bytes(kept.entry.borrow())).sum::<u64>()
-    }
-
-    /// Whether a write could change what a copy shares. Its key is not known, because it may have been renamed.
-    pub fn has_copies(&self) -> bool {
-        let is_copy_open = self.open.as_ref().is_some_and(|kept| !matches!(kept.cost, Cost::Removed(_)));
-        is_copy_open || self.saved.is_some() || !self.strings.is_empty() || !self.collections.is_empty()
     }
 
     /// Keeps an entry that has left its table. With `is_open`, the sink has a part of it.
@@ -99,6 +109,7 @@ impl KeptEntries {
                 (entry.share(), Cost::Buffer)
             }
         };
+        self.keys.insert(db, entry.borrow().key());
         let kept = Kept { db, slot, entry, pages: OldPages::default(), cost };
         self.add(kept, is_open);
     }
@@ -108,26 +119,24 @@ impl KeptEntries {
             _ if is_open => self.open = Some(kept),
             Cost::Removed(_) => self.removed.push_back(kept),
             Cost::Parts(_) => self.collections.push_back(kept),
-            Cost::Buffer => self.strings.push_back(kept),
+            Cost::Buffer => self.strings.push(kept),
         }
     }
 
-    /// Counts the strings as removed that their keys have replaced. That keeps the list short which writes search.
+    /// Counts strings as removed that their keys have replaced.
     fn settle_strings(&mut self) {
-        for _ in 0..self.strings.len() {
-            let Some(mut kept) = self.strings.pop_front() else { return };
-            if kept.has_own_buffer() {
-                let bytes = entry_bytes(kept.entry.borrow());
-                self.removed_bytes += bytes;
-                kept.cost = Cost::Removed(bytes);
-            }
+        for mut kept in self.strings.pop_replaced().into_iter().flatten() {
+            let bytes = entry_bytes(kept.entry.borrow());
+            self.removed_bytes += bytes;
+            self.keys.remove(kept.db, kept.entry.borrow().key());
+            kept.cost = Cost::Removed(bytes);
             self.add(kept, false);
         }
     }
 
     /// Opens the next copy, or with `takes_removed` any entry. None may be open.
     pub fn open_next(&mut self, takes_removed: bool) -> Option<&Kept> {
-        let copy = self.strings.pop_front().or_else(|| self.collections.pop_front());
+        let copy = self.strings.pop_oldest().or_else(|| self.collections.pop_front());
         self.open = copy.or_else(|| self.removed.pop_front_if(|_| takes_removed));
         self.open.as_ref()
     }
@@ -138,19 +147,21 @@ impl KeptEntries {
         self.pages_bytes -= kept.pages.memory_bytes();
         match kept.cost {
             Cost::Removed(bytes) => self.removed_bytes -= bytes,
-            Cost::Parts(counted) => {
-                self.saved = Some((kept.entry.take_object().expect("only collections have parts"), counted));
+            Cost::Parts(cost) => {
+                let key = kept.entry.borrow().key().into();
+                let object = kept.entry.take_object().expect("only collections have parts");
+                self.saved = Some(Saved { db: kept.db, key, object, cost });
                 return None;
             }
-            Cost::Buffer => {}
+            Cost::Buffer => self.keys.remove(kept.db, kept.entry.borrow().key()),
         }
         Some(kept.entry)
     }
 
     /// Frees up to `budget` allocations of the saved copy. False if there is none.
     pub fn free_saved(&mut self, mut budget: usize) -> bool {
-        let Some((object, counted)) = &mut self.saved else { return false };
-        if counted.while_freeing(|| object.dismantle(&mut budget)) {
+        let Some(Saved { object, cost, .. }) = &mut self.saved else { return false };
+        if cost.while_freeing(|| object.dismantle(&mut budget)) {
             self.end_saved();
         }
         true
@@ -158,8 +169,9 @@ impl KeptEntries {
 
     /// Returns what is left of the saved copy, which counts no longer.
     fn end_saved(&mut self) -> Option<Object> {
-        let (object, counted) = self.saved.take()?;
-        counted.close();
+        let Saved { db, key, object, cost } = self.saved.take()?;
+        self.keys.remove(db, &key);
+        cost.close();
         Some(object)
     }
 
@@ -177,29 +189,37 @@ impl KeptEntries {
     /// Comes before a write that appends to the string in `buffer`, or changes these ranges. If a copy shares the buffer, it
     /// saves their pages and lets go. The result is then for [`KeptEntries::share_again`], which must follow the write.
     pub fn release_buffer(&mut self, buffer: &Bytes, ranges: impl Iterator<Item = Range<usize>>) -> Option<Released> {
-        let has_it = |kept: &Kept| kept.shared_buffer().is_some_and(|own| own.as_ptr() == buffer.as_ptr());
-        let (place, kept) = self.open.iter_mut().chain(&mut self.strings).enumerate().find(|(_, kept)| has_it(kept))?;
-        let own = kept.entry.take_heap()?;
+        let address = buffer.as_ptr().addr();
+        let (number, mut kept) = match self.open.take_if(|kept| kept.buffer_address() == Some(address)) {
+            Some(kept) => (None, kept),
+            None => self.strings.take(address).map(|(number, kept)| (Some(number), kept))?,
+        };
+        let own = kept.entry.take_heap().expect("a shared string is on the heap");
         let before_bytes = kept.pages.memory_bytes();
         ranges.for_each(|range| kept.pages.save(&own, range));
         self.pages_bytes += kept.pages.memory_bytes() - before_bytes;
-        Some(Released { place, length: own.len() })
+        Some(Released { kept, number, length: own.len() })
     }
 
     /// Gives the copy the buffer that the write has left.
-    pub fn share_again(&mut self, Released { place, length }: Released, buffer: &Bytes) {
-        let kept = self.open.iter_mut().chain(&mut self.strings).nth(place).expect("nothing has come between");
+    pub fn share_again(&mut self, Released { mut kept, number, length }: Released, buffer: &Bytes) {
         // A write that has shortened the string has named all bytes that it has removed, so the pages have them.
         let padded = || [&buffer[..], &vec![0; length - buffer.len()]].concat().into();
         let own = if buffer.len() >= length { buffer.slice(..length) } else { padded() };
         kept.entry.set_value(NewValue::Heap(own), true);
+        match number {
+            Some(number) => self.strings.insert(number, kept),
+            None => self.open = Some(kept),
+        }
     }
 }
 
 /// A copy of a string that lacks its buffer for the time of one write.
 #[must_use]
 pub(in crate::keyspace) struct Released {
-    place: usize,
+    kept: Kept,
+    /// Its number among the waiting strings. `None` for the open entry.
+    number: Option<u64>,
     /// That of the string at the cut.
     length: usize,
 }

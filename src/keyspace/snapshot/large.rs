@@ -115,7 +115,7 @@ impl Snapshot {
 }
 
 impl Keyspace {
-    /// Whether a write to this key may have to copy parts: its value is large, and a snapshot has still to save it or some copy.
+    /// Whether a write to this key may have to copy parts: its value is large, and a snapshot has still to save it or its copy.
     pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
         let holder = self.holder(key.slot);
         let Some((walk, entry)) =
@@ -123,8 +123,9 @@ impl Keyspace {
         else {
             return false;
         };
-        (entry.cut() != holder.snapshot.parity || walk.large.kept.has_copies())
-            && walk.is_large(holder.databases[db].cut_number, entry)
+        let number = holder.databases[db].cut_number;
+        walk.is_large(number, entry)
+            && (entry.cut() != holder.snapshot.parity || walk.large.kept.keys.may_include(number, key.bytes))
     }
 
     /// About the most bytes that writes to so many elements copy, if the key
@@ -147,7 +148,7 @@ impl Keyspace {
 
     /// Whether a snapshot has copies that share their parts with keys.
     pub fn has_snapshot_copies(&self) -> bool {
-        self.snapshot.walk.as_ref().is_some_and(|walk| walk.large.kept.has_copies())
+        self.snapshot.walk.as_ref().is_some_and(|walk| !walk.large.kept.keys.is_empty())
     }
 
     /// A write waits until the snapshot has the value of this key. Only the open entry and the copies come before it.

@@ -24,9 +24,11 @@
 //! The runtime drives the walk and supplies the sink. The keyspace owns the sink until the walk ends, so the sink goes
 //! with a keyspace that is lent to another thread.
 
+mod copied_keys;
 mod kept;
 mod large;
 mod old_pages;
+mod shared_strings;
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -513,6 +515,9 @@ impl Keyspace {
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
         let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
         self.keep_removed(db, slot, &mut entry);
+        if let Some(walk) = &mut self.snapshot.walk {
+            walk.large.kept.keys.note_move(self.databases[db].cut_number, entry.borrow().key());
+        }
         if let Some(Recorder::Undo(log)) = &mut self.recorder {
             let key = entry.borrow().key();
             log.save_moved(Address { db, slot, hash: self.hasher.hash(key) }, key);

@@ -47,9 +47,10 @@ impl AppendOnlyFiles {
 /// The folder cannot be read, is incomplete, or does not say which data are meant.
 pub fn find(path: &Path, output: &mut Output) -> Result<Vec<Origin>, Failure> {
     if !path.is_dir() {
-        return Ok(vec![match is_manifest(path) {
-            true => Origin::AppendOnly(AppendOnlyFiles::Manifest(path.to_owned())),
-            false => Origin::Snapshot(path.to_owned(), None),
+        return Ok(vec![match () {
+            () if is_manifest(path) => Origin::AppendOnly(AppendOnlyFiles::Manifest(path.to_owned())),
+            () if is_single_file(path) => Origin::AppendOnly(AppendOnlyFiles::Single(path.to_owned())),
+            () => Origin::Snapshot(path.to_owned(), None),
         }]);
     }
     if let Some(manifest) = Manifest::read(path)? {
@@ -75,6 +76,14 @@ pub fn find(path: &Path, output: &mut Output) -> Result<Vec<Origin>, Failure> {
             Err(_) => {}
         }
     }
+    // A node that was started in a copy may have set the copy's own files aside, and left others in their place.
+    let inner: Vec<&PathBuf> = below.iter().filter(|entry| is_copy(entry)).collect();
+    if is_copy(&real_path) && !inner.is_empty() {
+        let why = format!("was used by a node, which has set files aside; name a file, or one of: {}", list(inner));
+        return Err(refusal(path, &why));
+    } else if !inner.is_empty() {
+        output.warning(&format!("these copies that are set aside are not restored: {}", list(inner)));
+    }
     if is_copy(&real_path) || snapshots.is_empty() {
         if let Some(files) = append_only_files(path, &below)? {
             return Ok(vec![Origin::AppendOnly(files)]);
@@ -86,6 +95,9 @@ pub fn find(path: &Path, output: &mut Output) -> Result<Vec<Origin>, Failure> {
     }
     if is_copy(&real_path) {
         return file_of_copy(path, &real_path, &entries).map(|origin| vec![origin]);
+    }
+    if let Some(file) = entries.iter().find(|file| snapshots.is_empty() && is_single_file(file)) {
+        return Err(refusal(path, &format!("has no RDB files; for its append-only file, name {}", shown(file))));
     }
     check_snapshots(path, &snapshots)?;
     Ok(snapshots.into_iter().map(|file| Origin::Snapshot(file, None)).collect())
@@ -166,6 +178,12 @@ fn is_manifest(file: &Path) -> bool {
         && !is_unfinished(file)
         && file.is_file()
         && (name_of(file).ends_with(b".aof.manifest") || lists_files())
+}
+
+/// Whether it has the name of the one append-only file of Redis before 7, and not that of a part.
+fn is_single_file(file: &Path) -> bool {
+    let is_part = [&b".base.aof"[..], b".incr.aof"].iter().any(|end| name_of(file).ends_with(end));
+    has_extension(file, "aof") && !is_part && !is_unfinished(file)
 }
 
 fn is_unfinished(file: &Path) -> bool {

@@ -48,6 +48,7 @@ save \"\"
 databases 65536
 proto-max-bulk-len 1000gb
 loglevel warning
+hide-user-data-from-log no
 ";
 
 /// Signals and the end of the node are noticed within this time, or after so many bytes of a file.

@@ -150,3 +150,26 @@ fn in_another_folder_the_rdb_files_count_unless_the_manifest_is_named() {
     restore(&target, &folder.0).must(0, &["only the RDB files are restored", "has 1 key"]);
     restore(&target, &folder.0.join("appendonlydir/appendonly.aof.manifest")).must(0, &["has 2 keys"]);
 }
+
+#[test]
+fn a_copy_in_which_a_node_has_set_the_files_aside_again_is_refused() {
+    let (folder, target) = (Folder::new(), standalone(Kind::Slotcore, &[]));
+    let copy = copy_in(&folder, "dump.rdb");
+    save_to(&copy.join("dump.rdb"));
+    let inner = "dump.rdb.set-aside/20270110T000000.000Z-not-loaded";
+    append_to(&copy.join(inner).join("appendonlydir"), &request("SET kept 1"));
+    assert!(restore(&target, &copy).all().contains(inner));
+    check(&mut target.connect(), &[("DBSIZE", ":0")]);
+}
+
+#[test]
+fn the_single_file_of_an_old_server_is_restored_by_its_name_and_its_errors_are_shown() {
+    let (folder, target) = (Folder::new(), standalone(Kind::Slotcore, &[]));
+    let file = folder.0.join("appendonly.aof");
+    fs::write(&file, request("SET kept 1")).expect("a file");
+    assert!(restore(&target, &folder.0).all().contains("appendonly.aof"));
+    restore(&target, &file);
+    check(&mut target.connect(), &[("GET kept", "'1'")]);
+    fs::write(&file, ["SET kept 1", "LPUSH kept a"].map(request).concat()).expect("a file");
+    assert!(restore(&target, &file).all().contains("WRONGTYPE Operation"));
+}

@@ -171,7 +171,7 @@ directives! {
     logfile: String = String::new(); "logfile", text_or_empty(), [IMMUTABLE], Now;
     log_format: LogFormat = LogFormat::Legacy; "log-format", choice(), [], Now;
     log_timestamp_format: LogTimestampFormat = LogTimestampFormat::Legacy; "log-timestamp-format", choice(), [], Now;
-    /// Off by default, as in Redis. In Valkey it is on.
+    /// On by default, as in Valkey. In Redis it is off.
     hide_user_data_from_log: bool = true; "hide-user-data-from-log", YesNo, [], Now;
     syslog_enabled: bool = false; "syslog-enabled", YesNo, [IMMUTABLE], Now;
     syslog_ident: String = "redis".to_owned(); "syslog-ident", text_or_empty(), [IMMUTABLE], Now;

@@ -121,7 +121,9 @@ fn a_new_replica_in_a_cluster_redirects_reads_and_passes_queries_on() {
         let mut client = replica.client();
         client.check(&[("READONLY", "+OK"), ("TS.QUERYINDEX a=b", "['series']")]);
         client.check(&[("FT.SEARCH index * NOCONTENT", "[:1, 'k']")]);
-        assert!(client.ask("HGET k t").to_string().starts_with("-LOADING"));
+        for read in ["HGET k t", "FT._LIST", "FT.SYNDUMP index", "FT.DICTDUMP words"] {
+            assert!(client.ask(read).to_string().starts_with("-LOADING"), "{read}");
+        }
         primary.must(NO_DELAY);
         wait_for_link(&replica);
         assert_eq!(client.ask("HGET k t"), "'a'");

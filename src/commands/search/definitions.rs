@@ -103,7 +103,7 @@ pub fn unless_done(
 /// FT._LIST: the indexes that the user may query.
 pub fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
-    call.exchange_first(cx)?;
+    call.prepare_listing(cx)?;
     let allowed =
         cx.core.node().search.catalog.indexes().filter(|listed| call.may_use(cx, listed.definition, KeyUse::READ));
     let names: Vec<Vec<u8>> = allowed.map(|listed| listed.name.to_vec()).collect();
@@ -114,7 +114,7 @@ pub fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 /// FT.ALIASLIST index.
 pub fn list_aliases(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
-    call.exchange_first(cx)?;
+    call.prepare_listing(cx)?;
     call.check_rights(cx, &args[1], KeyUse::READ)?;
     let catalog = &cx.core.node().search.catalog;
     let listed = catalog.find(&args[1])?;

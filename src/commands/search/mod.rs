@@ -78,6 +78,11 @@ impl<'a> SearchCall<'a> {
         CommandError::text_static("NOPERM User does not have the required permissions to query the index")
     }
 
+    /// Comes before a reply from this node's own catalog, which a replica without data lacks.
+    fn prepare_listing(&self, cx: &mut FirstContext<'_>) -> CommandResult {
+        if rules::lacks_data(&cx.core) { Err(CommandError::Loading) } else { self.exchange_first(cx) }
+    }
+
     /// In a cluster, puts the command off until the primaries have exchanged their catalogs, unless they just have.
     fn exchange_first(&self, cx: &mut FirstContext<'_>) -> CommandResult {
         let is_due =

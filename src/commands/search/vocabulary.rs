@@ -25,7 +25,7 @@ pub fn add_synonyms(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult
 /// FT.SYNDUMP index.
 pub fn list_synonyms(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
-    call.exchange_first(cx)?;
+    call.prepare_listing(cx)?;
     call.check_rights(cx, &args[1], KeyUse::READ)?;
     let catalog = &cx.core.node().search.catalog;
     let mut groups_by_word: BTreeMap<Vec<u8>, Vec<&[u8]>> = BTreeMap::new();
@@ -53,7 +53,7 @@ pub fn change_dictionary(cx: &mut FirstContext<'_>, args: &Args<'_>, adds: bool)
 
 /// FT.DICTDUMP dictionary. As in Redis 8, one that does not exist is empty.
 pub fn list_dictionary(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    SearchCall::new(cx, args).exchange_first(cx)?;
+    SearchCall::new(cx, args).prepare_listing(cx)?;
     let dictionary = cx.core.node().search.catalog.dictionary(&args[1]);
     write_set(cx, &Vec::from_iter(dictionary.iter().flat_map(|words| words.iter()).map(Vec::from)));
     Ok(())

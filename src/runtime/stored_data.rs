@@ -10,8 +10,9 @@
 //! A second node in a folder that has no snapshot of its own yet loads that of the first. The two may be a primary and a
 //! replica that have shared the file so far, and an empty primary would erase its replica. A cluster node without a
 //! role yet does not: the keys would be those of another shard. The first node loads the snapshot of a stopped second one if
-//! that has gone on from its own.
+//! that has only followed it further.
 
+use std::fs;
 use std::path::Path;
 
 use super::features::aof::Folder;
@@ -48,7 +49,7 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
     let name = &config.dbfilename;
     let own = SnapshotFile::read(Path::new(name));
     let mut covered = own.as_ref().map(|own| own.version);
-    let is_restored = own.as_ref().is_some_and(|own| own.provenance.is_none() && !files.cover(&own.path));
+    let is_restored = own.as_ref().is_some_and(|own| !files.cover(&own.path));
     if let Some(folder) = folder.as_mut().filter(|_| is_restored && files.have_never_held_data()) {
         tracing::warn!("Loading {name} in place of the append-only files, which have never held a key");
         folder.delete_files(&files)?;
@@ -90,11 +91,11 @@ pub fn find(config: &Config, is_newcomer: bool) -> Result<StoredData, String> {
     if let Some((mut marker, gap)) = Marker::of(config).zip(gap) {
         marker.set(gap);
     }
-    let found = Found {
-        loaded,
-        copies: Copies::of(config, Default::default()).review(),
-        lacks_port_file: config.shared_snapshot().is_some() && own.is_none() && !config.save.is_empty(),
-    };
+    let copies = Copies::of(config, Default::default());
+    // A save that fails would stop all writes.
+    let fits = |shared: &str| copies.has_room(fs::metadata(shared).map_or(0, |file| file.len()));
+    let lacks_port_file = own.is_none() && !config.save.is_empty() && config.shared_snapshot().is_some_and(fits);
+    let found = Found { loaded, copies: copies.review(), lacks_port_file };
     Ok(StoredData { folder, plan, covered, found })
 }
 
@@ -117,8 +118,13 @@ fn choose_snapshot(
         };
         return Ok((Plan::snapshot(name)?, loaded));
     };
-    let is_later = |other: &SnapshotFile| other.provenance.is_some() && other.covers(own) && !own.covers(other);
-    let later = name_lock::unused_port_snapshots(config).find(is_later).filter(|_| !is_newcomer);
+    let mut later: Option<SnapshotFile> = None;
+    for other in name_lock::unused_port_snapshots(config).filter(|other| other.provenance.is_some() && !is_newcomer) {
+        let latest = later.as_ref().unwrap_or(own);
+        if other.continues(latest) && !latest.covers(&other) {
+            later = Some(other);
+        }
+    }
     let file = later.as_ref().unwrap_or(own);
     let name = file.path.file_name().unwrap_or_default().to_string_lossy();
     if later.is_some() {

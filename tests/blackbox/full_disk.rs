@@ -114,7 +114,9 @@ fn a_snapshot_that_does_not_fit_refuses_writes_until_one_fits() {
         assert_eq!(fs::read(cramped.dir.join("dump.rdb")).expect("the first file"), before);
         let names = files_under(&cramped.dir);
         assert!(
-            names.iter().all(|name| ["filler", "dump.rdb", "dump.rdb.last"].iter().any(|own| name.ends_with(own))),
+            names
+                .iter()
+                .all(|name| ["filler", "dump.rdb", "dump.rdb.provenance"].iter().any(|own| name.ends_with(own))),
             "{names:?}"
         );
 

@@ -203,6 +203,48 @@ fn a_manifest_counts_even_if_its_files_are_empty() {
     check(&mut server.connect(), &[("DBSIZE", ":0")]);
 }
 
+#[test]
+fn the_files_of_redis_for_a_drained_queue_count_at_every_start() {
+    let mut redis = Server::start(Kind::Redis, &["--save", ""]);
+    redis.connect().pipeline(&["RPUSH jobs a", "SAVE", "LPOP jobs", "CONFIG SET appendonly yes"]);
+    assert!(holds_within(LONG, || redis.dir.join("appendonlydir/appendonly.aof.1.incr.aof").exists()));
+    redis.stop();
+    for _ in 0..2 {
+        check(&mut beside(&redis, &["--appendonly", "yes", "--save", ""]).connect(), &[("DBSIZE", ":0")]);
+    }
+}
+
+#[test]
+fn a_snapshot_that_comes_with_its_note_is_loaded_beside_unused_files() {
+    let (original, mut node) = (Server::slotcore(&[]), Server::slotcore(&["--appendonly", "yes"]));
+    check(&mut original.connect(), &[("SET key 1", "+OK"), ("SAVE", "+OK")]);
+    wait_until_loaded(&node);
+    node.stop();
+    for name in ["dump.rdb", "dump.rdb.provenance"] {
+        fs::copy(original.dir.join(name), node.dir.join(name)).expect("a file");
+    }
+    node.restart();
+    wait_until_loaded(&node);
+    check(&mut node.connect(), &[("GET key", "'1'")]);
+}
+
+#[test]
+fn append_only_files_on_a_volume_of_their_own_are_set_aside_there() {
+    if !small_disk::can_be_mounted("append_only_files_on_a_volume_of_their_own_are_set_aside_there") {
+        return;
+    }
+    let (holder, dir) = (Server::start_on_small_disk(Kind::Slotcore, 1 << 20, &[]), fresh_dir());
+    let volume = small_disk::seen_by(holder.pid(), &holder.dir);
+    std::os::unix::fs::symlink(&volume, dir.join("appendonlydir")).expect("a link");
+    write_files(&dir, SET);
+    let server = Server::slotcore(&["--dir", text(&dir)]);
+    check(&mut server.connect(), &[("SAVE", "+OK")]);
+    assert!(is_kept(&volume, INCREMENT, SET) && copies(&dir).is_empty(), "{}", server.log());
+    assert!(holds_within(LONG, || server.connect().info_number("set_aside_copies") == 1));
+    drop(server);
+    fs::remove_dir_all(dir).expect("the folder");
+}
+
 // ---- repairs ---------------------------------------------------------------------------------------------------------
 
 const SET: &str = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";

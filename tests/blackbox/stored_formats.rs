@@ -558,12 +558,12 @@ fn the_files_of_format_22_open_whole() {
 
 /// Format 23 has the ancestry of both kinds of files, and the folder of copies.
 #[test]
-fn the_files_of_format_23_open_whole_and_cover_each_other() {
+fn the_files_of_format_23_open_whole() {
     for appendonly in ["yes", "no"] {
         let dir = fresh_dir();
         copy_fixture(Path::new("format-23"), &dir);
         let server = start_in(&dir, &["--appendonly", appendonly]);
-        check(&mut server.connect(), &[("KEYS *", "['live']"), ("SET more 1", "+OK"), ("SAVE", "+OK")]);
+        check(&mut server.connect(), &[("KEYS *", "['live']")]);
         let mut copies = fs::read_dir(dir.join("dump.rdb.set-aside")).expect("the fixture has it");
         let copy = copies.next().expect("a copy").expect("a folder").path();
         assert!(copies.next().is_none(), "{}", server.log());

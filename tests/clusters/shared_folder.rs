@@ -343,7 +343,60 @@ fn a_node_takes_its_configured_name_back_when_that_is_free_and_covered() {
         replica.stop();
         replica.start(SAVE_POINTS);
         assert_eq!((replica.setting("dbfilename"), replica.ask("GET key").text()), ("dump.rdb".into(), "new".into()));
-        assert_eq!(set_aside(replica.host), [""; 0]);
+        assert_eq!(set_aside(replica.host), ["other-node/dump.rdb"]);
+    });
+}
+
+#[test]
+fn a_former_replica_that_deletes_its_keys_leaves_those_of_its_primary() {
+    simulate(2, |seed| {
+        let mut nodes = Tenant::pair();
+        let [primary, replica] = &mut nodes;
+        primary.start(&format!("{SAVE_POINTS} --repl-diskless-sync-delay 0"));
+        primary.ask("SET key 1");
+        replica.start(&format!("{SAVE_POINTS} --replicaof 10.0.1.1 7000"));
+        wait_until("the replica is linked", || replica.ask("INFO replication").text().contains("link_status:up"));
+        replica.ask("REPLICAOF NO ONE");
+        replica.ask("FLUSHALL");
+        nodes.iter_mut().for_each(Tenant::stop);
+        [seed, 1 - seed].into_iter().for_each(|at| nodes[at as usize].start(SAVE_POINTS));
+        assert_eq!(nodes.each_ref().map(|node| node.keys().len()), [1, 0]);
+    });
+}
+
+#[test]
+fn a_killed_primary_loads_the_latest_snapshot_of_its_stopped_replicas() {
+    simulate(1, |_| {
+        let [mut primary, first] = Tenant::pair();
+        let mut replicas = [Tenant { port: 7002, process: None, ..first }, first];
+        primary.start(&format!("{SAVE_POINTS} --repl-diskless-sync-delay 0"));
+        for replica in &mut replicas {
+            replica.start(&format!("{SAVE_POINTS} --replicaof 10.0.1.1 7000"));
+            wait_until("the replica is linked", || replica.ask("INFO replication").text().contains("link_status:up"));
+        }
+        primary.ask("SAVE");
+        for replica in replicas.iter_mut().rev() {
+            primary.ask(&format!("SET before-{} 1", replica.port));
+            sleep(Duration::from_millis(200));
+            replica.stop();
+        }
+        primary.kill();
+        primary.start(SAVE_POINTS);
+        assert_eq!(primary.keys().len(), 2);
+    });
+}
+
+#[test]
+fn a_second_node_on_a_full_disk_takes_writes() {
+    simulate(1, |_| {
+        let [mut first, mut second] = Tenant::pair();
+        first.start(SAVE_POINTS);
+        first.ask("SET key 1");
+        first.ask("SAVE");
+        first.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
+        second.start(SAVE_POINTS);
+        sleep(Duration::from_secs(2));
+        second.ask("SET key 2");
     });
 }
 
@@ -460,7 +513,7 @@ fn files_that_do_not_name_their_node_cover_no_snapshot_whatever_their_times() {
         node.kill();
         node.host.run(|| {
             fs::remove_file("/data/appendonlydir/appendonly.aof.user").unwrap();
-            fs::remove_file("/data/dump.rdb.last").unwrap();
+            fs::remove_file("/data/dump.rdb.provenance").unwrap();
         });
         node.start("--appendonly yes");
         node.ask("SAVE");

@@ -89,6 +89,13 @@ impl Ancestry {
         self.has_passed(old.last_write) || has_taken_over && self.has_passed(old.settled_write)
     }
 
+    /// Whether these data cover the `old` ones, and no node has given them a direction of their own: either the last write is
+    /// in a history that the old data know, or those are only a [duplicate](Ancestry::duplicated).
+    pub fn continues(&self, old: &Ancestry) -> bool {
+        let is_duplicate = old.ending_of(old.last_write.id).is_none();
+        self.has_passed(old.last_write) && (is_duplicate || old.ending_of(self.last_write.id).is_some())
+    }
+
     /// Of data that are known only to stand at this point, as in a snapshot of another server.
     pub fn at(point: Point) -> Ancestry {
         let ancestors = vec![Ancestor { end: point, ending: Ending::Plain }];
@@ -137,9 +144,10 @@ impl Ancestry {
         self
     }
 
-    /// Of files that have everything which their node has written as the primary of its last history.
-    pub fn having_all_writes(mut self) -> Ancestry {
-        self.ancestors.last_mut().into_iter().for_each(|newest| newest.end.offset = Point::OPEN);
+    /// Of a primary's files that have all its writes, and have got so many bytes since this was recorded. The stream has got
+    /// about as many. The files may be a copy, so they say nothing about later writes.
+    pub fn having_written(mut self, bytes: u64) -> Ancestry {
+        self.ancestors.last_mut().into_iter().for_each(|newest| newest.end.offset += bytes);
         self
     }
 

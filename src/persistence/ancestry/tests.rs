@@ -135,15 +135,51 @@ fn what_grows_from_a_duplicate_does_not_cover_the_original() {
 }
 
 #[test]
-fn files_without_a_known_end_are_covered_only_by_a_primary_that_goes_on_or_has_all() {
+fn files_without_a_known_end_are_covered_only_by_a_primary_that_goes_on() {
     let mut primary = Node::new(b'1');
     primary.write(50, true);
     let crashed = primary.replica().saved().grown();
     primary.write(5, true);
     assert!(primary.sent().covers(&crashed) && !primary.saved().covers(&crashed));
-    let restarted = |files: Ancestry| Node::primary(files, b'2').sent().covers(&crashed);
-    assert!(restarted(primary.saved().grown().having_all_writes()));
-    assert!(!restarted(primary.saved().grown().lacking_last_writes()));
+}
+
+#[test]
+fn the_files_of_a_primary_cover_only_the_writes_that_their_size_shows() {
+    let mut primary = Node::new(b'1');
+    primary.write(50, true);
+    let recorded = primary.saved().grown();
+    primary.write(2, true);
+    let mut replica = primary.replica();
+    let mut covers = |files: Ancestry| Node::primary(files, b'2').sent().covers(&replica.saved());
+    assert!(covers(recorded.clone().having_written(60)));
+    assert!(!covers(recorded.clone().having_written(30)) && !covers(recorded.lacking_last_writes()));
+}
+
+#[test]
+fn a_burst_on_a_quiet_node_is_settled_when_another_replica_has_acknowledged_for_two_seconds() {
+    let mut primary = Node::new(b'1');
+    primary.write(50, true);
+    let mut stale = primary.replica();
+    primary.write(1, true);
+    stale.lead(b'2');
+    assert!(stale.sent().covers(&primary.saved()));
+    primary.seen.now_ms += 2000;
+    primary.seen.acknowledged_ms = Some(primary.seen.now_ms);
+    assert!(!stale.sent().covers(&primary.saved()));
+}
+
+#[test]
+fn a_replica_continues_the_data_of_its_primary_until_it_writes_itself() {
+    let mut primary = Node::new(b'1');
+    primary.write(5, true);
+    let old = primary.saved();
+    primary.write(5, true);
+    let mut replica = primary.replica();
+    assert!(replica.saved().continues(&old));
+    replica.lead(b'2');
+    replica.write(1, false);
+    assert!(replica.saved().covers(&old) && !replica.saved().continues(&old));
+    assert!(replica.saved().continues(&old.duplicated()));
 }
 
 #[test]

@@ -94,6 +94,8 @@ impl Tracker {
         let at = |offset| Point { offset: if has_offsets { offset } else { seen.changes }, ..seen.point };
         self.ancestry.pass(at(seen.point.offset));
         self.note_changes(seen, at(seen.data_offset));
+        // Replicas have had their time to get these writes. One that still lacks them was not linked.
+        self.settle_until(self.acknowledged_ms.unwrap_or(0).saturating_sub(UNSETTLED_MS));
         // The primary has accepted the data as its own.
         if seen.is_linked && self.ancestry.ending_of(self.ancestry.last_write.id) == Some(Ending::Origin) {
             (self.ancestry.last_write, self.ancestry.settled_write) = (seen.point, seen.point);
@@ -138,9 +140,14 @@ impl Tracker {
         self.changes = seen.changes;
         self.ancestry.last_write = point;
         self.unsettled.push_back((seen.now_ms, point));
-        let is_recent = |at_ms: u64| seen.now_ms.saturating_sub(at_ms) < UNSETTLED_MS;
-        let has_replica = self.acknowledged_ms.is_some_and(is_recent);
-        while let Some((_, write)) = self.unsettled.pop_front_if(|(at_ms, _)| !has_replica || !is_recent(*at_ms)) {
+        let recent_ms = seen.now_ms.saturating_sub(UNSETTLED_MS);
+        let has_replica = self.acknowledged_ms.is_some_and(|at_ms| at_ms > recent_ms);
+        self.settle_until(if has_replica { recent_ms } else { seen.now_ms });
+    }
+
+    /// A failover must not lose the writes up to this time, in monotonic milliseconds.
+    fn settle_until(&mut self, until_ms: u64) {
+        while let Some((_, write)) = self.unsettled.pop_front_if(|(at_ms, _)| *at_ms <= until_ms) {
             self.ancestry.settled_write = write;
         }
     }

@@ -164,7 +164,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::FailoverEnded => replication::holds::release(host, Hold::Cluster),
         NodeEvent::FailoverCaughtUp => writer::await_all_cores(host, Waiter::Failover, Durability::DurableNow),
         NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
-        NodeEvent::SlotsSeized(slots) => snapshots::seizure::begin(host, slots),
+        NodeEvent::SlotsSeized(slots) => snapshots::seizure::begin(host, *slots),
         NodeEvent::KeysHandedOver => snapshots::replacement::on_handed_over(host),
 
         NodeEvent::BaseDue(due) => manager::begin_base(host, due),

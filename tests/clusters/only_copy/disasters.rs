@@ -1,7 +1,7 @@
 //! Steps that would destroy the only copy of keys, and the rule for how long the copies stay.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{Copy, SAVE_POINTS, STANDALONE, copies, files_below, reasons, with_files};
 use crate::cluster::script::sleep_ms;
@@ -234,5 +234,146 @@ fn a_backup_beside_files_that_have_never_held_a_key_is_loaded_and_a_drained_queu
             node.restart();
             assert_eq!(node.must("DBSIZE").integer(), 0);
         }
+    });
+}
+
+#[test]
+fn a_stale_replica_that_is_promoted_does_not_erase_an_old_burst() {
+    simulate(2, |seed| {
+        let (cluster, [primary, stale]) = pair(&with_files(seed, ""));
+        let current = cluster.start_node_with("");
+        [&stale, &current].iter().for_each(|replica| follow(replica, &primary));
+        cluster.isolate(&stale, true);
+        primary.client().check(&[("SET burst 1", "+OK"), ("WAIT 1 0", ":1")]);
+        sleep_ms(4000);
+        stale.must("REPLICAOF NO ONE");
+        cluster.isolate(&stale, false);
+        for node in [current, primary] {
+            follow(&node, &stale);
+            assert_eq!(start_from_copy(&cluster, &node, "full-sync").ask("GET burst"), "'1'");
+        }
+    });
+}
+
+#[test]
+fn a_primary_that_is_killed_covers_its_replica_unless_its_volume_has_gone_back() {
+    simulate(4, |seed| {
+        let (_, [primary, replica]) = pair(&with_files(seed | 1, ""));
+        follow(&replica, &primary);
+        primary.client().check(&[("SET old 1", "+OK"), ("WAIT 1 0", ":1")]);
+        sleep_ms(500);
+        let volume = primary.copy_volume();
+        primary.must("SET new 2");
+        sleep_ms(5);
+        primary.kill();
+        if seed % 2 == 1 {
+            primary.restore_volume(volume);
+        }
+        primary.restart();
+        wait_until("the replica gets all data", || primary.info("sync_full") == "1");
+        sleep_ms(500);
+        wait_for_sync(&replica, &primary);
+        let kept: Vec<bool> = copies(replica.host).iter().map(|copy| copy.has("new")).collect();
+        assert_eq!(kept, vec![true; seed as usize % 2]);
+    });
+}
+
+#[test]
+fn keys_are_saved_again_if_their_snapshot_has_gone() {
+    simulate(2, |seed| {
+        let (cluster, [node, other]) = pair(&format!("{SAVE_POINTS} --enable-protected-configs yes"));
+        node.client().check(&[("SAVE", "+OK"), ("SET key 1", "+OK")]);
+        if seed == 0 {
+            node.must("SAVE");
+            node.host.run(|| fs::remove_file("/data/dump.rdb").unwrap());
+        } else {
+            for line in ["CONFIG SET dbfilename backup.rdb", "SAVE", "CONFIG SET dbfilename dump.rdb"] {
+                node.must(line);
+            }
+        }
+        follow(&node, &other);
+        assert_eq!(start_from_copy(&cluster, &node, "full-sync").ask("GET key"), "'1'");
+    });
+}
+
+#[test]
+fn append_only_files_of_another_node_do_not_inherit_the_record_of_the_own_ones() {
+    simulate(1, |_| {
+        let (cluster, [primary, replica]) = pair("--appendonly yes");
+        let other = cluster.start_node_with("");
+        primary.must("SET key 1");
+        other.must(&format!("SET foreign {}", "x".repeat(2000)));
+        follow(&replica, &primary);
+        for count in ["1", "2"] {
+            other.must("BGREWRITEAOF");
+            wait_until("the rewrite ends", || {
+                [other.info("aof_rewrites"), other.info("aof_rewrite_in_progress")] == [count, "0"]
+            });
+        }
+        let is_append_only = |(path, _): &(PathBuf, Vec<u8>)| path.starts_with("/data/appendonlydir");
+        let mut volume: Vec<_> = replica.copy_volume().into_iter().filter(|file| !is_append_only(file)).collect();
+        volume.extend(other.copy_volume().into_iter().filter(is_append_only));
+        replica.kill();
+        replica.restore_volume(volume);
+        replica.restart();
+        follow(&replica, &primary);
+        assert!(copies(replica.host).iter().any(|copy| copy.has("foreign")));
+    });
+}
+
+#[test]
+fn a_snapshot_for_a_stalled_replica_does_not_hold_a_synchronisation_up() {
+    simulate(1, |_| {
+        let (cluster, [node, other]) = pair(&format!("{SAVE_POINTS} --repl-timeout 600"));
+        node.must("DEBUG POPULATE 100 key 100000");
+        let mut stalled = node.client();
+        stalled.check(&[("REPLCONF capa eof", "+OK")]);
+        stalled.send(&["PSYNC ? -1"]).unwrap();
+        sleep_ms(2000);
+        assert_eq!(node.info("rdb_bgsave_in_progress"), "1");
+        follow(&node, &other);
+        assert_eq!(start_from_copy(&cluster, &node, "full-sync").ask("DBSIZE").integer(), 100);
+    });
+}
+
+#[test]
+fn slots_that_are_taken_one_by_one_share_their_snapshots_which_outlast_a_crash() {
+    simulate(2, |seed| {
+        let cluster =
+            Cluster::joined(3, &[], &with_files(seed, "--cluster-node-timeout 30000 --cluster-ping-interval 50"));
+        let [loser, _, taker] = cluster.first();
+        let keys: Vec<_> =
+            (0..).map(|number| format!("key-{number}")).filter(|key| slot_of(key) < 5461).take(20).collect();
+        keys.iter().for_each(|key| _ = loser.must(&format!("SET {key} 1")));
+        loser.must("CONFIG SET rdb-key-save-delay 100000");
+        for key in &keys[1..] {
+            taker.must(&format!("CLUSTER SETSLOT {} NODE {}", slot_of(key), taker.id()));
+            sleep_ms(100);
+        }
+        wait_until("the keys are deleted", || loser.must("DBSIZE").integer() == 1);
+        assert!(loser.process().output().matches("Saving them first").count() <= 3);
+        loser.restart();
+        loser.must("SAVE");
+        assert!(keys.iter().all(|key| copies(loser.host).iter().any(|copy| copy.has(key))));
+    });
+}
+
+#[test]
+fn a_backup_of_the_whole_folder_is_kept_when_the_replica_undoes_the_restore() {
+    simulate(2, |seed| {
+        let (cluster, [primary, replica]) = pair(&with_files(seed, ""));
+        follow(&replica, &primary);
+        primary.client().check(&[("SET precious 1", "+OK"), ("SAVE", "+OK")]);
+        sleep_ms(500);
+        let backup = primary.copy_volume();
+        primary.client().check(&[("DEL precious", ":1"), ("WAIT 1 0", ":1")]);
+        primary.shut_down();
+        primary.restore_volume(backup);
+        replica.must("REPLICAOF NO ONE");
+        replica.must("CONFIG SET repl-backlog-size 16kb");
+        (0..40).for_each(|_| _ = replica.must(&format!("SET large {}", "x".repeat(10_000))));
+        primary.restart();
+        follow(&primary, &replica);
+        assert_eq!(start_from_copy(&cluster, &primary, "full-sync").ask("GET precious"), "'1'");
     });
 }

@@ -164,7 +164,7 @@ impl Life {
     /// The operator deletes files, or replaces them by a backup. Append-only files are only touched while no node runs.
     fn change_files(&mut self, volume: usize) {
         let choice = self.draw(self.backups.len() + 1);
-        let deletion = ([FILES[0], FILES[1], "dump.rdb.last"][self.draw(3)], Files::new());
+        let deletion = ([FILES[0], FILES[1], "dump.rdb.provenance"][self.draw(3)], Files::new());
         let (name, files) = self.backups.get(choice).cloned().unwrap_or(deletion);
         if name == FILES[1] && self.processes(volume).next().is_some() {
             return;

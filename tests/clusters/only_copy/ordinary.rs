@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use super::{STANDALONE, reasons, with_files};
+use super::{SAVE_POINTS, STANDALONE, reasons, with_files};
 use crate::cluster::script::sleep_ms;
 use crate::cluster::{Cluster, Node, PORT, slot_of, tool, wait_until};
 use crate::run::simulate;
@@ -228,5 +228,25 @@ fn a_reshard_keeps_nothing() {
             wait_until("the node saves", || !node.ask("SAVE").is_error());
             wait_until(&format!("{node} has no copy"), || reasons(node.host).is_empty());
         }
+    });
+}
+
+#[test]
+fn a_stop_after_a_key_by_key_move_keeps_nothing() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[], SAVE_POINTS);
+        let [source, target] = cluster.first();
+        let key = (0..).map(|number| format!("key-{number}")).find(|key| slot_of(key) == 0).unwrap();
+        source.client().check(&[(&format!("SET {key} 1"), "+OK"), ("SAVE", "+OK")]);
+        if seed == 0 {
+            let slots = format!("--from {} --to {} --slots 1", source.id(), target.id());
+            tool(&format!("reshard {} {slots} --key-by-key --yes", target.address())).unwrap();
+        } else {
+            source.must(&format!("CLUSTER SETSLOT 0 MIGRATING {}", target.id()));
+            source.must("CLUSTER SETSLOT 0 STABLE");
+        }
+        sleep_ms(2000);
+        source.shut_down();
+        assert_eq!(reasons(source.host), [""; 0]);
     });
 }

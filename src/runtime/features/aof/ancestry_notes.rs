@@ -49,28 +49,28 @@ impl AncestryNotes {
             false => written.ancestry.last_written_history() == record.ancestry.last_written_history(),
         };
         if !self.written.as_ref().is_some_and(is_current) {
-            let path = FilesRecord::path(&host.core().view.config);
+            let files = StoredFiles::unused(&host.core().view.config);
             self.written = Some(record.clone());
-            self.writing = Some(disk::run(host, Queue::Data, move || record.write(&path)));
+            self.writing = Some(disk::run(host, Queue::Data, move || files.write_record(record)));
         }
     }
 
     /// The node ends, and its files have all data. Waits for the disk.
     pub fn write_last(self, host: &mut impl FirstHost) {
         self.writing.iter().for_each(Task::wait);
-        let config = &host.core().view.config;
-        let path = FilesRecord::path(config);
-        let Some(size) = StoredFiles::unused(config).size() else { return };
+        let files = StoredFiles::unused(&host.core().view.config);
+        let Some(size) = files.size() else { return };
         // Only the last snapshot has counted all changes. Without one, files that have just grown may have a write that no tick has seen.
         let has_grown = self.sizes.len() < 2 || self.sizes.iter().rev().take(3).any(|(_, earlier)| *earlier != size);
         own_files::observe_end(host, has_grown && snapshots::last_offset(host).is_none());
         // Other cores may still write their last records.
         let margin_bytes = if host.core().view.writers_count() > 1 { MARGIN_MIN_BYTES } else { 0 };
-        record(host, size, margin_bytes).write(&path);
+        files.write_record(record(host, size, margin_bytes));
     }
 }
 
 fn record(host: &impl FirstHost, size: FilesSize, margin_bytes: u64) -> FilesRecord {
     let is_primary = host.node().replication.upstream.is_none();
-    FilesRecord { size, margin_bytes, is_primary, ancestry: own_files::ancestry(host).clone() }
+    let ancestry = own_files::ancestry(host).clone();
+    FilesRecord { size, margin_bytes, is_primary, ancestry, birth: 0, grown_bytes: 0 }
 }

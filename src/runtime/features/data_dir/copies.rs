@@ -5,6 +5,8 @@
 //! <dbfilename>.set-aside/<UTC time>-<reason>/<appenddirname>/...
 //! ```
 //!
+//! If `appenddirname` is a volume of its own, its files go to such a place within it.
+//!
 //! Each folder is a `dir` from which a node can start. It gets its content in one step, so an empty folder is no copy. Files with
 //! other names, such as those that earlier releases have set aside, are never touched.
 //!
@@ -12,6 +14,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +36,6 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 #[derive(Clone, Debug)]
 pub struct Copies {
     dir: PathBuf,
-    place: PathBuf,
     /// `dbfilename` as it is configured, and as this node uses it.
     configured_name: String,
     snapshot_name: String,
@@ -48,12 +50,9 @@ pub struct Copies {
 impl Copies {
     /// `has_changed` is set whenever a copy is made or deleted.
     pub fn of(config: &Config, has_changed: Arc<AtomicBool>) -> Copies {
-        let dir = PathBuf::from(&config.dir);
-        let configured_name = config.shared_snapshot().unwrap_or(&config.dbfilename).to_owned();
         Copies {
-            place: dir.join(format!("{configured_name}.set-aside")),
-            dir,
-            configured_name,
+            dir: PathBuf::from(&config.dir),
+            configured_name: config.shared_snapshot().unwrap_or(&config.dbfilename).to_owned(),
             snapshot_name: config.dbfilename.clone(),
             files_folder_name: config.appenddirname.clone(),
             files_name: config.appendfilename.clone(),
@@ -69,6 +68,15 @@ impl Copies {
     pub fn keep_snapshot(&self, path: &Path, reason: Reason) -> io::Result<Option<PathBuf>> {
         // With a second name for a moment, a crash never leaves the node without a snapshot.
         self.keep(path, &self.configured_name, reason, |to| fs::hard_link(path, to).or_else(|_| move_path(path, to)))
+    }
+
+    /// Like [`Copies::keep_snapshot`] for a snapshot that keeps its name in any case.
+    ///
+    /// # Errors
+    /// As [`Copies::keep_snapshot`].
+    pub fn duplicate_snapshot(&self, path: &Path, reason: Reason) -> io::Result<Option<PathBuf>> {
+        let copy = |to: &Path| copy_file(path, to).inspect_err(|_| _ = fs::remove_file(to));
+        self.keep(path, &self.configured_name, reason, |to| fs::hard_link(path, to).or_else(|_| copy(to)))
     }
 
     /// Like [`Copies::keep_snapshot`] for a folder of append-only files, or for the single file of Redis before 7. Unless this
@@ -90,17 +98,25 @@ impl Copies {
         for copy in copies::surplus(&self.list()) {
             self.delete(Path::new(&copy.folder), "only the largest copy and the two newest stay");
         }
-        let mut all = self.list();
-        while let Some(copy) = copies::first_to_give_way(&all).filter(|_| !self.has_room(0)).cloned() {
-            self.delete(Path::new(&copy.folder), "the free space must exceed twice the size of the node's files");
-            all.retain(|other| *other != copy);
+        for volume in self.volumes() {
+            let mut all = self.list_in(&volume);
+            while let Some(copy) = copies::first_to_give_way(&all).filter(|_| !self.has_room_in(&volume, 0)).cloned() {
+                self.delete(Path::new(&copy.folder), "the free space must exceed twice the size of the node's files");
+                all.retain(|other| *other != copy);
+            }
         }
-        all
+        self.list()
     }
 
-    /// Whether the free space exceeds twice the live files. Without any files, `data_bytes` stands in for their size.
+    /// Whether the free space in `dir` exceeds twice the live files. Without any files, `data_bytes` stands in for their size.
     pub fn has_room(&self, data_bytes: u64) -> bool {
-        let files = paths_in(&self.dir).chain(paths_in(&self.dir.join(&self.files_folder_name)));
+        self.has_room_in(&self.dir, data_bytes)
+    }
+
+    /// The same for the file system of `volume`, and the files on it.
+    fn has_room_in(&self, volume: &Path, data_bytes: u64) -> bool {
+        let folders = self.volumes().into_iter().filter(|folder| device_of(folder) == device_of(volume));
+        let files = folders.flat_map(|folder| paths_in(&folder));
         let (mut live_bytes, mut unfinished_bytes) = (0, 0);
         for path in files {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -113,7 +129,7 @@ impl Copies {
         }
         // A snapshot that is being written or received uses the room that is kept for it, and may be the larger one.
         let needed_bytes = 2 * if live_bytes == 0 { data_bytes } else { live_bytes }.max(unfinished_bytes);
-        let disk = File::open(&self.dir).ok().and_then(|dir| fstatfs(&dir).ok());
+        let disk = File::open(volume).ok().and_then(|dir| fstatfs(&dir).ok());
         let free_bytes = disk.map_or(u64::MAX, |disk| disk.blocks_available().saturating_mul(disk.block_size() as u64));
         free_bytes.saturating_add(unfinished_bytes) > needed_bytes
     }
@@ -158,7 +174,7 @@ impl Copies {
             return Ok(None);
         }
         let earlier = self.list();
-        let copy = match self.make(name, reason, earlier.last(), put) {
+        let copy = match self.make(&self.volume_of(path), name, reason, earlier.last(), put) {
             Ok(copy) => copy,
             Err(error) if reason.is_own_data() => {
                 tracing::warn!("Can't keep {shown}, although {why}: {}", error_text(&error));
@@ -187,6 +203,7 @@ impl Copies {
 
     fn make(
         &self,
+        volume: &Path,
         name: &str,
         reason: Reason,
         newest: Option<&SetAsideCopy>,
@@ -195,11 +212,12 @@ impl Copies {
         // The names keep their order, also if the clock goes back.
         let time_ms = Clock::read().unix().0.max(newest.map_or(0, |newest| newest.time_ms + 1));
         let time = Offset::UTC.to_datetime(Timestamp::from_millisecond(time_ms).map_err(io::Error::other)?);
-        let copy = self.place.join(format!("{}-{}", time.strftime(TIME_FORMAT), reason.name()));
-        fs::create_dir_all(&self.place)?;
+        let place = self.place_in(volume);
+        let copy = place.join(format!("{}-{}", time.strftime(TIME_FORMAT), reason.name()));
+        fs::create_dir_all(&place)?;
         fs::create_dir(&copy)?;
-        folder::sync(&self.dir)?;
-        folder::sync(&self.place)?;
+        folder::sync(volume)?;
+        folder::sync(&place)?;
         put(&copy.join(name)).inspect_err(|_| _ = fs::remove_dir(&copy))?;
         folder::sync(&copy)?;
         Ok(copy)
@@ -210,7 +228,28 @@ impl Copies {
         ancestry(new).zip(ancestry(old)).is_some_and(|(new, old)| new.covers(&old))
     }
 
+    /// `dir`, and the folder of the append-only files.
+    fn volumes(&self) -> [PathBuf; 2] {
+        [self.dir.clone(), self.dir.join(&self.files_folder_name)]
+    }
+
+    /// The one of the [`Copies::volumes`] to which `path` can be renamed.
+    fn volume_of(&self, path: &Path) -> PathBuf {
+        let [dir, files] = self.volumes();
+        if path.starts_with(&files) && device_of(&files) != device_of(&dir) { files } else { dir }
+    }
+
+    fn place_in(&self, volume: &Path) -> PathBuf {
+        volume.join(format!("{}.set-aside", self.configured_name))
+    }
+
     fn list(&self) -> Vec<SetAsideCopy> {
+        let mut all: Vec<_> = self.volumes().iter().flat_map(|volume| self.list_in(volume)).collect();
+        all.sort_by_key(|copy| copy.time_ms);
+        all
+    }
+
+    fn list_in(&self, volume: &Path) -> Vec<SetAsideCopy> {
         let describe = |path: PathBuf| {
             let (time, reason) = path.file_name()?.to_str()?.split_once('-')?;
             let time = Offset::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, time).ok()?).ok()?;
@@ -219,7 +258,7 @@ impl Copies {
             let folder = path.into_os_string().into_string().ok().filter(|_| bytes > 0)?;
             Some(SetAsideCopy { folder, reason, time_ms: time.as_millisecond(), bytes })
         };
-        paths_in(&self.place).filter_map(describe).collect()
+        paths_in(&self.place_in(volume)).filter_map(describe).collect()
     }
 }
 
@@ -257,13 +296,20 @@ fn is_data(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "rdb" || extension == "aof")
 }
 
+fn device_of(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().map(|found| found.dev())
+}
+
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    fs::copy(from, to).and_then(|_| File::open(to)?.sync_all())
+}
+
 /// Renames a file, or a folder of files. On another file system, it is copied and then removed.
 fn move_path(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
         renamed => return renamed,
     }
-    let copy_file = |from: &Path, to: &Path| fs::copy(from, to).and_then(|_| File::open(to)?.sync_all());
     let copied = match from.is_dir() {
         true => fs::create_dir(to)
             .and_then(|()| {

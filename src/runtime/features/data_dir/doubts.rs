@@ -41,6 +41,11 @@ impl Doubts {
         raised.unwrap_or_else(|| self.unshared.push_mut(Doubt { reason, outcome: Arc::default() }).clone())
     }
 
+    /// Takes a doubt back. Returns false if a thread may have got it.
+    pub fn withdraw(&mut self, doubt: &Doubt) -> bool {
+        self.unshared.extract_if(.., |raised| raised.is(doubt)).count() > 0
+    }
+
     /// The doubts for new files that begin now. These files do not settle later ones, because they have the data from before those.
     pub fn share(&mut self) -> Doubts {
         self.shared.retain(|doubt| doubt.outcome().is_none());

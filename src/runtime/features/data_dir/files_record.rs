@@ -1,14 +1,14 @@
 //! The ancestry of a node's append-only files: the file `<appenddirname>.<appendfilename>.ancestry` in `dir`.
 //!
 //! ```text
-//! <number of the base> <bytes> <margin in bytes> primary|replica
+//! <number of the base> <bytes> <margin in bytes> primary|replica <birth of the first incremental file>
 //! <ancestry>
 //! <checksum of those lines, in hexadecimal>
 //! ```
 //!
-//! The record counts only while the files have that base, and that size or up to the margin more. The margin is for the writes
+//! The record counts only while the files have that base and birth, and that size or up to the margin more. The margin is for the writes
 //! between the last record and a crash. So the record says nothing about files that another server has gone on with, that have
-//! lost their end, or that were restored: it stands outside of their folder for that. It is not synced.
+//! lost their end, or that were restored from a copy. It is not synced.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -34,6 +34,10 @@ pub struct FilesRecord {
     pub margin_bytes: u64,
     pub is_primary: bool,
     pub ancestry: Ancestry,
+    /// Tells the files from their copies, and from those of other nodes.
+    pub birth: u128,
+    /// What the files have got since. This is not stored.
+    pub grown_bytes: u64,
 }
 
 impl FilesRecord {
@@ -44,11 +48,11 @@ impl FilesRecord {
     /// The record for files of this size. `None` if it is missing, damaged, or about other files.
     pub fn read(path: &Path, found: FilesSize) -> Option<FilesRecord> {
         let mut record = FilesRecord::parse(&fs::read_to_string(path).ok()?)?;
-        let grown_bytes = found.bytes.checked_sub(record.size.bytes)?;
-        if grown_bytes > 0 {
+        record.grown_bytes = found.bytes.checked_sub(record.size.bytes)?;
+        if record.grown_bytes > 0 {
             record.ancestry = record.ancestry.grown();
         }
-        (found.base == record.size.base && grown_bytes <= record.margin_bytes).then_some(record)
+        (found.base == record.size.base && record.grown_bytes <= record.margin_bytes).then_some(record)
     }
 
     /// Replaces the record in place. A failure is ignored: it leaves a record that does not count.
@@ -61,9 +65,9 @@ impl FilesRecord {
     }
 
     fn text(&self) -> String {
-        let FilesRecord { size: FilesSize { base, bytes }, margin_bytes, is_primary, ancestry } = self;
+        let FilesRecord { size: FilesSize { base, bytes }, margin_bytes, is_primary, ancestry, birth, .. } = self;
         let role = if *is_primary { "primary" } else { "replica" };
-        let lines = format!("{base} {bytes} {margin_bytes} {role}\n{ancestry}\n");
+        let lines = format!("{base} {bytes} {margin_bytes} {role} {birth}\n{ancestry}\n");
         format!("{lines}{:016x}\n", Checksum::of(lines.as_bytes()))
     }
 
@@ -75,7 +79,9 @@ impl FilesRecord {
             size: FilesSize { base: number()?, bytes: number()? },
             margin_bytes: number()?,
             is_primary: words.next()? == "primary",
+            birth: words.next()?.parse().ok()?,
             ancestry: Ancestry::parse(lines.next()?)?,
+            grown_bytes: 0,
         };
         // A crash may have left the end of a longer record.
         text.starts_with(&record.text()).then_some(record)

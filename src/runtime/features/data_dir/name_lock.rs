@@ -15,11 +15,12 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, fcntl};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::copies::paths_in;
+use super::copies::{Copies, paths_in};
 use super::snapshot_file::SnapshotFile;
 use super::stored_files::StoredFiles;
 use crate::base::folder;
 use crate::config::Config;
+use crate::persistence::copies::Reason;
 
 /// How many bytes stand for the ports. The next one stands for a shutdown.
 const PORTS_COUNT: i64 = 1 << 16;
@@ -146,12 +147,25 @@ fn give_up_port_name(config: &Config, port_name: &str, is_free: bool) {
     let Some(shared) = SnapshotFile::read(&dir.join(name)) else { return };
     // The node's snapshot says nothing about the later writes in its append-only files.
     let loads_snapshot = !(config.appendonly && StoredFiles::unused(config).exist());
-    if loads_snapshot && shared.covers(&own) && own.remove().is_ok() {
-        tracing::warn!("Removed {port_name}, because {name} has all its data");
-    } else if is_free && own.covers(&shared) && own.version != shared.version && own.rename(&shared.path).is_ok() {
-        tracing::warn!("Renamed {port_name} to {name}, which no node uses, and whose data it has");
+    if loads_snapshot && make_way(config, &own, &shared) && own.remove().is_ok() {
+        tracing::warn!("Removed {port_name}, because {name} has gone on from it");
+    } else if is_free
+        && own.version != shared.version
+        && make_way(config, &shared, &own)
+        && own.rename(&shared.path).is_ok()
+    {
+        tracing::warn!("Renamed {port_name} to {name}, which no node uses, and from which it has gone on");
     }
     _ = folder::sync(dir);
+}
+
+/// Returns true if the `old` snapshot may go for the `new` one of another node.
+///
+/// A former replica with writes of its own may be a successor, or a test that has deleted the keys. So the old snapshot is set
+/// aside for it. In a cluster or a group, both nodes come back and keep their files.
+fn make_way(config: &Config, old: &SnapshotFile, new: &SnapshotFile) -> bool {
+    let keep = || Copies::of(config, Default::default()).duplicate_snapshot(&old.path, Reason::OtherNode).is_ok();
+    new.continues(old) || new.covers(old) && !config.has_bus() && !new.head.is_empty && (old.head.is_empty || keep())
 }
 
 /// Keeps other nodes from choosing until the result is dropped. Some other program may hold this lock for long, so the

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::copies::Copies;
 use super::doubts::Doubts;
 use super::name_lock::NameLock;
-use super::snapshot_file::{Provenance, SnapshotFile, SnapshotVersion};
+use super::snapshot_file::{Provenance, SnapshotFile, SnapshotVersion, note_path};
 use super::stored_files::StoredFiles;
 use crate::config::Config;
 use crate::persistence::ancestry::Ancestry;
@@ -110,6 +110,17 @@ impl OwnSnapshot {
         self.is_unchanged.store(is_unchanged, Ordering::Relaxed);
     }
 
+    /// Returns a question for a thread that may wait for the disk: is `dbfilename` the snapshot that this process has last
+    /// loaded or saved?
+    pub fn is_latest(&self, config: &Config) -> impl FnOnce() -> bool + Send + use<> {
+        let (path, expected) = (Path::new(&config.dir).join(&config.dbfilename), self.expected.clone());
+        let is_renamed = self.is_renamed;
+        move || {
+            let expected = *expected.lock().unwrap_or_else(PoisonError::into_inner);
+            !is_renamed && SnapshotVersion::of(&path).is_some_and(|found| expected.allows(found))
+        }
+    }
+
     pub fn place(
         &mut self,
         config: &Config,
@@ -145,7 +156,7 @@ impl SnapshotPlace {
             fs::rename(finished, &self.path)?;
             *expected = Expected::Only(version);
             // Each backup under a name of its own would leave a note behind.
-            if !self.is_renamed || self.path.with_added_extension("last").exists() {
+            if !self.is_renamed || note_path(&self.path).exists() {
                 provenance.note(&self.path, new.version);
             }
             Ok(())

@@ -1,19 +1,20 @@
 //! A snapshot on the disk: which one it is, what its header says, and whether a node has left it there.
 //!
-//! A backup looks like the snapshot that it once was. So each node notes its latest snapshot in `<dbfilename>.last`:
+//! A backup looks like the snapshot that it once was. So each node notes its latest snapshot in `<dbfilename>.provenance`:
 //!
 //! ```text
-//! <bytes>-<checksum in hexadecimal> saved|received
+//! <bytes>-<checksum in hexadecimal> <birth> saved|received
 //! ```
 //!
-//! Any other file of that name was put there by somebody, and only the same bytes cover it. The note is not synced: without it, a
-//! node keeps one copy more.
+//! Any other file of that name was put there by somebody, and only the same bytes cover it. That includes a copy that comes with
+//! its note, because it has another [`birth`]. The note is not synced: without it, a node keeps one copy more.
 
 use std::fmt;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
@@ -69,7 +70,11 @@ impl Provenance {
 
     /// Notes that a node has put this snapshot at `path`. A failure is ignored.
     pub fn note(self, path: &Path, version: SnapshotVersion) {
-        _ = fs::write(note_path(path), format!("{version} {}\n", self.name()));
+        _ = fs::write(note_path(path), self.line(path, version));
+    }
+
+    fn line(self, path: &Path, version: SnapshotVersion) -> String {
+        format!("{version} {} {}\n", birth(path), self.name())
     }
 }
 
@@ -94,7 +99,7 @@ impl SnapshotFile {
             file.take(Head::BYTES_MAX as u64).read_to_end(&mut bytes)
         });
         let note = fs::read_to_string(note_path(path)).unwrap_or_default();
-        let is_noted = |provenance: &Provenance| note == format!("{version} {}\n", provenance.name());
+        let is_noted = |provenance: &Provenance| note == provenance.line(path, version);
         let provenance = [Provenance::Saved, Provenance::Received].into_iter().find(is_noted);
         Some(SnapshotFile { path: path.to_owned(), version, head: Head::read(&bytes), provenance })
     }
@@ -102,6 +107,13 @@ impl SnapshotFile {
     /// Whether the other file may be overwritten, or left unloaded, for this one.
     pub fn covers(&self, old: &SnapshotFile) -> bool {
         self.version == old.version || self.head.ancestry.as_ref().is_some_and(|ancestry| old.is_covered_by(ancestry))
+    }
+
+    /// Whether it covers the other file, and is no [branch](Ancestry::continues) that another node has begun.
+    pub fn continues(&self, old: &SnapshotFile) -> bool {
+        let ancestries = self.head.ancestry.as_ref().zip(old.head.ancestry.as_ref());
+        self.version == old.version
+            || old.provenance.is_some() && ancestries.is_some_and(|(new, old)| new.continues(old))
     }
 
     /// Whether data of this ancestry descend from the file.
@@ -128,6 +140,15 @@ impl SnapshotFile {
     }
 }
 
-fn note_path(snapshot: &Path) -> PathBuf {
-    snapshot.with_added_extension("last")
+/// A number that a file keeps when it is renamed, and that its copies do not get: its time of creation, or else its inode.
+/// It is never compared by size.
+pub fn birth(path: &Path) -> u128 {
+    let Ok(file) = fs::metadata(path) else { return 0 };
+    let created = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    created.filter(|created| !created.is_zero()).map_or(file.ino().into(), |created| created.as_nanos())
+}
+
+/// The file that says whether a node has put this snapshot there.
+pub fn note_path(snapshot: &Path) -> PathBuf {
+    snapshot.with_added_extension("provenance")
 }

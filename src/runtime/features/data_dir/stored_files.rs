@@ -18,7 +18,7 @@ use super::files_record::{FilesRecord, FilesSize};
 use super::last_user::LastUser;
 use super::lock::FilesLock;
 use super::names::{is_side_file, is_tail};
-use super::snapshot_file::{SnapshotFile, SnapshotVersion};
+use super::snapshot_file::{SnapshotFile, SnapshotVersion, birth};
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::ancestry::Ancestry;
@@ -79,21 +79,30 @@ impl StoredFiles {
 
     /// Whether a slotcore node has made them, and has never had a key or a library in them.
     pub fn have_never_held_data(&self) -> bool {
-        let is_first_base = |manifest: &Manifest| manifest.base.as_ref().is_some_and(|base| base.sequence == 1);
-        let manifest = read_manifest(&self.manifest()).filter(is_first_base);
-        self.last_user().is_some() && manifest.is_some() && self.are_empty(&self.folder, &self.manifest())
+        // A rewrite never makes this very base, not even of an empty keyspace.
+        let is_first = |base: &FileEntry| {
+            let path = self.path_of(base);
+            fs::metadata(&path).is_ok_and(|file| file.len() == format::EMPTY_BASE.len() as u64)
+                && fs::read(path).is_ok_and(|bytes| bytes == format::EMPTY_BASE)
+        };
+        read_manifest(&self.manifest()).and_then(|manifest| manifest.base).is_some_and(|base| is_first(&base))
+            && self.are_empty(&self.folder, &self.manifest())
     }
 
     /// What their node has recorded about them. `None` if that is not about these files.
     pub fn record(&self) -> Option<FilesRecord> {
-        FilesRecord::read(&self.record_path, self.size()?)
+        FilesRecord::read(&self.record_path, self.size()?).filter(|record| self.birth() == Some(record.birth))
+    }
+
+    /// Stores a record for the present files. A failure is ignored.
+    pub fn write_record(&self, record: FilesRecord) {
+        FilesRecord { birth: self.birth().unwrap_or(0), ..record }.write(&self.record_path);
     }
 
     /// `None` if the manifest or one of its files is missing.
     pub fn size(&self) -> Option<FilesSize> {
         let manifest = read_manifest(&self.manifest())?;
-        let bytes =
-            |entry: &FileEntry| Some(fs::metadata(self.folder.join(OsStr::from_bytes(&entry.name))).ok()?.len());
+        let bytes = |entry: &FileEntry| Some(fs::metadata(self.path_of(entry)).ok()?.len());
         let bytes = manifest.base.iter().chain(&manifest.increments).map(bytes).sum::<Option<u64>>()?;
         Some(FilesSize { base: manifest.base.map_or(0, |base| base.sequence), bytes })
     }
@@ -225,6 +234,14 @@ impl StoredFiles {
             paths_in(&self.folder).any(|path| is_tail(path.file_name().unwrap_or_default(), &self.file_name));
         let is_covered = !has_tails && new.zip(self.record()).is_some_and(|(new, old)| new.covers(&old.ancestry));
         (!is_covered).then_some(Reason::NotLoaded)
+    }
+
+    fn birth(&self) -> Option<u128> {
+        Some(birth(&self.path_of(read_manifest(&self.manifest())?.increments.first()?)))
+    }
+
+    fn path_of(&self, entry: &FileEntry) -> PathBuf {
+        self.folder.join(OsStr::from_bytes(&entry.name))
     }
 
     fn are_own(&self) -> bool {

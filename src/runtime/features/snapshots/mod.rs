@@ -103,7 +103,7 @@ pub struct SnapshotsDriver {
     replacement: Option<Box<Replacement>>,
     /// The replication id under which all keys have moved to another shard.
     handed_over: Option<HexId>,
-    seizures: Vec<Seizure>,
+    seizure: Option<Box<Seizure>>,
     rescues_count: u64,
     /// The replication offset of the latest snapshot, if that is for a shutdown.
     last_offset: Option<u64>,
@@ -429,9 +429,9 @@ pub fn take_file(host: &mut impl FirstHost) -> Option<File> {
 }
 
 fn on_counted(host: &mut impl FirstHost, count: Count) {
-    let SnapshotsDriver { replacement, seizures, .. } = state_mut(host);
+    let SnapshotsDriver { replacement, seizure, .. } = state_mut(host);
     let rescues =
-        replacement.iter_mut().map(|own| &mut own.rescue).chain(seizures.iter_mut().map(|own| &mut own.rescue));
+        replacement.iter_mut().map(|own| &mut own.rescue).chain(seizure.iter_mut().map(|own| &mut own.rescue));
     rescues.for_each(|rescue| rescue.add(count));
     advance_rescues(host);
 }

@@ -84,7 +84,9 @@ pub fn on_started(host: &mut impl FirstHost, facts: &HistoryFacts) {
         (Loaded::Snapshot(ancestry), _) => ancestry,
         (Loaded::Restored(ancestry), _) => ancestry.restored(origin),
         // A write is in the files before a replica gets it.
-        (Loaded::Files(record), Some(Files::Complete(_))) if record.is_primary => record.ancestry.having_all_writes(),
+        (Loaded::Files(record), Some(Files::Complete(_))) if record.is_primary => {
+            record.ancestry.having_written(record.grown_bytes)
+        }
         (Loaded::Files(record), _) => record.ancestry.lacking_last_writes(),
     };
     // A snapshot's ancestry has its offset already, or leaves it out on purpose.
@@ -146,6 +148,11 @@ pub(super) fn ancestry_of_snapshot(host: &mut impl FirstHost, changes: u64, offs
 /// The data in memory are about to lose keys that the present snapshot has. The next one that begins sets it aside.
 pub fn doubt_snapshot(host: &mut impl FirstHost, reason: Reason) -> Doubt {
     state_mut(host).own_files.snapshot.doubts.raise(reason)
+}
+
+/// Takes a doubt back. Returns false if a snapshot has begun with it.
+pub fn withdraw_doubt(host: &mut impl FirstHost, doubt: &Doubt) -> bool {
+    state_mut(host).own_files.snapshot.doubts.withdraw(doubt)
 }
 
 /// Says whether the targets of moves have yet to say that they have saved. Until then, the copies for them are not reported.

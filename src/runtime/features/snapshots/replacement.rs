@@ -4,10 +4,11 @@
 //! arrives (`rescue`). Whatever then replaces the files sets them aside. The node never refuses the synchronisation.
 
 use super::rescue::Rescue;
-use super::{SnapshotsDriver, own_files, state, state_mut};
+use super::{SnapshotsDriver, cancel, current, delivery_of, own_files, state, state_mut};
 use crate::persistence::ancestry::Ancestry;
 use crate::persistence::copies::Reason;
 use crate::persistence::snapshots::cut::Count;
+use crate::persistence::snapshots::machine::Outcome;
 use crate::runtime::features::{FirstHost, Host};
 
 /// The last synchronisation whose header has come.
@@ -45,12 +46,17 @@ pub fn advance(host: &mut impl FirstHost) -> bool {
     let Some(mut own) = state_mut(host).replacement.take() else { return true };
     if let Some(count) = own.rescue.take_count() {
         own.holder = find_holder(host, &own.ancestry, count);
-        if own.holder == Holder::AllFiles && host.node().persistence.saving.unsaved(count.changes) > 0 {
+        if own.holder == Holder::AllFiles {
             own.rescue.save(host);
         }
     }
     let is_over = own.rescue.advance(host);
+    let is_due = own.rescue.is_due();
     state_mut(host).replacement = Some(own);
+    // The load would end it anyway, and a slow replica could hold it up for long.
+    if is_due && current(host).and_then(delivery_of).is_some() {
+        cancel(host, Outcome::GivenUp);
+    }
     is_over
 }
 

@@ -3,13 +3,13 @@
 //! ```text
 //! Counting    each core says whether it has such keys, and how many changes it has made
 //! Counted     the caller decides
-//! Measuring   a thread looks whether the disk has room
+//! Measuring   a thread looks whether the snapshot has the keys already, and whether the disk has room
 //! Saving      a snapshot with those changes is written
 //! ```
 //!
 //! What cannot be saved is logged, and nothing waits for it.
 
-use super::{SnapshotsDriver, own_files, register_and_ask, state_mut};
+use super::{SnapshotsDriver, own_files, register_and_ask, state, state_mut};
 use crate::base::slot::SlotSet;
 use crate::persistence::snapshots::cut::{Count, SnapshotMessage};
 use crate::persistence::snapshots::saving::SaveFor;
@@ -30,13 +30,19 @@ enum Stage {
         cores_left: usize,
     },
     Counted,
-    Measuring(Task<bool>),
+    Measuring(Task<Finding>),
     Due,
     /// The number of the last snapshot before this one.
     Saving {
         last_number: u64,
     },
     Over,
+}
+
+enum Finding {
+    Saved,
+    Room,
+    NoRoom,
 }
 
 impl Rescue {
@@ -71,7 +77,7 @@ impl Rescue {
         matches!(self.stage, Stage::Counted).then(|| self.stage = Stage::Over).map(|()| self.count)
     }
 
-    /// Saves the keys, if the node has files and keeps copies.
+    /// Saves the keys, if the node has files and keeps copies, and its snapshot lacks any change.
     pub fn save(&mut self, host: &mut impl FirstHost) {
         let core = host.core_mut();
         if !(core.view.config.is_persistent() && core.view.config.set_aside_data && core.has_whole_data()) {
@@ -80,7 +86,22 @@ impl Rescue {
         let own_bytes = core.memory.allocated_bytes();
         let data_bytes = u64::try_from(core.memory.ledger().settle(own_bytes)).unwrap_or(0);
         let copies = own_files::copies(host);
-        self.stage = Stage::Measuring(disk::run(host, Queue::Data, move || copies.has_room(data_bytes)));
+        let persistence = &host.node().persistence;
+        // What append-only files have brought back is no change.
+        let has_changed = persistence.saving.unsaved(self.count.changes) > 0
+            || persistence.append_only.has_used(&host.core().view.config);
+        let is_latest = state(host).own_files.snapshot.is_latest(&host.core().view.config);
+        let measure = move || match () {
+            () if !has_changed && is_latest() => Finding::Saved,
+            () if copies.has_room(data_bytes) => Finding::Room,
+            () => Finding::NoRoom,
+        };
+        self.stage = Stage::Measuring(disk::run(host, Queue::Data, measure));
+    }
+
+    /// Whether it only waits for the end of another snapshot.
+    pub fn is_due(&self) -> bool {
+        matches!(self.stage, Stage::Due)
     }
 
     /// Takes the next steps. Returns true if the attempt is over.
@@ -91,8 +112,11 @@ impl Rescue {
             Stage::Counting { .. } | Stage::Counted => return false,
             Stage::Measuring(task) => match task.poll() {
                 None => return false,
-                Some(true) => Stage::Due,
-                Some(false) => self.give_up("the free space does not exceed twice the size of the node's files"),
+                Some(Finding::Saved) => Stage::Over,
+                Some(Finding::Room) => Stage::Due,
+                Some(Finding::NoRoom) => {
+                    self.give_up("the free space does not exceed twice the size of the node's files")
+                }
             },
             Stage::Due if saving.is_under_way() => return false,
             Stage::Due => {

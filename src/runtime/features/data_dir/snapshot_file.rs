@@ -92,16 +92,11 @@ impl SnapshotFile {
     /// `None` if there is no such file.
     pub fn read(path: &Path) -> Option<SnapshotFile> {
         let version = SnapshotVersion::of(path)?;
-        let mut bytes = Vec::new();
-        _ = File::open(path).and_then(|file| {
-            // Without this, the kernel would read megabytes ahead into a page cache that may have no room.
-            _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
-            file.take(Head::BYTES_MAX as u64).read_to_end(&mut bytes)
-        });
+        let head = read_head(path).unwrap_or_default();
         let note = fs::read_to_string(note_path(path)).unwrap_or_default();
         let is_noted = |provenance: &Provenance| note == provenance.line(path, version);
         let provenance = [Provenance::Saved, Provenance::Received].into_iter().find(is_noted);
-        Some(SnapshotFile { path: path.to_owned(), version, head: Head::read(&bytes), provenance })
+        Some(SnapshotFile { path: path.to_owned(), version, head, provenance })
     }
 
     /// Whether the other file may be overwritten, or left unloaded, for this one.
@@ -137,6 +132,20 @@ impl SnapshotFile {
         fs::remove_file(&self.path)?;
         _ = fs::remove_file(note_path(&self.path));
         Ok(())
+    }
+}
+
+/// Reads little more than the header, because the page cache may have no room.
+fn read_head(path: &Path) -> std::io::Result<Head> {
+    const STEP_BYTES: u64 = 16 << 10;
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+    loop {
+        let is_at_end = (&file).take(STEP_BYTES).read_to_end(&mut bytes)? == 0;
+        let head = Head::read(&bytes);
+        if head.is_complete || is_at_end {
+            return Ok(head);
+        }
     }
 }
 

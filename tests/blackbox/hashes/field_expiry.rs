@@ -298,7 +298,10 @@ fn files_have_version_10_as_long_as_the_data_fit() {
         let file = || fs::read(server.dir.join("dump.rdb")).expect("a snapshot");
         assert!(file().starts_with(magic));
         if peers.contains(&peer) {
-            let reader = Server::start(peer, &["--dir", server.dir.to_str().expect("a path of text")]);
+            let reader = Server::start(
+                peer,
+                &["--dir", server.dir.to_str().expect("a path of text"), "--appenddirname", "none"],
+            );
             wait_until_loaded(&reader);
             assert!(contents(&reader, "") == before, "{peer:?}");
         }

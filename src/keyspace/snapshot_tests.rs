@@ -208,6 +208,14 @@ fn each_of_many_strings_keeps_its_own_pages_while_buffers_move() {
         }
     }
     assert_eq!(keyspace.kept_for_snapshot_bytes(), 20 * 2 * 16);
+    // A buffer counts as soon as its key has dropped it. Otherwise a cache would evict for it.
+    for (count, name) in (1..).zip(&names) {
+        match count % 2 {
+            0 => keyspace.write(0, Key::new(name)).set_integer(1),
+            _ => _ = keyspace.remove(0, Key::new(name), Disposal::Now),
+        }
+        assert!(keyspace.kept_for_snapshot_bytes() > count * LARGE.len() as u64);
+    }
     assert_eq!(finish(&mut keyspace), Some(expected));
 }
 

@@ -11,7 +11,7 @@ use super::shared_strings::SharedStrings;
 use crate::base::account::{CopyCost, CopyCosts};
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
-use crate::keyspace::entry::{EntryBox, NewValue};
+use crate::keyspace::entry::{EntryBox, EntryRef, NewValue};
 use crate::keyspace::garbage::{Disposal, Garbage, entry_bytes};
 use crate::keyspace::{Object, StringValue, Value};
 
@@ -43,6 +43,8 @@ pub(super) struct KeptEntries {
     pub keys: CopiedKeys,
     saved: Option<Saved>,
     strings: SharedStrings,
+    /// The address of the copied string that the last write has opened, and may have replaced.
+    written: Option<usize>,
     collections: VecDeque<Kept>,
     removed: VecDeque<Kept>,
     removed_bytes: u64,
@@ -73,7 +75,7 @@ impl Kept {
     }
 
     /// Whether it is the copy of a string that its key has replaced.
-    pub fn has_own_buffer(&self) -> bool {
+    fn has_own_buffer(&self) -> bool {
         matches!(self.cost, Cost::Buffer) && self.shared_buffer().is_none_or(Bytes::is_unique)
     }
 }
@@ -86,7 +88,8 @@ impl KeptEntries {
 
     /// About the memory that only the copies have.
     pub fn copies_bytes(&self) -> u64 {
-        let replaced = self.open.iter().chain(self.strings.newest()).filter(|kept| kept.has_own_buffer());
+        let written = self.written.and_then(|address| self.strings.get(address));
+        let replaced = self.open.iter().chain(written).filter(|kept| kept.has_own_buffer());
         self.parts.bytes() + self.pages_bytes + replaced.map(|kept| entry_bytes(kept.entry.borrow())).sum::<u64>()
     }
 
@@ -104,10 +107,7 @@ impl KeptEntries {
                 let (copy, counted) = self.parts.count(entry_bytes(entry.borrow()), || entry.share());
                 (copy, Cost::Parts(counted))
             }
-            false => {
-                self.settle_strings();
-                (entry.share(), Cost::Buffer)
-            }
+            false => (entry.share(), Cost::Buffer),
         };
         self.keys.insert(db, entry.borrow().key());
         let kept = Kept { db, slot, entry, pages: OldPages::default(), cost };
@@ -123,15 +123,24 @@ impl KeptEntries {
         }
     }
 
-    /// Counts strings as removed that their keys have replaced.
-    fn settle_strings(&mut self) {
-        for mut kept in self.strings.pop_replaced().into_iter().flatten() {
-            let bytes = entry_bytes(kept.entry.borrow());
-            self.removed_bytes += bytes;
-            self.keys.remove(kept.db, kept.entry.borrow().key());
-            kept.cost = Cost::Removed(bytes);
-            self.add(kept, false);
-        }
+    /// A write opens this entry.
+    pub fn note_write(&mut self, entry: EntryRef<'_>) {
+        self.written = buffer_address(entry);
+    }
+
+    /// Returns the waiting copy of the string that the last write has opened, once.
+    pub fn take_written(&mut self) -> Option<&Kept> {
+        self.strings.get(self.written.take()?)
+    }
+
+    /// No key has the buffer at `address` any more. If a waiting copy has it, that counts as removed from now on.
+    pub fn on_dropped(&mut self, address: usize) {
+        let Some((_, mut kept)) = self.strings.take(address) else { return };
+        let bytes = entry_bytes(kept.entry.borrow());
+        self.removed_bytes += bytes;
+        self.keys.remove(kept.db, kept.entry.borrow().key());
+        kept.cost = Cost::Removed(bytes);
+        self.add(kept, false);
     }
 
     /// Opens the next copy, or with `takes_removed` any entry. None may be open.
@@ -208,9 +217,20 @@ impl KeptEntries {
         let own = if buffer.len() >= length { buffer.slice(..length) } else { padded() };
         kept.entry.set_value(NewValue::Heap(own), true);
         match number {
-            Some(number) => self.strings.insert(number, kept),
+            Some(number) => {
+                self.written = kept.buffer_address();
+                self.strings.insert(number, kept);
+            }
             None => self.open = Some(kept),
         }
+    }
+}
+
+/// The address of a string's buffer, if others can share that.
+pub(super) fn buffer_address(entry: EntryRef<'_>) -> Option<usize> {
+    match entry.plain()? {
+        Value::String(StringValue::Shared(bytes)) => Some(bytes.as_ptr().addr()),
+        _ => None,
     }
 }
 

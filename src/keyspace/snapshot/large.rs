@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::kept::{KeptEntries, Released};
+use super::kept::{KeptEntries, Released, buffer_address};
 use super::{EntryReader, OldPages, Snapshot, VISIT_BYTES, Walk, facts, large_value};
 use crate::base::account::Account;
 use crate::base::slot::Slot;
@@ -218,6 +218,26 @@ impl Keyspace {
             return false;
         }
         true
+    }
+
+    /// If the last write has replaced a copied string, tells the copy. That write must have ended.
+    pub(super) fn settle_written_string(&mut self) {
+        let Some(kept) = self.snapshot.walk.as_mut().and_then(|walk| walk.large.kept.take_written()) else { return };
+        let Some(address) = kept.buffer_address() else { return };
+        let name = Name { db: kept.db, slot: kept.slot, key: kept.entry.borrow().key().into() };
+        if self.find_named(&name).and_then(|(table, place)| buffer_address(table.entry(place))) != Some(address) {
+            self.snapshot.walk.iter_mut().for_each(|walk| walk.large.kept.on_dropped(address));
+        }
+    }
+
+    /// An entry has left its table for good.
+    #[inline]
+    pub(super) fn note_dropped(&mut self, entry: &EntryBox) {
+        if let Some(walk) = &mut self.snapshot.walk
+            && let Some(address) = buffer_address(entry.borrow())
+        {
+            walk.large.kept.on_dropped(address);
+        }
     }
 
     fn name_of(&self, db: usize, key: Key<'_>) -> Name {

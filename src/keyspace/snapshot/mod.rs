@@ -452,6 +452,7 @@ impl Keyspace {
 
     #[cold]
     fn keep_in_place(&mut self, db: usize, slot: Slot, place: EntryPlace) {
+        self.settle_written_string();
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         let number = self.databases[db].cut_number;
         let Some(table) = self.databases[db].table_mut(slot.index()) else { return };
@@ -461,6 +462,7 @@ impl Keyspace {
                 entry.set_cut(*parity);
             });
         }
+        walk.large.kept.note_write(table.entry(place));
     }
 
     /// The same for an entry that has just left its table.
@@ -486,6 +488,7 @@ impl Keyspace {
             return walk.take_over(self.databases[db].cut_number, slot, entry);
         }
         self.keep_removed(db, slot, &mut entry);
+        self.note_dropped(&entry);
         self.garbage.dispose_entry(entry, disposal);
     }
 
@@ -502,6 +505,7 @@ impl Keyspace {
     #[inline(never)]
     fn dispose_to_log(&mut self, db: usize, slot: Slot, mut entry: EntryBox, disposal: Disposal) {
         self.keep_removed(db, slot, &mut entry);
+        self.note_dropped(&entry);
         let at = Address { db, slot, hash: self.hasher.hash(entry.borrow().key()) };
         if let Some(Recorder::Undo(log)) = &mut self.recorder
             && let Some(entry) = log.save_removed(at, entry, disposal)
@@ -513,6 +517,7 @@ impl Keyspace {
     /// Takes an entry out of its table, to be put elsewhere.
     #[inline]
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
+        self.settle_written_string();
         let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
         self.keep_removed(db, slot, &mut entry);
         if let Some(walk) = &mut self.snapshot.walk {

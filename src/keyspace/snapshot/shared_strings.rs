@@ -12,8 +12,6 @@ pub(super) struct SharedStrings {
     copies: BTreeMap<u64, (Kept, usize)>,
     numbers: HashMap<usize, u64>,
     next_number: u64,
-    /// The number from which [`SharedStrings::pop_replaced`] goes on.
-    cursor: u64,
 }
 
 impl SharedStrings {
@@ -39,19 +37,9 @@ impl SharedStrings {
         self.remove(*self.copies.first_key_value()?.0)
     }
 
-    pub fn newest(&self) -> Option<&Kept> {
-        self.copies.last_key_value().map(|(_, (kept, _))| kept)
-    }
-
-    /// Removes copies whose keys have got other buffers. It looks at the newest one, and at one more in turn.
-    pub fn pop_replaced(&mut self) -> [Option<Kept>; 2] {
-        let newest = self.copies.keys().next_back().copied();
-        let in_turn = self.copies.range(self.cursor..).chain(&self.copies).next().map(|(number, _)| *number);
-        self.cursor = in_turn.map_or(0, |number| number + 1);
-        [newest, in_turn].map(|number| {
-            let is_replaced = |number: &u64| self.copies.get(number).is_some_and(|(kept, _)| kept.has_own_buffer());
-            self.remove(number.filter(is_replaced)?)
-        })
+    /// The copy whose buffer is at `address`.
+    pub fn get(&self, address: usize) -> Option<&Kept> {
+        self.copies.get(self.numbers.get(&address)?).map(|(kept, _)| kept)
     }
 
     fn remove(&mut self, number: u64) -> Option<Kept> {

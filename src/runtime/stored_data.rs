@@ -19,7 +19,7 @@ use super::features::aof::Folder;
 use super::features::aof::marker::{Gap, Marker};
 use super::features::data_dir::copies::Copies;
 use super::features::data_dir::name_lock;
-use super::features::data_dir::snapshot_file::{SnapshotFile, SnapshotVersion};
+use super::features::data_dir::snapshot_file::{Provenance, SnapshotFile, SnapshotVersion};
 use super::features::data_dir::stored_files::StoredFiles;
 use super::features::loading::Plan;
 use super::features::snapshots::leftovers;
@@ -108,7 +108,8 @@ fn choose_snapshot(
     let describe = |file: &SnapshotFile| match (file.head.ancestry.clone(), file.provenance) {
         (None, _) => Loaded::Unknown,
         (Some(ancestry), None) => Loaded::Restored(ancestry),
-        (Some(ancestry), Some(_)) => Loaded::Snapshot(ancestry),
+        (Some(ancestry), Some(Provenance::Saved)) => Loaded::Snapshot(ancestry),
+        (Some(ancestry), Some(Provenance::Received)) => Loaded::Snapshot(ancestry.of_replica()),
     };
     let Some(own) = own else {
         let name = config.shared_snapshot().filter(|_| !is_newcomer).unwrap_or(&config.dbfilename);
@@ -121,7 +122,7 @@ fn choose_snapshot(
     let mut later: Option<SnapshotFile> = None;
     for other in name_lock::unused_port_snapshots(config).filter(|other| other.provenance.is_some() && !is_newcomer) {
         let latest = later.as_ref().unwrap_or(own);
-        if other.continues(latest) && !latest.covers(&other) {
+        if other.continues(latest) && !latest.continues(&other) {
             later = Some(other);
         }
     }

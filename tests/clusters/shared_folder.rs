@@ -365,6 +365,34 @@ fn a_former_replica_that_deletes_its_keys_leaves_those_of_its_primary() {
 }
 
 #[test]
+fn the_copy_for_a_branch_is_not_replaced_by_a_later_snapshot_of_that_branch() {
+    simulate(1, |_| {
+        let [mut old, mut branch] = Tenant::pair();
+        let options = format!("{SAVE_POINTS} --repl-diskless-sync-delay 0");
+        let follow = |replica: &Tenant, primary: &Tenant| {
+            replica.ask(&format!("REPLICAOF 10.0.1.1 {}", primary.port));
+            wait_until("the replica is linked", || replica.ask("INFO replication").text().contains("link_status:up"));
+        };
+        old.start(&options);
+        old.ask("SET precious 1");
+        branch.start(&options);
+        follow(&branch, &old);
+        ["REPLICAOF NO ONE", "FLUSHALL", "SET test 1"].into_iter().for_each(|line| _ = branch.ask(line));
+        for round in 0..3 {
+            old.stop();
+            branch.stop();
+            branch.start(&options);
+            branch.ask(&format!("SET round {round}"));
+            branch.ask("SAVE");
+            old.start(&options);
+            follow(&old, &branch);
+        }
+        let kept = copies(old.host);
+        assert!(matches!(&kept[..], [copy] if copy.has("precious")), "{} copies", kept.len());
+    });
+}
+
+#[test]
 fn a_killed_primary_loads_the_latest_snapshot_of_its_stopped_replicas() {
     simulate(1, |_| {
         let [mut primary, first] = Tenant::pair();

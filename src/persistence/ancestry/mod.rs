@@ -89,11 +89,21 @@ impl Ancestry {
         self.has_passed(old.last_write) || has_taken_over && self.has_passed(old.settled_write)
     }
 
-    /// Whether these data cover the `old` ones, and no node has given them a direction of their own: either the last write is
-    /// in a history that the old data know, or those are only a [duplicate](Ancestry::duplicated).
+    /// Whether these data cover the `old` ones, and are no branch: nobody has written to them after a replica has taken over, or after
+    /// they were restored. All that covers a [duplicate](Ancestry::duplicated) continues it.
     pub fn continues(&self, old: &Ancestry) -> bool {
-        let is_duplicate = old.ending_of(old.last_write.id).is_none();
-        self.has_passed(old.last_write) && (is_duplicate || old.ending_of(self.last_write.id).is_some())
+        let is_known = |id: HexId| old.ending_of(id).is_some();
+        let fork = self.ancestors.iter().rposition(|ancestor| is_known(ancestor.end.id));
+        let later = fork.map_or(&[][..], |fork| &self.ancestors[fork..]);
+        let mut before_last_write = later.iter().take_while(|ancestor| ancestor.end.id != self.last_write.id);
+        let is_straight = is_known(self.last_write.id) || before_last_write.all(|it| it.ending == Ending::Plain);
+        self.has_passed(old.last_write) && (!is_known(old.last_write.id) || is_straight)
+    }
+
+    /// The same data on a replica. If that goes on in another history, it has taken over.
+    pub fn of_replica(mut self) -> Ancestry {
+        self.ancestors.last_mut().into_iter().for_each(|newest| newest.ending = Ending::Failover);
+        self
     }
 
     /// Of data that are known only to stand at this point, as in a snapshot of another server.
@@ -147,7 +157,10 @@ impl Ancestry {
     /// Of a primary's files that have all its writes, and have got so many bytes since this was recorded. The stream has got
     /// about as many. The files may be a copy, so they say nothing about later writes.
     pub fn having_written(mut self, bytes: u64) -> Ancestry {
-        self.ancestors.last_mut().into_iter().for_each(|newest| newest.end.offset += bytes);
+        if let Some(Ancestor { end, .. }) = self.ancestors.last_mut().filter(|_| bytes > 0) {
+            end.offset += bytes;
+            self.last_write = *end;
+        }
         self
     }
 

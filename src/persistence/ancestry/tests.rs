@@ -183,6 +183,31 @@ fn a_replica_continues_the_data_of_its_primary_until_it_writes_itself() {
 }
 
 #[test]
+fn a_restarted_primary_continues_its_data_and_a_replica_that_restarts_as_a_primary_does_not() {
+    let mut primary = Node::new(b'1');
+    primary.write(5, true);
+    let (own, copied) = (primary.saved(), primary.replica().saved());
+    let after_restart = |ancestry: &Ancestry| {
+        let mut node = Node::primary(ancestry.clone(), b'2');
+        node.write(1, false);
+        node.saved()
+    };
+    assert!(after_restart(&own).continues(&copied) && !after_restart(&copied).continues(&own));
+}
+
+#[test]
+fn the_data_of_a_crashed_node_cover_themselves() {
+    let mut primary = Node::new(b'1');
+    primary.write(5, true);
+    let files = primary.saved().grown();
+    for loaded in [files.clone().having_written(30), files.lacking_last_writes()] {
+        let mut restarted = Node::primary(loaded, b'2');
+        let mut replica = restarted.replica();
+        assert!(restarted.sent().covers(&replica.saved()));
+    }
+}
+
+#[test]
 fn a_damaged_line_is_no_ancestry() {
     let line = Node::new(b'1').saved().to_string();
     for damaged in ["", &line[..50], &line[..line.len() - 1], &line.replace(":p", ":?"), &line.replace(":0", ":-1")] {

@@ -107,12 +107,16 @@ impl Tracker {
         self.observe(seen);
         let has_offsets = self.present.is_some_and(|present| present.has_offsets);
         let end = Point { offset: if has_offsets { seen.point.offset } else { seen.changes }, ..seen.point };
+        // The end of a crashed node's files is unknown, so not even its own later snapshots would cover them.
+        if !seen.is_replica && self.ancestry.last_write.offset == Point::OPEN {
+            self.ancestry.last_write = end;
+        }
         let mut ancestry = self.ancestry.clone();
         ancestry.enter(end);
         for write in [&mut ancestry.last_write, &mut ancestry.settled_write] {
             write.offset = if write.id == end.id { write.offset.min(end.offset) } else { write.offset };
         }
-        ancestry
+        if seen.is_replica { ancestry.of_replica() } else { ancestry }
     }
 
     fn leave(&mut self, before: Present, seen: &Observation) {

@@ -43,7 +43,7 @@ pub struct Copy {
 }
 
 impl Copy {
-    fn has(&self, text: &str) -> bool {
+    pub fn has(&self, text: &str) -> bool {
         self.files.values().any(|bytes| String::from_utf8_lossy(bytes).contains(text))
     }
 }

@@ -225,7 +225,7 @@ impl Copies {
 
     fn is_later_snapshot(&self, new: &Path, old: &Path) -> bool {
         let ancestry = |copy: &Path| SnapshotFile::read(&copy.join(&self.configured_name))?.head.ancestry;
-        ancestry(new).zip(ancestry(old)).is_some_and(|(new, old)| new.covers(&old))
+        ancestry(new).zip(ancestry(old)).is_some_and(|(new, old)| new.continues(&old))
     }
 
     /// `dir`, and the folder of the append-only files.

@@ -87,7 +87,8 @@ pub fn on_started(host: &mut impl FirstHost, facts: &HistoryFacts) {
         (Loaded::Files(record), Some(Files::Complete(_))) if record.is_primary => {
             record.ancestry.having_written(record.grown_bytes)
         }
-        (Loaded::Files(record), _) => record.ancestry.lacking_last_writes(),
+        (Loaded::Files(record), _) if record.is_primary => record.ancestry.lacking_last_writes(),
+        (Loaded::Files(record), _) => record.ancestry.lacking_last_writes().of_replica(),
     };
     // A snapshot's ancestry has its offset already, or leaves it out on purpose.
     if !matches!(loaded, Loaded::Snapshot(_)) {

@@ -262,6 +262,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("ts-num-threads", "of the time series module of Redis 8"),
     ("ts-retention-policy", "of the time series module of Redis 8"),
     ("aof-tail", "ours: replies wait for a copy in a mapped file, and not for the write"),
+    ("set-aside-data", "ours: files that new data do not cover are kept"),
     ("aof-max-unsynced-ms", "ours: writes wait while the fsyncs of everysec are so far behind"),
     ("maxmemory-work", "ours: the budget for requests, replies and other memory that is not data"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),

@@ -105,7 +105,10 @@ fn a_replica_keeps_whole_units_and_moves_no_slots_for_them() {
             under_load(&primary, &replica, &mut random, || replica.lose_power());
             primary.must("ACL SETUSER default -psync -sync");
             replica.restart();
-            assert_eq!(sums_of(&replica)[0], 0);
+            // Without any key, it refuses reads until it has synchronised.
+            if replica.must("DBSIZE").integer() > 0 {
+                assert_eq!(sums_of(&replica)[0], 0);
+            }
             primary.must("ACL SETUSER default +@all");
             replica.wait_for_data_of(&primary);
         }

@@ -164,6 +164,11 @@ impl Ancestry {
         self
     }
 
+    /// The same data, of which a failover must lose nothing.
+    pub fn settled(self) -> Ancestry {
+        Ancestry { settled_write: self.last_write, ..self }
+    }
+
     /// Notes that the data have followed a history at least up to `point`.
     pub fn pass(&mut self, point: Point) {
         match self.ancestors.iter_mut().find(|ancestor| ancestor.end.id == point.id) {

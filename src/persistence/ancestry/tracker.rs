@@ -78,6 +78,11 @@ impl Tracker {
         self.changes
     }
 
+    /// Whether a replica has acknowledged in the two seconds before this monotonic time, or the node was a linked replica.
+    pub fn has_replica(&self, now_ms: u64) -> bool {
+        self.acknowledged_ms.is_some_and(|at_ms| at_ms > now_ms.saturating_sub(UNSETTLED_MS))
+    }
+
     /// Takes the state of the node. No data must be loading.
     pub fn observe(&mut self, seen: &Observation) {
         self.acknowledged_ms =
@@ -144,9 +149,8 @@ impl Tracker {
         self.changes = seen.changes;
         self.ancestry.last_write = point;
         self.unsettled.push_back((seen.now_ms, point));
-        let recent_ms = seen.now_ms.saturating_sub(UNSETTLED_MS);
-        let has_replica = self.acknowledged_ms.is_some_and(|at_ms| at_ms > recent_ms);
-        self.settle_until(if has_replica { recent_ms } else { seen.now_ms });
+        let unsettled_ms = if self.has_replica(seen.now_ms) { UNSETTLED_MS } else { 0 };
+        self.settle_until(seen.now_ms.saturating_sub(unsettled_ms));
     }
 
     /// A failover must not lose the writes up to this time, in monotonic milliseconds.

@@ -377,3 +377,19 @@ fn a_backup_of_the_whole_folder_is_kept_when_the_replica_undoes_the_restore() {
         assert_eq!(start_from_copy(&cluster, &primary, "full-sync").ask("GET precious"), "'1'");
     });
 }
+
+#[test]
+fn a_write_just_before_a_crash_is_kept_if_the_replica_has_long_been_silent() {
+    simulate(1, |_| {
+        let (cluster, [primary, replica]) = pair("--appendonly yes");
+        follow(&replica, &primary);
+        primary.client().check(&[("SET old 1", "+OK"), ("WAIT 1 0", ":1")]);
+        sleep_ms(3000);
+        replica.must("REPLICAOF NO ONE");
+        sleep_ms(3000);
+        primary.must("SET late 1");
+        primary.restart();
+        follow(&primary, &replica);
+        assert_eq!(start_from_copy(&cluster, &primary, "full-sync").ask("GET late"), "'1'");
+    });
+}

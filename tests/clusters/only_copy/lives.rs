@@ -11,15 +11,15 @@ use slotcore::base::random::Random;
 use super::{SAVE_POINTS, files_below};
 use crate::cluster::script::sleep_ms;
 use crate::cluster::{Client, Value, WAIT_LIMIT, wait_until, words};
-use crate::linux::{self, Exit, Host, Process};
+use crate::linux::{self, Host, Process};
 use crate::program;
 use crate::run::simulate;
 
 const OPTIONS: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --rdbcompression no --repl-diskless-sync-delay 0 \
     --shutdown-timeout 1";
 const STEPS_COUNT: usize = 90;
-/// Longer than the time whose writes a failover may lose.
-const SETTLING_MS: u64 = 2300;
+/// Longer than the time whose writes a failover may lose, and a replica's next acknowledgement.
+const SETTLING_MS: u64 = 3300;
 /// What an operator may delete or copy.
 const FILES: [&str; 2] = ["dump.rdb", "appendonly-0"];
 
@@ -107,7 +107,10 @@ impl Life {
             (Some(process), 17..=18) => {
                 linux::note(format_args!("stopping {}", server.address));
                 process.terminate();
-                assert_eq!(process.wait(WAIT_LIMIT), Some(Exit::Code(0)));
+                // As Redis, a node refuses to stop during its first rewrite. Its supervisor kills it then.
+                if process.wait(WAIT_LIMIT).is_none() {
+                    process.kill();
+                }
             }
             (Some(_), 19) => self.delete(at),
             (Some(_), 20) => _ = server.ask(&format!("CONFIG SET appendonly {}", ["yes", "no"][self.writes_count % 2])),
@@ -132,12 +135,13 @@ impl Life {
         });
     }
 
-    /// By the time of the write, each replica either gets it or has been silent for long.
+    /// No failover may lose the write: replicas have been silent for long, or get time to acknowledge it.
     fn write(&mut self, at: usize) {
         sleep_ms(SETTLING_MS);
         self.writes_count += 1;
         self.servers[at].ask(&format!("SET key-{:03} 1", self.writes_count));
-        sleep_ms(20);
+        let is_alone = self.servers[at].ask("INFO replication").text().contains("connected_slaves:0");
+        sleep_ms(if is_alone { 20 } else { SETTLING_MS });
     }
 
     fn delete(&mut self, at: usize) {
@@ -201,9 +205,8 @@ impl Life {
                 let names = bytes.windows(7).filter(|name| name.starts_with(b"key-"));
                 names.map(|name| String::from_utf8_lossy(name).into_owned()).collect::<Keys>()
             };
-            let is_finished = |path: &Path| !path.file_name().unwrap().to_str().unwrap().starts_with("temp-");
-            let found = self.read(at).into_iter().filter(|(path, _)| is_finished(path));
-            let found: BTreeMap<_, _> = found.map(|(path, bytes)| (path, keys_in(&bytes))).collect();
+            let files = self.read(at);
+            let found: BTreeMap<_, _> = files.iter().map(|(path, bytes)| (path.clone(), keys_in(bytes))).collect();
             let stored: Keys = found.values().flatten().cloned().collect();
             let servers = self.servers.iter().filter(|server| server.volume == at);
             let log: String = servers.flat_map(|server| &server.processes).map(|process| process.output()).collect();
@@ -217,9 +220,21 @@ impl Life {
             }
             let lost: Vec<_> = volume.saved.difference(&stored).filter(|key| !self.deleted.contains(*key)).collect();
             assert!(lost.is_empty(), "{lost:?} are in no file of host-{}, which had {:?}", at + 1, volume.files);
-            (volume.saved, volume.files) = (stored, found);
+            volume.saved.retain(|key| stored.contains(key));
+            volume
+                .saved
+                .extend(found.iter().filter(|(path, _)| is_finished(path, &files)).flat_map(|(_, keys)| keys.clone()));
+            volume.files = found;
         }
     }
+}
+
+/// Whether a start could load this file. A base counts only when its manifest names it.
+fn is_finished(path: &Path, files: &Files) -> bool {
+    let name = path.file_name().unwrap().to_str().unwrap();
+    let manifest = files.get(&path.with_file_name("appendonly.aof.manifest"));
+    let is_named = manifest.is_some_and(|text| String::from_utf8_lossy(text).contains(name));
+    !name.starts_with("temp-") && (is_named || !name.contains(".base."))
 }
 
 #[test]

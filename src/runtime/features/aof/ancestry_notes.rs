@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::runtime::features::FirstHost;
-use crate::runtime::features::data_dir::files_record::{FilesRecord, FilesSize};
+use crate::runtime::features::data_dir::files_record::{FilesRecord, FilesSize, Role};
 use crate::runtime::features::data_dir::stored_files::StoredFiles;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::snapshots::{self, own_files};
@@ -41,11 +41,7 @@ impl AncestryNotes {
         let grown_bytes = bytes.saturating_sub(self.sizes[0].1.bytes);
         let record = record(host, size, if replicates { MARGIN_MIN_BYTES + grown_bytes } else { 0 });
         let is_current = |written: &FilesRecord| match replicates {
-            true => {
-                written.size == size
-                    && written.is_primary == record.is_primary
-                    && written.ancestry.is_like(&record.ancestry)
-            }
+            true => written.size == size && written.role == record.role && written.ancestry.is_like(&record.ancestry),
             false => written.ancestry.last_written_history() == record.ancestry.last_written_history(),
         };
         if !self.written.as_ref().is_some_and(is_current) {
@@ -70,7 +66,11 @@ impl AncestryNotes {
 }
 
 fn record(host: &impl FirstHost, size: FilesSize, margin_bytes: u64) -> FilesRecord {
-    let is_primary = host.node().replication.upstream.is_none();
+    let role = match host.node().replication.upstream {
+        Some(_) => Role::Replica,
+        None if own_files::has_replica(host) => Role::Primary,
+        None => Role::LonePrimary,
+    };
     let ancestry = own_files::ancestry(host).clone();
-    FilesRecord { size, margin_bytes, is_primary, ancestry, birth: 0, grown_bytes: 0 }
+    FilesRecord { size, margin_bytes, role, ancestry, birth: 0, grown_bytes: 0 }
 }

@@ -1,7 +1,7 @@
 //! The ancestry of a node's append-only files: the file `<appenddirname>.<appendfilename>.ancestry` in `dir`.
 //!
 //! ```text
-//! <number of the base> <bytes> <margin in bytes> primary|replica <birth of the first incremental file>
+//! <number of the base> <bytes> <margin in bytes> primary|lone-primary|replica <birth of the first incremental file>
 //! <ancestry>
 //! <checksum of those lines, in hexadecimal>
 //! ```
@@ -27,12 +27,33 @@ pub struct FilesSize {
     pub bytes: u64,
 }
 
+/// The role of a node at the time of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Primary,
+    /// No replica has acknowledged lately, so a failover must not lose its next writes.
+    LonePrimary,
+    Replica,
+}
+
+impl Role {
+    const ALL: [Role; 3] = [Role::Primary, Role::LonePrimary, Role::Replica];
+
+    fn name(self) -> &'static str {
+        match self {
+            Role::Primary => "primary",
+            Role::LonePrimary => "lone-primary",
+            Role::Replica => "replica",
+        }
+    }
+}
+
 /// What a node has known of its files at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilesRecord {
     pub size: FilesSize,
     pub margin_bytes: u64,
-    pub is_primary: bool,
+    pub role: Role,
     pub ancestry: Ancestry,
     /// Tells the files from their copies, and from those of other nodes.
     pub birth: u128,
@@ -65,8 +86,8 @@ impl FilesRecord {
     }
 
     fn text(&self) -> String {
-        let FilesRecord { size: FilesSize { base, bytes }, margin_bytes, is_primary, ancestry, birth, .. } = self;
-        let role = if *is_primary { "primary" } else { "replica" };
+        let FilesRecord { size: FilesSize { base, bytes }, margin_bytes, role, ancestry, birth, .. } = self;
+        let role = role.name();
         let lines = format!("{base} {bytes} {margin_bytes} {role} {birth}\n{ancestry}\n");
         format!("{lines}{:016x}\n", Checksum::of(lines.as_bytes()))
     }
@@ -78,7 +99,7 @@ impl FilesRecord {
         let record = FilesRecord {
             size: FilesSize { base: number()?, bytes: number()? },
             margin_bytes: number()?,
-            is_primary: words.next()? == "primary",
+            role: words.next().and_then(|word| Role::ALL.into_iter().find(|role| role.name() == word))?,
             birth: words.next()?.parse().ok()?,
             ancestry: Ancestry::parse(lines.next()?)?,
             grown_bytes: 0,

@@ -11,7 +11,7 @@ use crate::persistence::copies::{Reason, SetAsideCopy};
 use crate::replication::history::HistoryFacts;
 use crate::runtime::features::data_dir::copies::Copies;
 use crate::runtime::features::data_dir::doubts::{Doubt, Doubts};
-use crate::runtime::features::data_dir::files_record::FilesRecord;
+use crate::runtime::features::data_dir::files_record::{FilesRecord, Role};
 use crate::runtime::features::data_dir::place::{AppendOnlyFiles, OwnSnapshot, SnapshotPlace};
 use crate::runtime::features::data_dir::stored_files::StoredFiles;
 use crate::runtime::features::disk::{self, Queue, Task};
@@ -83,12 +83,7 @@ pub fn on_started(host: &mut impl FirstHost, facts: &HistoryFacts) {
         (Loaded::Unknown, _) | (_, Some(Files::Rewound)) => Ancestry::unknown(origin),
         (Loaded::Snapshot(ancestry), _) => ancestry,
         (Loaded::Restored(ancestry), _) => ancestry.restored(origin),
-        // A write is in the files before a replica gets it.
-        (Loaded::Files(record), Some(Files::Complete(_))) if record.is_primary => {
-            record.ancestry.having_written(record.grown_bytes)
-        }
-        (Loaded::Files(record), _) if record.is_primary => record.ancestry.lacking_last_writes(),
-        (Loaded::Files(record), _) => record.ancestry.lacking_last_writes().of_replica(),
+        (Loaded::Files(record), files) => ancestry_of_files(record, matches!(files, Some(Files::Complete(_)))),
     };
     // A snapshot's ancestry has its offset already, or leaves it out on purpose.
     if !matches!(loaded, Loaded::Snapshot(_)) {
@@ -181,6 +176,11 @@ pub fn ancestry(host: &impl Host) -> &Ancestry {
     state(host).own_files.tracker.ancestry()
 }
 
+/// Whether a replica has acknowledged so lately that a failover may lose the next write.
+pub fn has_replica(host: &impl Host) -> bool {
+    state(host).own_files.tracker.has_replica(host.now_ms())
+}
+
 /// The node's copies, for a thread that may wait for the disk.
 pub fn copies(host: &impl Host) -> Copies {
     Copies::of(&host.core().view.config, state(host).own_files.have_copies_changed.clone())
@@ -204,6 +204,18 @@ pub fn place(host: &mut impl FirstHost) -> SnapshotPlace {
 }
 
 // ---- helpers ---------------------------------------------------------------------------------------------------------
+
+/// With `are_complete`, the files have every write of their node.
+fn ancestry_of_files(record: FilesRecord, are_complete: bool) -> Ancestry {
+    let FilesRecord { ancestry, role, grown_bytes, .. } = record;
+    let ancestry = match role {
+        Role::Replica => ancestry.lacking_last_writes().of_replica(),
+        // A write is in the files before a replica gets it.
+        _ if are_complete => ancestry.having_written(grown_bytes),
+        _ => ancestry.lacking_last_writes(),
+    };
+    if role == Role::LonePrimary && grown_bytes > 0 { ancestry.settled() } else { ancestry }
+}
 
 /// A point that no other data have.
 fn new_origin(host: &mut impl FirstHost) -> Point {

@@ -103,7 +103,7 @@ fn a_node_without_files_or_with_the_directive_off_keeps_nothing() {
 }
 
 #[test]
-fn deleted_keys_are_in_no_file() {
+fn deletions_set_nothing_aside() {
     simulate(4, |seed| {
         let (_, [node, _]) = pair(&with_files(seed, ""));
         for command in ["DEL secret", "FLUSHALL"] {

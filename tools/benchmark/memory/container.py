@@ -17,8 +17,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from lib import cgroups
+
 from benchmark import load, programs
-from benchmark.memory import cgroup
 from benchmark.resp import request
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, replica_of
@@ -118,8 +119,8 @@ def table(options: argparse.Namespace, slotcore: str) -> Report:
     for cores_count, words in templates(options, slotcore).items():
         template = f"{words} {SETTINGS}"
         with (
-            cgroup.limited(CONTAINER_BYTES) as in_first,
-            cgroup.limited(CONTAINER_BYTES) as in_second,
+            cgroups.limited(CONTAINER_BYTES) as in_first,
+            cgroups.limited(CONTAINER_BYTES) as in_second,
             Server("slotcore", f"{in_first or ''} {template}", cluster=True) as server,
             replica_of(server, f"{in_second or ''} {template}") as replica,
         ):

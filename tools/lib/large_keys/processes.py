@@ -9,8 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from benchmark.memory.cgroup import Group
-
+from lib.cgroups import Group
 from lib.sweep.nodes import MIB, WAIT_LIMIT_S, Node, expect
 
 # The peak of a tool cannot be read after its end.

@@ -8,8 +8,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from benchmark.memory.cgroup import Group
 from benchmark.server import Failure, Server
+
+from lib.cgroups import Group
 
 MIB = 1 << 20
 WAIT_LIMIT_S = 60

@@ -6,8 +6,7 @@ import dataclasses
 import random
 import shlex
 
-from benchmark.memory.cgroup import Group
-
+from lib.cgroups import Group
 from lib.sweep.nodes import MIB, WAIT_LIMIT_S, Node, expect, interrupted
 
 MAXMEMORY_PERCENT = 70

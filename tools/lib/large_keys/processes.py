@@ -40,7 +40,6 @@ class WatchedNode(Node):
         self, cleanup: contextlib.ExitStack, name: str, program: Program, options: str, size_bytes: int
     ) -> None:
         group = Group(cleanup, 8 * size_bytes + 512 * MIB)
-        group.forbid_swap()
         super().__init__(cleanup, name, f"{program.command} {SETTINGS} {options}", group)
 
     def anonymous_bytes(self) -> int:

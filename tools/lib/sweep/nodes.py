@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from benchmark.server import Failure, Server
 
-from lib.cgroups import Group
+from lib.cgroups import Group, Unavailable
 
 MIB = 1 << 20
 WAIT_LIMIT_S = 60
@@ -37,8 +37,8 @@ def prepare_process(tool: str) -> None:
     try:
         with contextlib.ExitStack() as cleanup:
             Group(cleanup, 128 * MIB)
-    except OSError as error:
-        sys.exit(f"{tool}: cannot make a memory cgroup: {error}")
+    except Unavailable as error:
+        sys.exit(f"{tool}: {error}")
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, lambda number, _: sys.exit(128 + number))
 

@@ -69,7 +69,6 @@ class Stage:
     def add_node(self, name: str, options: str = "") -> Node:
         """Starts a node in a new container."""
         group = self.groups[name] = Group(self.cleanup, self.draw.container_bytes)
-        group.forbid_swap()
         self.nodes.append(Node(self.cleanup, name, f"{self.command} {options}", group))
         return self.nodes[-1]
 

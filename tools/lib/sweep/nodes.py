@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shlex
 import signal
 import sys
 import threading
@@ -30,6 +31,12 @@ def wait_until(holds: Callable[[], object], failure: str) -> None:
     while not holds():
         expect(time.monotonic() < deadline_s, f"{failure} after {WAIT_LIMIT_S} s")
         expect(not interrupted.wait(POLL_S), "interrupted")
+
+
+def absolute(command: str) -> str:
+    """A node runs in a folder of its own, where a relative path would not lead to the program."""
+    program, *options = shlex.split(command)
+    return shlex.join([os.path.abspath(program) if os.sep in program else program, *options])
 
 
 def prepare_process(tool: str) -> None:

@@ -1,5 +1,6 @@
 # Every night: all tests with a random seed, whole clusters in the simulation with seeds that no earlier night has had
-# (docs/internals/simulation.md), all fuzz targets, the address sanitizer, and the advisories for the dependencies (docs/internals/testing.md).
+# (docs/internals/simulation.md), all fuzz targets, the address sanitizer, nodes in full containers, and the advisories
+# for the dependencies (docs/internals/testing.md).
 name: nightly
 
 on:
@@ -117,6 +118,26 @@ jobs:
         run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
       - name: Unit tests under the address sanitizer
         run: tools/sanitize
+
+  # The tools need root to make memory cgroups. Each prints the command that repeats a failure.
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.100.1 && rustup default 1.100.1
+      - uses: mamba-org/setup-micromamba@v2
+      - name: The node and its peer
+        id: programs
+        run: |
+          cargo build --release --locked
+          micromamba create --quiet --yes --prefix "$PWD/target/peers/redis8" --channel conda-forge redis-server=8.8
+      - name: Loads and events with a new seed
+        timeout-minutes: 90
+        run: >-
+          sudo tools/container-sweep --server target/release/slotcore --peer target/peers/redis8/bin/redis-server
+          --seed "$GITHUB_RUN_NUMBER" --draws 200 --large-draws 50 --jobs 2
 
   advisories:
     runs-on: ubuntu-24.04

@@ -138,6 +138,10 @@ jobs:
         run: >-
           sudo tools/container-sweep --server target/release/slotcore --peer target/peers/redis8/bin/redis-server
           --seed "$GITHUB_RUN_NUMBER" --draws 200 --large-draws 50 --jobs 2
+      - name: Ordinary loads with and without a container
+        if: ${{ !cancelled() && steps.programs.outcome == 'success' }}
+        timeout-minutes: 45
+        run: sudo tools/ordinary-matrix --server target/release/slotcore --peer target/peers/redis8/bin/redis-server
 
   advisories:
     runs-on: ubuntu-24.04

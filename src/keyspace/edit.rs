@@ -8,7 +8,7 @@
 use std::ops::{ControlFlow, Deref, DerefMut, Range};
 
 use super::Collection;
-use super::followed::{Changes, ListEnd};
+use super::followed::{Changes, ListChange};
 use super::hash::{Decide, FieldEdit, Hash, HashLimits};
 use super::list::{End, Incoming, List, ListLimits, Side, position};
 use super::listpack::Element;
@@ -257,10 +257,10 @@ impl Edit<'_, List> {
     #[inline]
     pub fn push(&mut self, end: End, new: Incoming<'_>) {
         if self.sink.is_some() {
-            let follow = |changes: &mut Changes| match (end, changes.ends.last_mut()) {
-                (End::Front, Some(ListEnd::Pushed(elements))) => elements.push(new.bytes.into()),
-                (End::Front, _) => changes.ends.push(ListEnd::Pushed(vec![new.bytes.into()])),
-                (End::Back, _) => {}
+            let follow = |changes: &mut Changes| {
+                if end == End::Front {
+                    changes.note_of_list(ListChange::Pushed(vec![new.bytes.into()]));
+                }
             };
             self.record(follow, |_, _| Some(move |list: &mut List| list.remove_end(end, 1)));
         }
@@ -268,18 +268,22 @@ impl Edit<'_, List> {
     }
 
     pub fn set(&mut self, index: i64, new: Incoming<'_>) -> bool {
-        position(index, self.len()).is_some_and(|at| self.record_splice(at, 1, 1)) && self.value.set(index, new)
+        position(index, self.len()).is_some_and(|at| self.sink.is_none() || self.record_set(at, new.bytes))
+            && self.value.set(index, new)
     }
 
     pub fn insert(&mut self, pivot: &[u8], side: Side, new: Incoming<'_>) -> bool {
-        for at in self.indexes_to_record(pivot, End::Front, 1) {
-            self.record_splice(at + usize::from(side == Side::After), 0, 1);
+        for index in self.indexes_to_record(pivot, End::Front, 1) {
+            let change = || ListChange::Inserted { index, pivot: pivot.into(), side, element: new.bytes.into() };
+            self.record_splice(index + usize::from(side == Side::After), 0, 1, |changes| {
+                changes.note_of_list(change())
+            });
         }
         self.value.insert(pivot, side, new)
     }
 
     pub fn remove_range(&mut self, start: usize, count: usize) {
-        if self.record_splice(start, count, 0) {
+        if self.sink.is_none() || self.record_removal(start, count) {
             self.value.remove_range(start, count);
         }
     }
@@ -287,24 +291,14 @@ impl Edit<'_, List> {
     #[inline]
     pub fn remove_end(&mut self, end: End, count: usize) {
         let start = || if end == End::Front { 0 } else { self.len().saturating_sub(count) };
-        if self.sink.is_none() || self.record_splice(start(), count, 0) {
+        if self.sink.is_none() || self.record_removal(start(), count) {
             self.value.remove_end(end, count);
         }
     }
 
     pub fn remove_matching(&mut self, element: &[u8], nearest: End, max: usize) -> usize {
-        let mut indexes = self.indexes_to_record(element, nearest, max);
-        let is_recorded = indexes.is_empty()
-            || self.record(
-                |changes| changes.is_broken = true,
-                |_, room| {
-                    let element = room.copy(Element::Bytes(element))?;
-                    if nearest == End::Back {
-                        indexes.reverse();
-                    }
-                    Some(move |list: &mut List| indexes.into_iter().for_each(|at| list.put_back(at, &element)))
-                },
-            );
+        let indexes = self.indexes_to_record(element, nearest, max);
+        let is_recorded = indexes.is_empty() || self.record_matching(indexes, element, nearest);
         if is_recorded { self.value.remove_matching(element, nearest, max) } else { 0 }
     }
 
@@ -320,15 +314,50 @@ impl Edit<'_, List> {
         found
     }
 
-    /// Records that `new_count` elements will replace up to `count` from `start` on.
-    fn record_splice(&mut self, start: usize, count: usize, new_count: usize) -> bool {
+    /// Records that the equal elements at `indexes` will be removed, which begin at the end `nearest`.
+    fn record_matching(&mut self, mut indexes: Vec<usize>, element: &[u8], nearest: End) -> bool {
+        if let Some(Sink::Followed(changes)) = &mut self.sink {
+            let _scope = Account::Work.enter();
+            changes.note_of_list(ListChange::Removed { indexes, element: element.into(), nearest });
+            return true;
+        }
+        let save = |_: &List, room: &mut Room| {
+            let element = room.copy(Element::Bytes(element))?;
+            if nearest == End::Back {
+                indexes.reverse();
+            }
+            Some(move |list: &mut List| indexes.into_iter().for_each(|at| list.put_back(at, &element)))
+        };
+        self.record(|_| {}, save)
+    }
+
+    #[cold]
+    fn record_set(&mut self, index: usize, element: &[u8]) -> bool {
+        self.record_splice(index, 1, 1, |changes| {
+            changes.note_of_list(ListChange::Set { index, element: element.into() })
+        })
+    }
+
+    /// Records that up to `count` elements from `start` on will be removed.
+    fn record_removal(&mut self, start: usize, count: usize) -> bool {
         let rest_count = self.len().saturating_sub(start);
         let count = count.min(rest_count);
-        let follow = |changes: &mut Changes| match new_count {
-            0 if start == 0 => changes.ends.push(ListEnd::Popped(count)),
-            0 if count == rest_count => changes.ends.push(ListEnd::Cut(start)),
+        let follow = |changes: &mut Changes| match start {
+            0 => changes.note_of_list(ListChange::Popped(count)),
+            _ if count == rest_count => changes.note_of_list(ListChange::Cut(start)),
             _ => changes.is_broken = true,
         };
+        count == 0 || self.record_splice(start, count, 0, follow)
+    }
+
+    /// Records that `new_count` elements will replace `count` from `start` on.
+    fn record_splice(
+        &mut self,
+        start: usize,
+        count: usize,
+        new_count: usize,
+        follow: impl FnOnce(&mut Changes),
+    ) -> bool {
         let save = |list: &List, room: &mut Room| {
             let mut old = Vec::new();
             list.walk(start, count, End::Front, |item| {
@@ -340,6 +369,6 @@ impl Edit<'_, List> {
                 (start..).zip(old).for_each(|(at, element)| list.put_back(at, &element));
             })
         };
-        self.sink.is_none() || count + new_count == 0 || self.record(follow, save)
+        self.record(follow, save)
     }
 }

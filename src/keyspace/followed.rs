@@ -1,13 +1,14 @@
 //! Large values that are sent to another node in pieces while they change: which of their elements have changed since.
 //!
 //! The sender *follows* a key from its first piece on. Changed fields, members and ranges of a string are noted, and
-//! are sent again in any order. Of a list, the changes of its ends are noted in order, because what was sent is its
-//! beginning. Any other change *breaks* the value, which must be sent anew then. Of a stream or a module's value, only
-//! its expiry and its replacement are noted here, and the journal keeps its commands.
+//! are sent again in any order. The changes of a list are noted in order, because what was sent is its beginning.
+//! Any other change *breaks* the value, which must be sent anew then. Of a stream or a module's value, only its expiry
+//! and its replacement are noted here, and the journal keeps its commands.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::list::{End, Side};
 use super::modules::time_series::TimeSeries;
 use super::recorder::Recorder;
 use super::{Key, Keyspace, Object, Value};
@@ -23,7 +24,7 @@ pub(super) struct Followed(BTreeMap<usize, HashMap<Box<[u8]>, Changes>>);
 pub struct Changes {
     pub elements: HashSet<Box<[u8]>>,
     /// Elements that were appended to a list are left out, because its sender comes to them anyway.
-    pub ends: Vec<ListEnd>,
+    pub of_list: Vec<ListChange>,
     /// The overwritten ranges of a string: the end of each, by its start. None touches another. Appended bytes may be
     /// missing.
     ranges: BTreeMap<usize, usize>,
@@ -32,24 +33,37 @@ pub struct Changes {
     pub(super) is_broken: bool,
 }
 
-/// What has happened to an end of a list.
-pub enum ListEnd {
+/// What has happened to a list. Indexes are those from before the change.
+pub enum ListChange {
     /// These were put before the first, one after the other.
     Pushed(Vec<Box<[u8]>>),
     /// So many were taken from the beginning.
     Popped(usize),
     /// Elements were taken from the end, and so many have stayed.
     Cut(usize),
+    /// The element at `index` was overwritten.
+    Set { index: usize, element: Box<[u8]> },
+    /// An element was put beside the first one that equals `pivot`, which is at `index`.
+    Inserted { index: usize, pivot: Box<[u8]>, side: Side, element: Box<[u8]> },
+    /// The equal elements at `indexes` were removed. No other equal one was nearer to that end.
+    Removed { indexes: Vec<usize>, element: Box<[u8]>, nearest: End },
 }
 
 impl Changes {
     pub fn is_empty(&self) -> bool {
-        self.elements.is_empty() && self.ends.is_empty() && self.ranges.is_empty() && !self.expiry
+        self.elements.is_empty() && self.of_list.is_empty() && self.ranges.is_empty() && !self.expiry
     }
 
     /// The overwritten ranges of a string, as far as they lie before `limit`.
     pub fn ranges_before(&self, limit: usize) -> impl Iterator<Item = Range<usize>> {
         self.ranges.range(..limit).map(move |(start, end)| *start..limit.min(*end))
+    }
+
+    pub(super) fn note_of_list(&mut self, change: ListChange) {
+        match (self.of_list.last_mut(), change) {
+            (Some(ListChange::Pushed(earlier)), ListChange::Pushed(elements)) => earlier.extend(elements),
+            (_, change) => self.of_list.push(change),
+        }
     }
 
     pub(super) fn note_overwritten(&mut self, mut range: Range<usize>) {

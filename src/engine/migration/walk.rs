@@ -15,7 +15,7 @@ use super::bundle;
 use crate::base::account::CopyCost;
 use crate::base::slot::Slot;
 use crate::engine::write_log::journal::{KeptCommands, TapOutput};
-use crate::keyspace::followed::{self, Changes, ListEnd};
+use crate::keyspace::followed::{self, Changes};
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, SnapshotEntry, Value};
 use crate::persistence::aof::format::{Piece, ValueWriter};
 
@@ -296,33 +296,11 @@ impl Large {
             return;
         }
         changes.ranges_before(self.piece.sent()).for_each(|range| ValueWriter::range(entry, range, out));
-        changes.ends.iter().for_each(|end| send_end(entry.key, end, &mut self.piece, out));
+        changes.of_list.iter().for_each(|change| ValueWriter::list_change(entry.key, change, &mut self.piece, out));
         writer.elements(entry, &Vec::from_iter(changes.elements), out);
         // Any change may have emptied the value on the other node for a moment, which removes its expiry.
         if self.is_sent {
             ValueWriter::expiry(entry, out);
-        }
-    }
-}
-
-/// Does to what has been sent of a list what was done to the list.
-fn send_end(key: &[u8], end: &ListEnd, piece: &mut Piece, out: &mut Vec<u8>) {
-    let sent = piece.sent();
-    match end {
-        // It is among what has still to be sent.
-        ListEnd::Pushed(_) if sent == 0 => {}
-        ListEnd::Pushed(elements) => {
-            ValueWriter::before_list(key, elements, out);
-            piece.set_sent(sent + elements.len());
-        }
-        ListEnd::Popped(count) => {
-            let count = sent.min(*count);
-            ValueWriter::from_list(key, count, true, out);
-            piece.set_sent(sent - count);
-        }
-        ListEnd::Cut(length) => {
-            ValueWriter::from_list(key, sent.saturating_sub(*length), false, out);
-            piece.set_sent(sent.min(*length));
         }
     }
 }

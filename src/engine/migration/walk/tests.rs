@@ -6,7 +6,7 @@ use super::*;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::keyspace::hash::{Hash, HashLimits};
-use crate::keyspace::list::{End, Incoming, List};
+use crate::keyspace::list::{End, Incoming, List, Side};
 use crate::keyspace::stream::{Group, NodeLimits, Stream, StreamId};
 use crate::keyspace::{AccessPolicy, Disposal, Edit, KeyspaceOptions};
 
@@ -151,6 +151,19 @@ fn replayed_list(bytes: &[u8]) -> VecDeque<String> {
             "LPUSH" => words[2..].iter().for_each(|word| list.push_front(word.to_string())),
             "LPOP" => _ = list.drain(..count()),
             "RPOP" => list.truncate(list.len() - count()),
+            "LSET" => list[count()] = words[3].to_owned(),
+            "LINSERT" => {
+                let pivot = list.iter().position(|element| element == words[3]).expect("the pivot has been sent");
+                list.insert(pivot + usize::from(words[2] == "AFTER"), words[4].to_owned());
+            }
+            "LREM" => {
+                let count: isize = words[2].parse().expect("a number");
+                for _ in 0..count.abs() {
+                    let is_equal = |element: &String| element == words[3];
+                    let at = if count > 0 { list.iter().position(is_equal) } else { list.iter().rposition(is_equal) };
+                    list.remove(at.expect("the element has been sent"));
+                }
+            }
             name => panic!("{name}"),
         }
     }
@@ -158,13 +171,13 @@ fn replayed_list(bytes: &[u8]) -> VecDeque<String> {
 }
 
 #[test]
-fn a_list_whose_ends_change_all_the_time_goes_in_small_steps() {
+fn a_list_that_changes_all_the_time_goes_in_small_steps_and_once() {
     const LIST: &str = "{t}list";
     for seed in 0..20 {
         let mut random = Random::new(seed);
         let mut keyspace = keyspace();
         let key = Key::new(LIST.as_bytes());
-        let mut model: VecDeque<String> = (0..30_000).map(|number| format!("e{number}")).collect();
+        let mut model: VecDeque<String> = (0..30_000).map(|number| format!("e{}", number % 3000)).collect();
         let change = |keyspace: &mut Keyspace, change: &mut dyn FnMut(&mut Edit<'_, List>)| {
             let mut entry = keyspace.write(0, key);
             entry.edit_or_new(change).expect("a list");
@@ -207,8 +220,22 @@ fn a_list_whose_ends_change_all_the_time_goes_in_small_steps() {
                 change(&mut keyspace, &mut |list| list.remove_end(End::Back, count));
                 model.truncate(model.len() - count);
             }
+            let index = random.below(model.len() as u64) as usize;
+            let old = model[index].as_bytes();
+            let (end, side) = [(End::Front, Side::Before), (End::Back, Side::After)][random.below(2) as usize];
+            let incoming = || Incoming::copied(new.as_bytes());
+            change(&mut keyspace, &mut |list| match random.below(3) {
+                0 => _ = list.set(index as i64, incoming()),
+                1 => _ = list.insert(old, side, incoming()),
+                _ => _ = list.remove_matching(old, end, 1 + random.below(12) as usize),
+            });
+            change(&mut keyspace, &mut |list| {
+                model = list.to_vecs().into_iter().map(|bytes| String::from_utf8(bytes).expect("ascii")).collect();
+            });
         }
-        assert!(replayed_list(&out.take().0) == model, "seed {seed}");
+        let out = out.take().0;
+        assert!(replayed_list(&out) == model, "seed {seed}");
+        assert_eq!(commands(&out).filter(|words| words[0] == "UnLinK").count(), 1, "seed {seed}");
         let most = steps.iter().max().expect("a step");
         assert!(*most <= 2 * STEP_BYTES_MAX, "seed {seed}: {most}");
     }

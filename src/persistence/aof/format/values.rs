@@ -13,7 +13,8 @@ use std::ops::{ControlFlow, Range};
 use super::streams::{self, StreamRest};
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
-use crate::keyspace::list::End;
+use crate::keyspace::followed::ListChange;
+use crate::keyspace::list::{End, Side};
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::{Object, SnapshotEntry, Value};
 use crate::persistence::rdb::payload::{self, Partial};
@@ -99,8 +100,7 @@ impl Piece {
         usize::try_from(self.place).unwrap_or(usize::MAX)
     }
 
-    /// Of those that have been sent only so many are there by now, or more have come before them.
-    pub fn set_sent(&mut self, count: usize) {
+    fn set_sent(&mut self, count: usize) {
         self.place = count as u64;
     }
 }
@@ -169,8 +169,7 @@ impl ValueWriter {
 
     /// Some more of a large value; whether there is still more. With the last of it goes the expiry. A stream or a
     /// module's value has a copy, or has not changed since the beginning. What changes of others is sent besides
-    /// ([`ValueWriter::elements`], [`ValueWriter::range`], [`ValueWriter::before_list`] and
-    /// [`ValueWriter::from_list`]).
+    /// ([`ValueWriter::elements`], [`ValueWriter::range`] and [`ValueWriter::list_change`]).
     pub fn go_on(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
         let mut digits = Digits::new();
         self.words.clear();
@@ -277,18 +276,40 @@ impl ValueWriter {
         range.step_by(COMMAND_BYTES).zip(parts).for_each(|(offset, part)| write_bytes(entry.key, offset, part, out));
     }
 
-    /// Elements that were put before those of a list that have been sent.
-    pub fn before_list(key: &[u8], elements: &[Box<[u8]>], out: &mut Vec<u8>) {
-        let words: Vec<&[u8]> =
-            [&b"LPUSH"[..], key].into_iter().chain(elements.iter().map(|element| &element[..])).collect();
-        write_request(out, words.into_iter());
-    }
-
-    /// So many of the elements of a list that have been sent are no longer there: the first of them, or the last.
-    pub fn from_list(key: &[u8], count: usize, are_first: bool, out: &mut Vec<u8>) {
-        if count > 0 {
-            let (name, mut number) = (if are_first { &b"LPOP"[..] } else { b"RPOP" }, itoa::Buffer::new());
-            write_request(out, [name, key, number.format(count).as_bytes()].into_iter());
+    /// Does to the part of a list that has been sent what was done to the list. A change behind that part needs no
+    /// command, because the later pieces have it.
+    pub fn list_change(key: &[u8], change: &ListChange, piece: &mut Piece, out: &mut Vec<u8>) {
+        let sent = piece.sent();
+        let mut number = itoa::Buffer::new();
+        let mut write = |name: &[u8], rest: &[&[u8]]| write_request(out, [&[name, key], rest].concat().into_iter());
+        match change {
+            ListChange::Pushed(elements) if sent > 0 => {
+                write(b"LPUSH", &Vec::from_iter(elements.iter().map(|element| &element[..])));
+                piece.set_sent(sent + elements.len());
+            }
+            ListChange::Popped(count) if sent > 0 => {
+                write(b"LPOP", &[number.format(sent.min(*count)).as_bytes()]);
+                piece.set_sent(sent.saturating_sub(*count));
+            }
+            ListChange::Cut(length) if *length < sent => {
+                write(b"RPOP", &[number.format(sent - length).as_bytes()]);
+                piece.set_sent(*length);
+            }
+            ListChange::Set { index, element } if *index < sent => {
+                write(b"LSET", &[number.format(*index).as_bytes(), element]);
+            }
+            ListChange::Inserted { index, pivot, side, element } if *index < sent => {
+                write(b"LINSERT", &[if *side == Side::Before { b"BEFORE" } else { b"AFTER" }, pivot, element]);
+                piece.set_sent(sent + 1);
+            }
+            ListChange::Removed { indexes, element, nearest }
+                if let count @ 1.. = indexes.iter().filter(|index| **index < sent).count() =>
+            {
+                let sign = if *nearest == End::Front { 1 } else { -1 };
+                write(b"LREM", &[number.format(sign * count.cast_signed()).as_bytes(), element]);
+                piece.set_sent(sent - count);
+            }
+            _ => {}
         }
     }
 

@@ -58,18 +58,20 @@ impl KeptCommands {
         let [name, second, ..] = *words else { return };
         let spec = table().find_recorded(name, Some(second)).map(|command| command.spec());
         let is_new = spec.is_some_and(|spec| spec.group == Group::Stream && spec.since.starts_with('8'));
+        let mut keep = |key: &[u8], words: &[&[u8]]| match kept.get_mut(key) {
+            Some(backlog) if backlog.len_bytes < backlog.limit_bytes && (backlog.knows_new_commands || !is_new) => {
+                backlog.push(words)
+            }
+            _ => _ = kept.remove(key),
+        };
         match spec.map(|spec| (spec.group, spec.keys)) {
             Some((Group::Generic, _)) => {}
             Some((_, Keys::At(at, _) | Keys::Range { first: at @ 1, last: 1, .. })) => {
-                let Some(&key) = words.get(at) else { return };
-                match kept.get_mut(key) {
-                    Some(backlog)
-                        if backlog.len_bytes < backlog.limit_bytes && (backlog.knows_new_commands || !is_new) =>
-                    {
-                        backlog.push(words)
-                    }
-                    _ => _ = kept.remove(key),
-                }
+                words.get(at).into_iter().for_each(|key| keep(key, words));
+            }
+            // The samples of TS.MADD do not depend on each other, and the target may lack the other series.
+            Some((_, Keys::Range { first: 1, last: -1, step: 3, .. })) => {
+                words[1..].as_chunks().0.iter().for_each(|&[key, time, value]| keep(key, &[name, key, time, value]));
             }
             _ => words[1..].iter().for_each(|word| _ = kept.remove(*word)),
         }
@@ -133,6 +135,15 @@ mod tests {
             kept.note(0, &[b"XCFGSET", b"s", b"IDMP-MAXSIZE", b"5"]);
             assert_eq!(kept.of(0, b"s").is_some(), knows_new_commands);
         }
+    }
+
+    #[test]
+    fn a_series_gets_only_its_own_samples_of_a_command_for_several() {
+        let (mut kept, mut expected, mut out) = (KeptCommands::default(), Vec::new(), Vec::new());
+        kept.begin(0, b"s", 0, true);
+        kept.note(0, &[b"TS.MADD", b"other", b"1", b"2", b"s", b"3", b"4"]);
+        write_request(&mut expected, [&b"TS.MADD"[..], b"s", b"3", b"4"].into_iter());
+        assert!(!kept.of(0, b"s").expect("it is kept").send(&mut out) && out == expected);
     }
 
     #[test]

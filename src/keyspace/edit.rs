@@ -70,7 +70,7 @@ impl<'a, T: Collection> Edit<'a, T> {
         name: Element<'_>,
         save: impl FnOnce(&T, Vec<u8>, &mut Room) -> Option<F>,
     ) -> bool {
-        let follow = move |changes: &mut Changes| _ = changes.elements.insert(name.to_vec().into());
+        let follow = move |changes: &mut Changes| changes.note_element(name.to_vec());
         self.sink.is_none() || self.record(follow, move |value, room| save(value, room.copy(name)?, room))
     }
 }

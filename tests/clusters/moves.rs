@@ -2,6 +2,7 @@
 
 mod exclusion;
 mod functions;
+mod large_values;
 mod ownership;
 
 use std::thread::sleep;

@@ -7,6 +7,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
+use crate::base::slot::Slot;
 
 /// So much may wait in the connection to a target before a core gets its window back.
 pub const QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -32,11 +33,14 @@ struct Outflow {
 }
 
 /// Holds the writes to a job's slots while its target reads more slowly than clients write. Otherwise the job would
-/// never end, or fail at the limit of its connection.
+/// never end, or fail at the limit of its connection. Also holds those to a slot that a walk cannot get through.
 #[derive(Default)]
 struct Brake {
     is_on: bool,
-    /// How many bytes the target has read, and when that last grew, in monotonic milliseconds.
+    /// The slots whose walks wait for a hold, with their cores, and those of them that are held.
+    asked: Vec<(CoreId, Slot)>,
+    held: Vec<Slot>,
+    /// How many bytes the target has read, and when that last grew or nothing waited, in monotonic milliseconds.
     read_bytes: u64,
     read_ms: u64,
     /// Since when the job has been ready for its last step.
@@ -131,7 +135,7 @@ impl Traffic {
         let Some(Outflow { put_bytes, brake, .. }) = self.outflows.get_mut(&job) else { return false };
         let Backlog { now_ms, queued_bytes, tolerated_bytes, is_ready } = backlog;
         let read_bytes = put_bytes.saturating_sub(queued_bytes as u64);
-        if read_bytes > brake.read_bytes {
+        if read_bytes > brake.read_bytes || queued_bytes == 0 {
             (brake.read_bytes, brake.read_ms) = (read_bytes, now_ms);
         }
         brake.ready_ms = is_ready.then(|| brake.ready_ms.unwrap_or(now_ms));
@@ -140,8 +144,25 @@ impl Traffic {
             () if brake.is_on => tolerated_bytes.saturating_sub(BRAKE_MARGIN_BYTES),
             () => tolerated_bytes,
         };
-        let is_on = queued_bytes > limit_bytes && now_ms <= brake.read_ms + STALL_MS;
-        std::mem::replace(&mut brake.is_on, is_on) != is_on
+        let is_reading = now_ms <= brake.read_ms + STALL_MS;
+        let is_on = queued_bytes > limit_bytes && is_reading;
+        let held = Vec::from_iter(brake.asked.iter().map(|(_, slot)| *slot).filter(|_| is_reading));
+        let has_changed = is_on != brake.is_on || held != brake.held;
+        (brake.is_on, brake.held) = (is_on, held);
+        has_changed
+    }
+
+    /// A core's walk needs the writes to this slot to be held, or no hold any more. [`Traffic::update_brake`] decides.
+    pub fn hold_for_walk(&mut self, job: HexId, from: CoreId, slot: Option<Slot>) {
+        if let Some(Outflow { brake, .. }) = self.outflows.get_mut(&job) {
+            brake.asked.retain(|(core, _)| *core != from);
+            brake.asked.extend(slot.map(|slot| (from, slot)));
+        }
+    }
+
+    /// The slots of the job whose writes wait for a walk.
+    pub fn held_for_walks(&self, job: HexId) -> impl Iterator<Item = Slot> {
+        self.outflows.get(&job).into_iter().flat_map(|outflow| outflow.brake.held.iter().copied())
     }
 
     /// Whether writes to the job's slots wait for its target.
@@ -211,6 +232,26 @@ mod tests {
         assert_eq!(traffic.take_sent(JOB, 2 * QUEUED_BYTES_MAX + 1), Some(vec![]));
         assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX + 1), Some(vec![(cores[0], QUEUED_BYTES_MAX)]));
         assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX), Some(vec![(cores[1], QUEUED_BYTES_MAX)]));
+    }
+
+    #[test]
+    fn writes_wait_for_a_walk_unless_the_target_has_stalled() {
+        let (mut traffic, slot) = (Traffic::default(), crate::base::slot::key_slot(b"key"));
+        traffic.begin_export(JOB, 1);
+        // Time, bytes that the walk adds, bytes that wait then, whether it asks for a hold, and whether it has one.
+        for (now_ms, put_bytes, queued_bytes, asks, is_held) in [
+            (10, 0, 0, true, true),
+            (5000, 0, 0, true, true),
+            (5010, 100, 100, true, true),
+            (6001, 0, 100, true, false),
+            (6010, 0, 50, true, true),
+            (6020, 0, 50, false, false),
+        ] {
+            traffic.put(JOB, CoreId::FIRST, put_bytes);
+            traffic.hold_for_walk(JOB, CoreId::FIRST, asks.then_some(slot));
+            traffic.update_brake(JOB, Backlog { now_ms, queued_bytes, tolerated_bytes: 8 << 20, is_ready: false });
+            assert!(traffic.held_for_walks(JOB).eq(is_held.then_some(slot)) && !traffic.is_braking(JOB), "at {now_ms}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Every core's part in the migrations that take slots away: its walks, and what it has for the targets.
 //!
 //! A walk writes commands to the job's tap in the journal. What changes in slots that are through follows them there.
+//! It asks core 0 to hold the writes to a slot that it cannot get through otherwise.
 
 use std::collections::VecDeque;
 
@@ -13,7 +14,8 @@ use crate::base::tally::Tally;
 use crate::engine::core::Core;
 use crate::engine::memory::SnapshotRoom;
 use crate::engine::view::NodeView;
-use crate::persistence::aof::format::ValueWriter;
+use crate::engine::write_log::journal::Tap;
+use crate::persistence::aof::format::{CopyRoom, NoRoom, ValueWriter};
 
 /// The least and the most that [`window_bytes`] returns.
 const WINDOW_BYTES_MIN: usize = 256 << 10;
@@ -46,6 +48,10 @@ struct Export {
     walked_in_output: usize,
     /// Core 0 knows that all walks have ended.
     has_told: bool,
+    /// They have ended for lack of room.
+    has_failed: bool,
+    /// The slot whose writes core 0 has been asked to hold.
+    held_slot: Option<Slot>,
     /// By when the keys so far are due under `rdb-key-save-delay`, in monotonic microseconds.
     due_us: u64,
     /// The walk is ahead of that time, and waits for a tick.
@@ -77,6 +83,8 @@ impl Exports {
             walked_in_chunks: VecDeque::new(),
             walked_in_output: 0,
             has_told: false,
+            has_failed: false,
+            held_slot: None,
             due_us: core.time.clock.monotonic_us(),
             is_delayed: false,
         });
@@ -97,8 +105,8 @@ impl Exports {
 
     /// Whether a walk can go on.
     #[inline]
-    pub fn has_work(&self) -> bool {
-        self.exports.iter().find(|export| export.walks()).is_some_and(Export::may_step)
+    pub fn has_work(&self, view: &NodeView) -> bool {
+        self.exports.iter().find(|export| export.walks()).is_some_and(|export| export.may_step(view))
     }
 
     /// Lets the walks go on that `rdb-key-save-delay` has held back long enough.
@@ -110,27 +118,23 @@ impl Exports {
     /// the changes of one slot at a time.
     pub fn step(&mut self, core: &mut Core) -> bool {
         let Some(export) = self.exports.iter_mut().find(|export| export.walks()) else { return false };
-        let may_step = export.may_step();
+        let may_step = export.may_step(&core.view);
         if may_step {
             export.step(core);
         }
         may_step
     }
 
-    /// Returns what core 0 must be sent: the bytes for the targets, and the ends of walks. `B` is a buffer.
+    /// Returns what core 0 must be sent: the bytes for the targets, the slots to hold, and the ends of walks. `B` is a
+    /// buffer.
     pub fn take_news<B: From<Vec<u8>>, C>(&mut self, core: &mut Core) -> Vec<MigrationMessage<B, C>> {
         let mut news = Vec::new();
         for export in &mut self.exports {
             let job = export.job;
-            let Some(tap) = core.log.journal.tap_of(&job) else { continue };
             // This cannot wait for a step, because the target may stand still.
-            if let Some(walk) = &mut export.walk
-                && SnapshotRoom::is_exceeded_by(&core.memory, &core.view, walk.held_bytes())
-            {
-                let (writer, kept, out) = (&mut export.writer, &mut tap.kept, &mut tap.output);
-                walk.give_up_value(&mut Means { keyspace: &mut core.keyspace, kept, writer, out });
-            }
-            let bytes_min = if export.walks() && export.may_step() { CHUNK_BYTES } else { 1 };
+            export.with_walk(core, SlotWalk::fit_into_room);
+            let Some(tap) = core.log.journal.tap_of(&job) else { continue };
+            let bytes_min = if export.walks() && export.may_step(&core.view) { CHUNK_BYTES } else { 1 };
             if tap.output.len_bytes() >= bytes_min || tap.output.has_shared_arguments() {
                 let (mut bytes, shared) = tap.output.take();
                 // They may wait for long.
@@ -139,8 +143,16 @@ impl Exports {
                 let keys = std::mem::take(&mut export.keys);
                 news.push(MigrationMessage::Chunk { job, bytes: bytes.into(), shared, keys });
             }
+            let slot = export.slot_to_hold();
+            if std::mem::replace(&mut export.held_slot, slot) != slot {
+                news.push(MigrationMessage::Hold { job, slot });
+            }
             if !export.walks() && !std::mem::replace(&mut export.has_told, true) {
-                news.push(MigrationMessage::WalkEnds(job));
+                news.push(if export.has_failed {
+                    MigrationMessage::NoRoom(job)
+                } else {
+                    MigrationMessage::WalkEnds(job)
+                });
             }
         }
         news
@@ -180,8 +192,21 @@ impl Export {
         self.walk.is_some() || !self.slots.is_empty()
     }
 
-    fn may_step(&self) -> bool {
-        self.unsent_bytes < self.window_bytes && !self.is_delayed
+    fn may_step(&self, view: &NodeView) -> bool {
+        let is_held = |slot| view.migration.held.as_ref().is_some_and(|held| held.contains(slot));
+        self.unsent_bytes < self.window_bytes && !self.is_delayed && self.slot_to_hold().is_none_or(is_held)
+    }
+
+    fn slot_to_hold(&self) -> Option<Slot> {
+        self.walk.as_ref().filter(|walk| walk.needs_hold()).map(|walk| walk.slot)
+    }
+
+    /// Calls `work` if a walk is under way.
+    fn with_walk<T>(&mut self, core: &mut Core, work: impl FnOnce(&mut SlotWalk, &mut Means<'_>) -> T) -> Option<T> {
+        let walk = self.walk.as_mut()?;
+        let Tap { kept, output: out, .. } = core.log.journal.tap_of(&self.job)?;
+        let room = CopyRoom(&|bytes| !SnapshotRoom::is_exceeded_by(&core.memory, &core.view, bytes));
+        Some(work(walk, &mut Means { keyspace: &mut core.keyspace, kept, writer: &mut self.writer, out, room }))
     }
 
     fn end_walk(&mut self, core: &mut Core) {
@@ -199,26 +224,38 @@ impl Export {
     }
 
     fn step(&mut self, core: &mut Core) {
-        let Some(tap) = core.log.journal.tap_of(&self.job) else {
-            self.slots.clear();
-            return self.end_walk(core);
-        };
         if self.walk.is_none() {
             self.walk = self.slots.pop_front().map(|slot| SlotWalk::new(slot, &core.keyspace));
             core.keyspace.note_touched_of(self.walk.as_ref().map(|walk| walk.slot));
         }
-        let Some(walk) = &mut self.walk else { return };
-        walk.uses_bundles = self.uses_bundles;
-        let (writer, kept, out) = (&mut self.writer, &mut tap.kept, &mut tap.output);
-        let before_bytes = out.len_bytes();
-        let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, kept, writer, out });
-        let walked_bytes = tap.output.len_bytes().saturating_sub(before_bytes);
+        let uses_bundles = self.uses_bundles;
+        let walked = self.with_walk(core, |walk, means| {
+            walk.uses_bundles = uses_bundles;
+            let before_bytes = means.out.len_bytes();
+            let outcome = walk.step(means);
+            (outcome, means.out.len_bytes().saturating_sub(before_bytes))
+        });
+        let (Some((outcome, walked_bytes)), Some(walk), Some(tap)) =
+            (walked, &mut self.walk, core.log.journal.tap_of(&self.job))
+        else {
+            self.slots.clear();
+            return self.end_walk(core);
+        };
         self.unsent_bytes += walked_bytes;
         self.walked_in_output += walked_bytes;
         let keys = std::mem::take(&mut walk.keys);
-        if !goes_on {
-            tap.slots.insert(walk.slot);
-            self.end_walk(core);
+        match outcome {
+            Ok(true) => {}
+            Ok(false) => {
+                tap.slots.insert(walk.slot);
+                self.end_walk(core);
+            }
+            Err(NoRoom) => {
+                drop(tap.output.take());
+                self.has_failed = true;
+                self.slots.clear();
+                self.end_walk(core);
+            }
         }
         self.note_walked(core, keys);
     }

@@ -48,6 +48,13 @@ pub enum MigrationMessage<B, C> {
     },
     /// All my slots are through.
     WalkEnds(HexId),
+    /// My walk goes on only while writes to this slot are held. `None` when it needs that no longer.
+    Hold {
+        job: HexId,
+        slot: Option<Slot>,
+    },
+    /// My walk has failed, because it has no room for a value.
+    NoRoom(HexId),
     /// Nothing is written to the slots any more on my side, and all that was has come before this.
     Quiet(HexId),
     /// I have no keys of the slots.

@@ -188,6 +188,11 @@ impl Partial {
         }
     }
 
+    /// The bytes that it has so far.
+    pub fn len_bytes(&self) -> usize {
+        self.length
+    }
+
     fn push(&mut self, piece: Bytes) {
         self.checksum.update(&piece);
         self.length += piece.len();

@@ -15,6 +15,7 @@ const FIELDS: u64 = 20_000;
 const LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
 /// A step is some elements, or some keys.
 const STEP_BYTES_MAX: usize = 16 << 10;
+const AMPLE: CopyRoom<'static> = CopyRoom(&|_| true);
 
 fn keyspace() -> Keyspace {
     let access = AccessPolicy::Lru;
@@ -68,7 +69,7 @@ fn is(keyspace: &Keyspace) -> BTreeMap<String, String> {
     let mut bytes = Vec::new();
     let (mut writer, entry) = (ValueWriter::default(), keyspace.entry_as_it_is(0, key()).expect("it is there"));
     let mut piece = ValueWriter::begin(KEY.as_bytes(), &mut bytes);
-    while writer.go_on(&entry, &mut piece, &mut bytes) {}
+    while writer.go_on(&entry, &mut piece, AMPLE, &mut bytes) == Ok(true) {}
     replayed(&bytes)
 }
 
@@ -82,8 +83,9 @@ fn walked(mut change: impl FnMut(&mut Keyspace)) -> (Vec<usize>, Vec<u8>, Keyspa
     let mut walk = SlotWalk::new(key().slot, &keyspace);
     loop {
         let before = out.len_bytes();
-        let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
-        let goes_on = walk.step(&mut means);
+        let mut means =
+            Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out, room: AMPLE };
+        let goes_on = walk.step(&mut means).expect("there is room");
         steps.push(out.len_bytes() - before);
         if !goes_on {
             return (steps, out.take().0, keyspace);
@@ -107,7 +109,7 @@ fn a_large_value_that_changes_all_the_time_goes_in_small_steps_and_once() {
     let mut whole = Vec::new();
     let mut piece = ValueWriter::begin(KEY.as_bytes(), &mut whole);
     let entry = keyspace.entry_as_it_is(0, key()).expect("it is there");
-    while ValueWriter::default().go_on(&entry, &mut piece, &mut whole) {}
+    while ValueWriter::default().go_on(&entry, &mut piece, AMPLE, &mut whole) == Ok(true) {}
     assert!(out.len() < whole.len() * 2, "{} bytes of {}", out.len(), whole.len());
 }
 
@@ -195,8 +197,9 @@ fn a_list_that_changes_all_the_time_goes_in_small_steps_and_once() {
         let shares = [random.below(10), random.below(10), random.below(10), random.below(10)];
         loop {
             let before = out.len_bytes();
-            let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
-            let goes_on = walk.step(&mut means);
+            let mut means =
+                Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out, room: AMPLE };
+            let goes_on = walk.step(&mut means).expect("there is room");
             steps.push(out.len_bytes() - before);
             if !goes_on {
                 break;
@@ -248,7 +251,9 @@ fn walk_through(keyspace: &mut Keyspace, mut change: impl FnMut(&mut Keyspace)) 
     let (mut walk, mut most_bytes) = (SlotWalk::new(key().slot, keyspace), 0);
     for _ in 0..10_000 {
         let before = out.len_bytes();
-        let goes_on = walk.step(&mut Means { keyspace, kept: &mut kept, writer: &mut writer, out: &mut out });
+        let goes_on = walk
+            .step(&mut Means { keyspace, kept: &mut kept, writer: &mut writer, out: &mut out, room: AMPLE })
+            .expect("there is room");
         most_bytes = most_bytes.max(out.len_bytes() - before);
         if !goes_on {
             return (most_bytes, out.take().0);
@@ -331,8 +336,9 @@ fn a_value_that_was_emptied_and_filled_again_has_no_expiry() {
     let mut walk = SlotWalk::new(key().slot, &keyspace);
     let mut has_gone = false;
     loop {
-        let mut means = Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out };
-        if !walk.step(&mut means) {
+        let mut means =
+            Means { keyspace: &mut keyspace, kept: &mut kept, writer: &mut writer, out: &mut out, room: AMPLE };
+        if !walk.step(&mut means).expect("there is room") {
             break;
         }
         if !has_gone && !walk.gone.is_empty() {
@@ -367,4 +373,72 @@ fn what_is_not_about_elements_has_it_sent_anew_and_at_once_in_the_end() {
         }
     });
     assert!(replayed(&out).is_empty() && keyspace.entry_as_it_is(0, key()).is_none());
+}
+
+/// Walks through the slot with room for 1 MiB. Returns all commands, and whether the walk has needed a hold. `change`
+/// gets that too, after each step.
+fn walk_without_room(
+    keyspace: &mut Keyspace,
+    mut change: impl FnMut(&mut Keyspace, bool),
+) -> Result<(Vec<u8>, bool), NoRoom> {
+    keyspace.note_touched_of(Some(key().slot));
+    let (mut kept, mut writer, mut out) = (KeptCommands::default(), ValueWriter::default(), TapOutput::default());
+    let (mut walk, mut sent, mut was_held) = (SlotWalk::new(key().slot, keyspace), Vec::new(), false);
+    loop {
+        let room = CopyRoom(&|bytes| bytes <= 1 << 20);
+        let mut means = Means { keyspace, kept: &mut kept, writer: &mut writer, out: &mut out, room };
+        walk.fit_into_room(&mut means);
+        assert!(followed::noted_bytes(means.keyspace) <= 1 << 20);
+        let goes_on = walk.step(&mut means)?;
+        sent.extend(out.take().0);
+        if !goes_on {
+            return Ok((sent, was_held));
+        }
+        was_held |= walk.needs_hold();
+        change(keyspace, walk.needs_hold());
+    }
+}
+
+/// Gives 300 fields values of 10 KB.
+fn fill_with(keyspace: &mut Keyspace, letter: &str) {
+    (0..300).for_each(|number| set_field(keyspace, &format!("f{number}"), &letter.repeat(10_000)));
+}
+
+#[test]
+fn a_value_that_begins_anew_all_the_time_goes_while_writes_are_held_or_not_at_all() {
+    for is_hold_kept in [true, false] {
+        let mut keyspace = keyspace();
+        fill_with(&mut keyspace, "a");
+        let outcome = walk_without_room(&mut keyspace, |keyspace, is_held| {
+            if !(is_held && is_hold_kept) {
+                edit(keyspace, |hash| **hash = Hash::clone(hash));
+            }
+        });
+        let outcome = outcome.map(|(sent, was_held)| was_held && replayed(&sent) == is(&keyspace));
+        assert_eq!(outcome, if is_hold_kept { Ok(true) } else { Err(NoRoom) });
+    }
+}
+
+#[test]
+fn a_value_whose_changes_or_notes_have_no_room_begins_anew() {
+    let add_and_remove = |keyspace: &mut Keyspace| {
+        for field in (0..300).map(|number| format!("{number:10000}").replace(' ', "n")) {
+            set_field(keyspace, &field, "new");
+            remove_field(keyspace, &field);
+        }
+    };
+    let changes: [fn(&mut Keyspace); 2] = [|keyspace| fill_with(keyspace, "b"), add_and_remove];
+    for change in changes {
+        let (mut keyspace, mut steps_count) = (keyspace(), 0);
+        fill_with(&mut keyspace, "a");
+        let outcome = walk_without_room(&mut keyspace, |keyspace, _| {
+            steps_count += 1;
+            if steps_count == 5 {
+                change(keyspace);
+            }
+        });
+        let (sent, was_held) = outcome.expect("the pieces have room");
+        assert!(replayed(&sent) == is(&keyspace) && !was_held);
+        assert_eq!(commands(&sent).filter(|words| words[0] == "UnLinK").count(), 2);
+    }
 }

@@ -48,7 +48,8 @@ impl KeptCommands {
         self.0.get_mut(&db)?.get_mut(key)
     }
 
-    pub(super) fn memory_bytes(&self) -> usize {
+    /// The bytes of all kept commands.
+    pub fn memory_bytes(&self) -> usize {
         self.0.values().flat_map(HashMap::values).map(|backlog| backlog.len_bytes).sum()
     }
 

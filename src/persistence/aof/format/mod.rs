@@ -8,6 +8,7 @@ pub mod offset_mark;
 pub mod plausibility;
 pub mod predecessors;
 pub mod reader;
+mod room;
 pub mod spanning;
 mod streams;
 pub mod values;
@@ -16,6 +17,7 @@ pub use manifest::{FileEntry, Manifest, ManifestError};
 pub use offset_mark::{LastMarks, OffsetMark, ReachMark};
 pub use predecessors::FileEnd;
 pub use reader::{AtomicRecords, CommandReader, Damage, Mark, Step};
+pub use room::{CopyRoom, NoRoom};
 pub use spanning::{PartsTally, UnitMark};
 pub use values::{Piece, ValueWriter};
 

@@ -11,6 +11,7 @@
 //! placeholders, trims them away, and sets the last id back. Unlike XDEL, XTRIM leaves no trace that XSETID cannot
 //! undo.
 
+use super::{CopyRoom, NoRoom};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::stream::{Group, IdText, Stream, StreamId};
 use crate::resp::{write_head, write_request, write_word};
@@ -61,31 +62,46 @@ impl StreamRest {
     }
 
     /// Writes the next commands. Returns true if there are more.
-    pub fn go_on(&mut self, key: &[u8], stream: &Stream, out: &mut Vec<u8>) -> bool {
+    pub fn go_on(
+        &mut self,
+        key: &[u8],
+        stream: &Stream,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         if self.sent_below().is_zero() {
             write_request(out, [&b"XSETID"[..], key, b"0-0"].into_iter());
         }
-        let Some(name) = self.groups.last() else { return self.write_entries(key, stream, out) };
+        let Some(name) = self.groups.last() else { return self.write_entries(key, stream, room, out) };
         let group = stream.groups.get(name).expect("the stream has not changed");
         self.next = write_pending(key, name, group, self.next, out).unwrap_or(StreamId::MIN);
         self.groups.pop_if(|_| self.next.is_zero());
-        true
+        Ok(true)
     }
 
-    fn write_entries(&mut self, key: &[u8], Stream { log, .. }: &Stream, out: &mut Vec<u8>) -> bool {
+    fn write_entries(
+        &mut self,
+        key: &[u8],
+        Stream { log, .. }: &Stream,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         let end = out.len() + STEP_BYTES;
         let (mut id_text, mut digits) = (IdText::new(), Digits::new());
         for entry in log.range(self.next, StreamId::MAX) {
             if out.len() >= end {
                 self.next = entry.id();
-                return true;
+                return Ok(true);
             }
+            let start = out.len();
             write_head(out, 3 + 2 * entry.fields().len());
             for word in [b"XADD", key, entry.id().format(&mut id_text)] {
                 write_word(out, [word].into_iter());
             }
             for element in entry.fields().flat_map(|(name, value)| [name, value]) {
-                write_word(out, [element.as_bytes(&mut digits)].into_iter());
+                let bytes = element.as_bytes(&mut digits);
+                room.check(out.len() - start + bytes.len()).inspect_err(|_| out.truncate(start))?;
+                write_word(out, [bytes].into_iter());
             }
         }
         let (mut deleted_text, mut number) = (IdText::new(), itoa::Buffer::new());
@@ -93,7 +109,7 @@ impl StreamRest {
         let added = number.format(log.entries_added()).as_bytes();
         let deleted_id = log.max_deleted_id().format(&mut deleted_text);
         write_request(out, [b"XSETID", key, last_id, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted_id].into_iter());
-        false
+        Ok(false)
     }
 }
 

@@ -6,16 +6,21 @@
 //! those of a stream. A module's value goes as one RESTORE whose payload is made in parts, unless its type has
 //! LOADCHUNK: a filter can be larger than any request.
 //!
+//! Whatever can be large is copied only with room for it. Commands that pile up in the output need as much room again,
+//! because its buffer doubles.
+//!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
 
 use std::ops::{ControlFlow, Range};
 
 use super::streams::{self, StreamRest};
+use super::{CopyRoom, NoRoom};
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
 use crate::keyspace::followed::ListChange;
 use crate::keyspace::list::{End, Side};
 use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::stream::Stream;
 use crate::keyspace::{Object, SnapshotEntry, Value};
 use crate::persistence::rdb::payload::{self, Partial};
 use crate::persistence::rdb::{Dialect, Encoder};
@@ -34,6 +39,9 @@ const COMMAND_BYTES: usize = 16 << 10;
 
 /// A string of so many bytes is large.
 const STRING_BYTES_MIN: usize = 256 << 10;
+
+/// A buffer that has grown beyond so many bytes is freed after its use.
+const KEPT_BYTES_MAX: usize = 16 * COMMAND_BYTES;
 
 /// What a RESTORE has beside its key and its payload, at most.
 const HEAD_BYTES: usize = 128;
@@ -112,13 +120,15 @@ pub struct ValueWriter {
     /// The words of a command behind its name and key: their bytes, and where each ends.
     words: Vec<u8>,
     ends: Vec<usize>,
+    /// There was no room for one of the words.
+    lacks_word: bool,
 }
 
 impl Default for ValueWriter {
     fn default() -> ValueWriter {
         // The sender's time is dearer than the bytes.
         let encoder = Encoder::new(false).with_dialect(Dialect::Redis7);
-        ValueWriter { encoder, payload: Vec::new(), words: Vec::new(), ends: Vec::new() }
+        ValueWriter { encoder, payload: Vec::new(), words: Vec::new(), ends: Vec::new(), lacks_word: false }
     }
 }
 
@@ -129,19 +139,26 @@ impl ValueWriter {
     }
 
     /// The key with all that there is of it, in place of whatever is there.
-    pub fn whole(&mut self, entry: &SnapshotEntry<'_>, out: &mut Vec<u8>) {
+    ///
+    /// # Errors
+    /// There is no room for it.
+    pub fn whole(&mut self, entry: &SnapshotEntry<'_>, room: CopyRoom<'_>, out: &mut Vec<u8>) -> Result<(), NoRoom> {
+        // Few elements may still be huge. They are copied into the payload, and with it into the command.
+        let value_bytes = if let Value::Object(object) = entry.value { object.memory_bytes(usize::MAX) } else { 0 };
+        room.check(2 * value_bytes)?;
         let mut digits = Digits::new();
         let mut number = itoa::Buffer::new();
         let expiry = entry.expiry.map(UnixMillis::get);
         if let Value::String(string) = entry.value {
             let text = string.as_bytes(&mut digits);
-            return match expiry {
+            match expiry {
                 None => write_request(out, [&b"SET"[..], entry.key, text].into_iter()),
                 Some(expiry) => {
                     let words = [&b"SET"[..], entry.key, text, b"PXAT", number.format(expiry).as_bytes()];
                     write_request(out, words.into_iter());
                 }
-            };
+            }
+            return Ok(());
         }
         self.payload.clear();
         payload::write(entry.value, &mut self.encoder, &mut self.payload);
@@ -151,9 +168,10 @@ impl ValueWriter {
         if let Value::Object(Object::Hash(hash)) = entry.value {
             write_field_expiries(entry.key, hash.expiries(), out);
         }
-        if self.payload.capacity() > COMMAND_BYTES * 16 {
+        if self.payload.capacity() > KEPT_BYTES_MAX {
             self.payload = Vec::new();
         }
+        Ok(())
     }
 
     /// The removal of a key.
@@ -170,23 +188,30 @@ impl ValueWriter {
     /// Some more of a large value; whether there is still more. With the last of it goes the expiry. A stream or a
     /// module's value has a copy, or has not changed since the beginning. What changes of others is sent besides
     /// ([`ValueWriter::elements`], [`ValueWriter::range`] and [`ValueWriter::list_change`]).
-    pub fn go_on(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+    ///
+    /// # Errors
+    /// There is no room for an element or a payload. The value must begin anew.
+    pub fn go_on(
+        &mut self,
+        entry: &SnapshotEntry<'_>,
+        piece: &mut Piece,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         let mut digits = Digits::new();
-        self.words.clear();
-        self.ends.clear();
         let (name, more) = match entry.value {
             Value::Object(Object::Hash(hash)) => {
                 let more = self.gather(piece, |writer, cursor| {
                     hash.scan(cursor, 1, &mut |field, value| {
-                        writer.word(field.as_bytes(&mut digits));
-                        writer.word(value.as_bytes(&mut digits));
+                        writer.word(field.as_bytes(&mut digits), room);
+                        writer.word(value.as_bytes(&mut digits), room);
                     })
                 });
                 (&b"HSET"[..], more)
             }
             Value::Object(Object::Set(set)) => {
                 let more = self.gather(piece, |writer, cursor| {
-                    set.scan(cursor, 1, &mut |member| writer.word(member.as_bytes(&mut digits)))
+                    set.scan(cursor, 1, &mut |member| writer.word(member.as_bytes(&mut digits), room))
                 });
                 (&b"SADD"[..], more)
             }
@@ -197,8 +222,8 @@ impl ValueWriter {
                 for (member, score) in set.walk(end.saturating_sub(ELEMENTS_MAX)..end, true) {
                     score_text.clear();
                     format_double(score, &mut score_text);
-                    self.word(&score_text);
-                    self.word(member.as_bytes(&mut digits));
+                    self.word(&score_text, room);
+                    self.word(member.as_bytes(&mut digits), room);
                     begin -= 1;
                     if self.words.len() >= COMMAND_BYTES {
                         break;
@@ -212,68 +237,87 @@ impl ValueWriter {
                 let begin = usize::try_from(piece.place).unwrap_or(usize::MAX);
                 list.walk(begin, LIST_ELEMENTS_MAX, End::Front, |item| {
                     piece.place += 1;
-                    self.word(item.as_bytes(&mut digits));
+                    self.word(item.as_bytes(&mut digits), room);
                     if self.words.len() < COMMAND_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 });
                 (&b"RPUSH"[..], piece.place < list.len() as u64)
             }
-            Value::Object(Object::Stream(_) | Object::Module(_)) => return self.go_on_with_copy(entry, piece, out),
+            Value::Object(Object::Stream(_) | Object::Module(_)) => {
+                return self.go_on_with_copy(entry, piece, room, out);
+            }
             Value::String(string) => {
-                (&b"SETRANGE"[..], self.gather_bytes(entry.key, string.as_bytes(&mut digits), piece, out))
+                (&b"SETRANGE"[..], self.gather_bytes(entry.key, string.as_bytes(&mut digits), piece, room, out))
             }
         };
-        self.write_words(name, entry.key, out);
-        self.write_expiries_of_words(entry, out);
+        self.write_words(name, entry, out)?;
         if !more && entry.expiry.is_some() {
             ValueWriter::expiry(entry, out);
         }
-        more
+        Ok(more)
     }
 
     /// These elements of a hash, a set or a sorted set as they are now, where there are such, and the removal of the others.
-    pub fn elements(&mut self, entry: &SnapshotEntry<'_>, elements: &[Box<[u8]>], out: &mut Vec<u8>) {
-        let Value::Object(object) = entry.value else { return };
+    ///
+    /// # Errors
+    /// There is no room for all of them.
+    pub fn elements(
+        &mut self,
+        entry: &SnapshotEntry<'_>,
+        elements: &[Box<[u8]>],
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), NoRoom> {
+        let Value::Object(object) = entry.value else { return Ok(()) };
         let (add, remove) = match object {
             Object::Hash(_) => (&b"HSET"[..], &b"HDEL"[..]),
             Object::Set(_) => (&b"SADD"[..], &b"SREM"[..]),
             Object::SortedSet(_) => (&b"ZADD"[..], &b"ZREM"[..]),
-            Object::List(_) | Object::Stream(_) | Object::Module(_) => return,
+            Object::List(_) | Object::Stream(_) | Object::Module(_) => return Ok(()),
         };
         let mut digits = Digits::new();
         for some in elements.chunks(ELEMENTS_MAX) {
-            self.words.clear();
-            self.ends.clear();
+            room.check(out.len())?;
             let mut gone = Vec::new();
             for element in some {
                 match object {
                     Object::Hash(hash) if let Some(value) = hash.get(element) => {
-                        self.word(element);
-                        self.word(value.as_bytes(&mut digits));
+                        self.word(element, room);
+                        self.word(value.as_bytes(&mut digits), room);
                     }
-                    Object::Set(set) if set.contains(Element::Bytes(element)) => self.word(element),
+                    Object::Set(set) if set.contains(Element::Bytes(element)) => self.word(element, room),
                     Object::SortedSet(set) if let Some(score) = set.score(element) => {
                         let mut text = Vec::new();
                         format_double(score, &mut text);
-                        self.word(&text);
-                        self.word(element);
+                        self.word(&text, room);
+                        self.word(element, room);
                     }
                     _ => gone.push(&element[..]),
                 }
             }
-            self.write_words(add, entry.key, out);
-            self.write_expiries_of_words(entry, out);
+            self.write_words(add, entry, out)?;
             if !gone.is_empty() {
                 write_request(out, [&[remove, entry.key], &gone[..]].concat().into_iter());
             }
         }
+        Ok(())
     }
 
     /// These bytes of a string as they are now.
-    pub fn range(entry: &SnapshotEntry<'_>, range: Range<usize>, out: &mut Vec<u8>) {
-        let Value::String(string) = entry.value else { return };
+    ///
+    /// # Errors
+    /// There is no room for them.
+    pub fn range(
+        entry: &SnapshotEntry<'_>,
+        range: Range<usize>,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), NoRoom> {
+        let Value::String(string) = entry.value else { return Ok(()) };
+        room.check(out.len() + range.len())?;
         let mut digits = Digits::new();
         let parts = string.as_bytes(&mut digits)[range.clone()].chunks(COMMAND_BYTES);
         range.step_by(COMMAND_BYTES).zip(parts).for_each(|(offset, part)| write_bytes(entry.key, offset, part, out));
+        Ok(())
     }
 
     /// Does to the part of a list that has been sent what was done to the list. A change behind that part needs no
@@ -336,7 +380,14 @@ impl ValueWriter {
     }
 
     /// Gathers the offset and the bytes of the next part of a string. Returns true if there are more.
-    fn gather_bytes(&mut self, key: &[u8], text: &[u8], piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+    fn gather_bytes(
+        &mut self,
+        key: &[u8],
+        text: &[u8],
+        piece: &mut Piece,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> bool {
         let begin = piece.sent();
         if begin == 0 {
             // This makes a string of zeros. One that grew with each part would be moved, and might need twice the memory.
@@ -346,18 +397,29 @@ impl ValueWriter {
         piece.set_sent(end);
         // The last part sets the length, if the string has grown.
         if end == text.len() || text[begin..end].iter().fold(0, |any, byte| any | byte) != 0 {
-            self.word(itoa::Buffer::new().format(begin).as_bytes());
-            self.word(&text[begin..end]);
+            self.word(itoa::Buffer::new().format(begin).as_bytes(), room);
+            self.word(&text[begin..end], room);
         }
         end < text.len()
     }
 
     /// Some more of a stream or a module's value, from its copy if it has one.
-    fn go_on_with_copy(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+    fn go_on_with_copy(
+        &mut self,
+        entry: &SnapshotEntry<'_>,
+        piece: &mut Piece,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         let mut copy = piece.copy.take();
         let entry = SnapshotEntry { value: copy.as_ref().map_or(entry.value, Value::Object), ..*entry };
-        let more = (self.go_on_with_stream(&entry, piece, out).or_else(|| go_on_in_chunks(&entry, piece, out)))
-            .unwrap_or_else(|| self.go_on_with_payload(&entry, piece, out));
+        let more = match entry.value {
+            Value::Object(Object::Stream(stream)) if piece.rest.is_some() || streams::is_regular(stream) => {
+                self.go_on_with_stream(&entry, stream, piece, room, out)
+            }
+            _ => go_on_in_chunks(&entry, piece, out)
+                .map_or_else(|| self.go_on_with_payload(&entry, piece, room, out), Ok),
+        };
         if let (Some(Object::Stream(stream)), Some(rest)) = (&mut copy, &piece.rest) {
             // Or the copy would keep alive all that is trimmed meanwhile.
             stream.log.forget_before(rest.sent_below());
@@ -366,29 +428,43 @@ impl ValueWriter {
         more
     }
 
-    /// Some more of a stream, and whether there is still more. `None` for a value that commands cannot make.
-    fn go_on_with_stream(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> Option<bool> {
-        let Value::Object(Object::Stream(stream)) = entry.value else { return None };
+    /// Some more of a stream that commands can make, and whether there is still more.
+    fn go_on_with_stream(
+        &mut self,
+        entry: &SnapshotEntry<'_>,
+        stream: &Stream,
+        piece: &mut Piece,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         if let Some(rest) = &mut piece.rest {
-            let more = rest.go_on(entry.key, stream, out);
+            let more = rest.go_on(entry.key, stream, room, out)?;
             if !more && entry.expiry.is_some() {
                 ValueWriter::expiry(entry, out);
             }
-            return Some(more);
+            return Ok(more);
         }
-        let (outline, rest) = streams::is_regular(stream).then(|| StreamRest::behind_outline(stream))?;
-        self.whole(&SnapshotEntry { value: Value::Object(&Object::Stream(outline)), expiry: None, ..*entry }, out);
+        let (outline, rest) = StreamRest::behind_outline(stream);
+        self.whole(
+            &SnapshotEntry { value: Value::Object(&Object::Stream(outline)), expiry: None, ..*entry },
+            room,
+            out,
+        )?;
         piece.rest = Some(rest);
-        Some(true)
+        Ok(true)
     }
 
-    /// A command of the words that have been gathered, if there are any.
-    fn write_words(&self, name: &[u8], key: &[u8], out: &mut Vec<u8>) {
-        if self.ends.is_empty() {
-            return;
+    /// Writes a command of the words that have been gathered, if there are any, and forgets them.
+    fn write_words(&mut self, name: &[u8], entry: &SnapshotEntry<'_>, out: &mut Vec<u8>) -> Result<(), NoRoom> {
+        if !self.lacks_word && !self.ends.is_empty() {
+            let all: Vec<&[u8]> = [name, entry.key].into_iter().chain(self.gathered_words()).collect();
+            write_request(out, all.into_iter());
+            self.write_expiries_of_words(entry, out);
         }
-        let all: Vec<&[u8]> = [name, key].into_iter().chain(self.gathered_words()).collect();
-        write_request(out, all.into_iter());
+        self.words.clear();
+        self.words.shrink_to(KEPT_BYTES_MAX);
+        self.ends.clear();
+        if std::mem::take(&mut self.lacks_word) { Err(NoRoom) } else { Ok(()) }
     }
 
     /// The expiries of the fields among the words that have been gathered, if the value is a hash with expiries.
@@ -402,15 +478,22 @@ impl ValueWriter {
     }
 
     /// Nothing is sent before the payload is whole: what others send over the same connection must not come into the middle of it.
-    fn go_on_with_payload(&mut self, entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> bool {
+    fn go_on_with_payload(
+        &mut self,
+        entry: &SnapshotEntry<'_>,
+        piece: &mut Piece,
+        room: CopyRoom<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         let Some(mut payload) = piece.payload.take().or_else(|| Partial::begin(entry.value, &mut self.encoder)) else {
-            self.whole(entry, out);
-            return false;
+            return self.whole(entry, room, out).map(|()| false);
         };
         let (_, more) = payload.go_on(entry.value, &mut self.encoder, PAYLOAD_STEP_BYTES);
+        // The command is a second copy.
+        room.check(payload.len_bytes())?;
         if more {
             piece.payload = Some(payload);
-            return true;
+            return Ok(true);
         }
         let mut number = itoa::Buffer::new();
         let ttl = number.format(entry.expiry.map_or(0, UnixMillis::get));
@@ -424,12 +507,16 @@ impl ValueWriter {
         for word in [&b"REPLACE"[..], b"ABSTTL"] {
             write_word(out, [word].into_iter());
         }
-        false
+        Ok(false)
     }
 
-    fn word(&mut self, bytes: &[u8]) {
-        self.words.extend_from_slice(bytes);
-        self.ends.push(self.words.len());
+    /// Gathers a word, if there is room for it here and in its command.
+    fn word(&mut self, bytes: &[u8], room: CopyRoom<'_>) {
+        self.lacks_word = self.lacks_word || room.check(self.words.len() + 2 * bytes.len()).is_err();
+        if !self.lacks_word {
+            self.words.extend_from_slice(bytes);
+            self.ends.push(self.words.len());
+        }
     }
 
     fn gathered_words(&self) -> impl Iterator<Item = &[u8]> {

@@ -33,6 +33,9 @@ const SHARED_BYTES_MIN: usize = 2 << 10;
 /// Why a job fails whose target lets too much wait.
 const TOO_SLOW: &str = "Connection lost to target. It reads too slowly: more waits for it than \
     client-output-buffer-limit allows for a replica";
+/// Why a job fails whose walk has no room for a value.
+pub(super) const NO_ROOM: &str =
+    "Ran out of memory (OOM) during slot export. The source has no room to copy a large value";
 
 /// One core's state.
 #[derive(Default)]

@@ -112,6 +112,8 @@ impl Feature for MigrationDriver {
                 return host.on_first(|host| export::chunk_came(host, from, job, bytes, shared, keys));
             }
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
+            Said::Hold { job, slot } => return own.traffic.hold_for_walk(job, from, slot),
+            Said::NoRoom(job) => (Some(job), Some(Event::Broken(export::NO_ROOM.to_owned()))),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
             Said::Prepared(job) => return host.on_first(|host| import::core_has_prepared(host, job)),
             Said::Feed { name, to_save } => return safeguard::feed(host, name, to_save.as_deref()),
@@ -207,7 +209,7 @@ impl Feature for MigrationDriver {
 
 #[inline]
 pub fn walk_urgency(host: &impl Host) -> Option<Urgency> {
-    state(host).exporting.exports.has_work().then_some(Urgency::Normal)
+    state(host).exporting.exports.has_work(&host.core().view).then_some(Urgency::Normal)
 }
 
 pub fn continue_walk(host: &mut impl Host, slice: TimeSlice) {
@@ -465,6 +467,7 @@ fn publish(host: &mut impl FirstHost) {
     let jobs = &host.node().migrations;
     let mut held = jobs.held_slots();
     held.extend(jobs.under_way().filter(|job| traffic.is_braking(job.name)).flat_map(|job| job.slots.iter()));
+    held.extend(jobs.under_way().flat_map(|job| traffic.held_for_walks(job.name)));
     let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
     let view = MigrationView {
         held: some(held),

@@ -198,7 +198,7 @@ spec:
       terminationGracePeriodSeconds: 660
       containers:
         - name: node
-          image: "slotcore:0.16.0"
+          image: "slotcore:0.17.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -143,7 +143,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: node
-          image: "slotcore:0.16.0"
+          image: "slotcore:0.17.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

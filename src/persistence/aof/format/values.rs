@@ -43,8 +43,8 @@ const STRING_BYTES_MIN: usize = 256 << 10;
 /// A buffer that has grown beyond so many bytes is freed after its use.
 const KEPT_BYTES_MAX: usize = 16 * COMMAND_BYTES;
 
-/// What a RESTORE has beside its key and its payload, at most.
-const HEAD_BYTES: usize = 128;
+/// What a RESTORE has beside its key and its payload, at most, and what `write_word` reserves behind the payload.
+const HEAD_BYTES: usize = 256;
 /// Bytes of a payload that are made in one go.
 const PAYLOAD_STEP_BYTES: usize = 32 << 10;
 

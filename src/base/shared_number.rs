@@ -21,6 +21,11 @@ impl SharedNumber {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Adds to the number, which must not become negative. Returns the number before.
+    pub fn add(&self, change: i64) -> u64 {
+        self.0.fetch_add(change.cast_unsigned(), Ordering::SeqCst)
+    }
+
     /// Sets the number, unless it is greater already.
     pub fn raise_to(&self, number: u64) {
         self.0.fetch_max(number, Ordering::SeqCst);

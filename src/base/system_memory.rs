@@ -12,6 +12,13 @@ use super::cgroups::{self, Reader, Version, read_text};
 const MAXMEMORY_MAX_PERCENT: u64 = 80;
 /// The share that warnings advise.
 pub const MAXMEMORY_ADVISED_PERCENT: u64 = 70;
+/// All cgroups of the process are read at least so often. In between, only the tightest one is.
+const SURVEY_EVERY_MS: u64 = 1000;
+/// cgroup v1 does not say how much of the kernel's memory is cache, such as the names of files. All is taken for cache but so much,
+/// this fraction of the limit for page tables, and so much for the thread and the ring of each core.
+const KERNEL_BYTES: u64 = 2 << 20;
+const KERNEL_DIVISOR: u64 = 256;
+const KERNEL_BYTES_PER_CORE: u64 = 160 << 10;
 
 /// The number of KiB behind `name` in one of the kernel's tables, in bytes. `None` if it cannot be read.
 pub fn kib_line(path: &str, name: &str) -> Option<u64> {
@@ -77,6 +84,19 @@ pub struct AvailableMemory {
     /// The text of /proc/self/cgroup, and the cgroups that it means. Finding them takes the table of mounts, which can be long.
     memberships: String,
     cgroups: Vec<Cgroup>,
+    /// The last survey of all of them, if a cgroup had less left than the machine.
+    tightest: Option<Tightest>,
+    /// What the kernel keeps for the threads and rings of the process.
+    threads_bytes: u64,
+}
+
+/// The cgroup that had the least memory left. For a second, it alone is read again.
+#[derive(Clone, Copy)]
+struct Tightest {
+    index: usize,
+    limit_bytes: u64,
+    usable_bytes: u64,
+    until_ms: u64,
 }
 
 /// One result of [`AvailableMemory::measure`].
@@ -86,16 +106,36 @@ pub struct Measurement {
     pub available_bytes: u64,
     /// As [`usable_bytes`].
     pub usable_bytes: u64,
+    /// As [`anonymous_bytes`].
+    pub anonymous_bytes: u64,
 }
 
 impl AvailableMemory {
-    /// `None` without /proc. Its cost depends on the machine, so the tests that count instructions leave it out, by its name.
-    #[inline(never)]
-    pub fn measure(&mut self) -> Option<Measurement> {
-        self.measure_with(&read_text)
+    /// For a node with so many cores.
+    pub fn new(cores_count: usize) -> AvailableMemory {
+        AvailableMemory { threads_bytes: KERNEL_BYTES_PER_CORE * cores_count as u64, ..AvailableMemory::default() }
     }
 
-    fn measure_with(&mut self, read: Reader<'_>) -> Option<Measurement> {
+    /// `now_ms` is monotonic. `None` without /proc. The cost depends on the machine, so the tests that count instructions leave
+    /// this function out, by its name.
+    #[inline(never)]
+    pub fn measure(&mut self, now_ms: u64) -> Option<Measurement> {
+        let anonymous_bytes = anonymous_bytes()?;
+        let (left_bytes, usable_bytes) = self.measure_with(&read_text, now_ms)?;
+        // A cgroup may hide its usage, and on a host with many CPUs its figures lag.
+        let available_bytes = left_bytes.min(usable_bytes.saturating_sub(anonymous_bytes));
+        Some(Measurement { available_bytes, usable_bytes, anonymous_bytes })
+    }
+
+    /// The available and the usable bytes.
+    fn measure_with(&mut self, read: Reader<'_>, now_ms: u64) -> Option<(u64, u64)> {
+        if let Some(known) = self.tightest.take().filter(|known| now_ms < known.until_ms)
+            && let Some((limit_bytes, left_bytes)) = self.cgroups[known.index].limit_and_rest(read, self.threads_bytes)
+            && limit_bytes == known.limit_bytes
+        {
+            self.tightest = Some(known);
+            return Some((left_bytes, known.usable_bytes));
+        }
         let memberships = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
         if memberships != self.memberships {
             self.cgroups = cgroups(read).unwrap_or_default();
@@ -103,16 +143,26 @@ impl AvailableMemory {
         }
         let table = read("/proc/meminfo".as_ref())?;
         let machine_bytes = kib_field(&table, "MemTotal:")?;
-        let mut usable_bytes = machine_bytes;
-        let left_in = |cgroup: &Cgroup| {
-            let limit_bytes = cgroup.limit_bytes(read).filter(|bytes| *bytes <= machine_bytes)?;
+        let mut available_bytes = kib_field(&table, "MemAvailable:").unwrap_or(machine_bytes);
+        let (mut usable_bytes, mut tightest) = (machine_bytes, None);
+        for (index, cgroup) in self.cgroups.iter().enumerate() {
+            let limited = cgroup
+                .limit_and_rest(read, self.threads_bytes)
+                .filter(|(limit_bytes, _)| *limit_bytes <= machine_bytes);
+            let Some((limit_bytes, left_bytes)) = limited else { continue };
             usable_bytes = usable_bytes.min(limit_bytes);
-            // A cgroup that hides its usage gives no room beyond what `maxmemory` implies.
-            Some(cgroup.used_bytes(read).map_or(0, |used_bytes| limit_bytes.saturating_sub(used_bytes)))
-        };
-        let available_bytes =
-            self.cgroups.iter().filter_map(left_in).chain(kib_field(&table, "MemAvailable:")).min()?;
-        Some(Measurement { available_bytes, usable_bytes })
+            if left_bytes <= available_bytes {
+                available_bytes = left_bytes;
+                tightest = Some((index, limit_bytes));
+            }
+        }
+        self.tightest = tightest.map(|(index, limit_bytes)| Tightest {
+            index,
+            limit_bytes,
+            usable_bytes,
+            until_ms: now_ms + SURVEY_EVERY_MS,
+        });
+        Some((available_bytes, usable_bytes))
     }
 }
 
@@ -122,20 +172,24 @@ struct CgroupNames {
     /// The line of memory.stat with the lowest limit of all parents, which a container cannot see otherwise.
     inherited_limit: Option<&'static str>,
     usage: &'static str,
+    /// The file with the kernel's own memory, if memory.stat does not say how much of that is cache.
+    kernel_usage: Option<&'static str>,
     /// The lines of memory.stat with what the kernel can drop. Files in tmpfs are in none of them.
     caches: &'static [&'static str],
 }
 
 const V1_NAMES: CgroupNames = CgroupNames {
     limits: &["memory.limit_in_bytes"],
-    inherited_limit: Some("hierarchical_memory_limit "),
+    inherited_limit: Some("hierarchical_memory_limit"),
     usage: "memory.usage_in_bytes",
+    kernel_usage: Some("memory.kmem.usage_in_bytes"),
     caches: &["total_active_file", "total_inactive_file"],
 };
 const V2_NAMES: CgroupNames = CgroupNames {
     limits: &["memory.max", "memory.high"],
     inherited_limit: None,
     usage: "memory.current",
+    kernel_usage: None,
     caches: &["active_file", "inactive_file", "slab_reclaimable"],
 };
 
@@ -150,25 +204,27 @@ impl Cgroup {
         read(&self.folder.join(file))?.trim().parse().ok()
     }
 
-    fn limit_bytes(&self, read: Reader<'_>) -> Option<u64> {
-        let inherited = self.names.inherited_limit.and_then(|name| {
-            read(&self.folder.join("memory.stat"))?.lines().find_map(|line| line.strip_prefix(name)?.parse().ok())
-        });
-        self.names.limits.iter().filter_map(|file| self.number(read, file)).chain(inherited).min()
-    }
-
-    /// What all its processes use, without the page cache.
-    fn used_bytes(&self, read: Reader<'_>) -> Option<u64> {
-        let usage_bytes = self.number(read, self.names.usage)?;
-        let table = read(&self.folder.join("memory.stat"))?;
-        let lines = table.lines().filter_map(|line| line.split_once(' '));
-        let caches = lines.filter(|(name, _)| self.names.caches.contains(name));
-        Some(caches.filter_map(|(_, bytes)| bytes.parse().ok()).fold(usage_bytes, u64::saturating_sub))
+    /// Its limit, and what all its processes leave of that. Page cache counts as free, and so does a usage that is hidden.
+    fn limit_and_rest(&self, read: Reader<'_>, threads_bytes: u64) -> Option<(u64, u64)> {
+        let own_bytes = self.names.limits.iter().filter_map(|file| self.number(read, file)).min();
+        if own_bytes.is_none() && self.names.inherited_limit.is_none() {
+            return None;
+        }
+        let table = read(&self.folder.join("memory.stat")).unwrap_or_default();
+        let usage_bytes = self.number(read, self.names.usage).unwrap_or(0);
+        let fields = || table.lines().filter_map(|line| line.split_once(' '));
+        let inherited = fields().find(|(name, _)| Some(*name) == self.names.inherited_limit);
+        let limit_bytes = own_bytes.into_iter().chain(inherited.and_then(|(_, bytes)| bytes.parse().ok())).min()?;
+        let caches = fields().filter(|(name, _)| self.names.caches.contains(name));
+        let used_bytes = caches.filter_map(|(_, bytes)| bytes.parse().ok()).fold(usage_bytes, u64::saturating_sub);
+        let kernel_bytes = self.names.kernel_usage.and_then(|file| self.number(read, file)).unwrap_or(0);
+        let slab_bytes = kernel_bytes.saturating_sub(KERNEL_BYTES + limit_bytes / KERNEL_DIVISOR + threads_bytes);
+        Some((limit_bytes, limit_bytes.saturating_sub(used_bytes.saturating_sub(slab_bytes))))
     }
 }
 
 fn lowest_limit(read: Reader<'_>) -> Option<u64> {
-    cgroups(read)?.iter().filter_map(|cgroup| cgroup.limit_bytes(read)).min()
+    cgroups(read)?.iter().filter_map(|cgroup| Some(cgroup.limit_and_rest(read, 0)?.0)).min()
 }
 
 fn cgroups(read: Reader<'_>) -> Option<Vec<Cgroup>> {
@@ -232,9 +288,10 @@ mod tests {
         let own = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts), ("/proc/meminfo", table)];
         let all = [&own, files].concat();
         let read = |path: &Path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, it)| (*it).to_owned());
-        let measured = gauge.measure_with(&read)?;
-        assert_eq!(measured.usable_bytes, lowest_limit(&read).unwrap_or(u64::MAX).min(100 << 10));
-        Some(measured.available_bytes)
+        gauge.tightest = None;
+        let (available_bytes, usable_bytes) = gauge.measure_with(&read, 0)?;
+        assert_eq!(usable_bytes, lowest_limit(&read).unwrap_or(u64::MAX).min(100 << 10));
+        Some(available_bytes)
     }
 
     #[test]
@@ -252,7 +309,8 @@ mod tests {
             ("/cg/hidden/memory.max", "9000"),
         ];
         let gauge = &mut AvailableMemory::default();
-        for (groups, bytes) in [("0::/pod/node", 2100), ("0::/large", 50 << 10), ("0::/", 50 << 10), ("0::/hidden", 0)]
+        for (groups, bytes) in
+            [("0::/pod/node", 2100), ("0::/large", 50 << 10), ("0::/", 50 << 10), ("0::/hidden", 9000)]
         {
             assert_eq!(available(gauge, groups, V2, &files), Some(bytes), "{groups}");
         }
@@ -263,6 +321,43 @@ mod tests {
             ("/cg/memory.stat", "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 400"),
         ];
         assert_eq!(available(gauge, "4:memory:/", mounts, &files), Some(700));
+    }
+
+    #[test]
+    fn the_tightest_cgroup_alone_is_read_again_for_a_second_or_until_its_limit_changes() {
+        let gauge = &mut AvailableMemory::default();
+        let measurements = [(0, "9000", "1000", "0"), (1, "9000", "2000", "19000"), (2, "8000", "2000", "19000")];
+        let later = [(3, "8000", "2000", "18000"), (4, "8000", "7500", "18000"), (1002, "8000", "7500", "18000")];
+        let found = [measurements, later].concat().into_iter().map(|(now_ms, limit, own_usage, pod_usage)| {
+            let files = [
+                ("/proc/self/cgroup", "0::/pod/node"),
+                ("/proc/self/mountinfo", V2),
+                ("/proc/meminfo", "MemTotal:  100 kB\nMemAvailable:  50 kB"),
+                ("/cg/pod/memory.max", "20000"),
+                ("/cg/pod/memory.current", pod_usage),
+                ("/cg/pod/node/memory.max", limit),
+                ("/cg/pod/node/memory.current", own_usage),
+            ];
+            let read = |path: &Path| files.iter().find(|(name, _)| Path::new(name) == path).map(|it| it.1.to_owned());
+            gauge.measure_with(&read, now_ms).unwrap().0
+        });
+        assert_eq!(found.collect::<Vec<_>>(), [8000, 7000, 1000, 2000, 2000, 500]);
+    }
+
+    #[test]
+    fn on_cgroup_v1_the_kernel_s_memory_is_cache_beyond_what_a_node_needs() {
+        let cgroup = Cgroup { folder: PathBuf::new(), names: &V1_NAMES };
+        let left_mib = |kernel_mib: u64| {
+            let files = [
+                ("memory.limit_in_bytes", 256),
+                ("memory.usage_in_bytes", 250),
+                ("memory.kmem.usage_in_bytes", kernel_mib),
+            ];
+            let read =
+                |path: &Path| files.iter().find(|(name, _)| Path::new(name) == path).map(|it| (it.1 << 20).to_string());
+            cgroup.limit_and_rest(&read, 1 << 20).unwrap().1 >> 20
+        };
+        assert_eq!([2, 4, 54].map(left_mib), [6, 6, 56]);
     }
 
     #[test]

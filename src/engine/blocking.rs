@@ -61,7 +61,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     if let Some(read) = core.running.long_read.take() {
         core.running.long_reads.admit(
             read,
-            core.memory.ledger().next_job_number(),
+            core.memory.ledger().next_ticket(),
             call,
             sequence,
             core.time.nanos.now_ns(),

@@ -13,7 +13,7 @@ use super::client::Client;
 use super::core::{Core, FirstCore};
 use super::error::CommandError;
 use super::long_reads::{self, LongRead};
-use super::memory::{CoreMemory, Room, WorkBudget};
+use super::memory::{CoreMemory, Room, Use, WorkBudget};
 use super::origin::Check;
 use super::running::RunningCommand;
 use super::spec::CommandResult;
@@ -298,8 +298,8 @@ impl<'a> DataContext<'a> {
             return Ok(());
         }
         let copy = self.keyspace.share_value(db, key).expect("the value of a module has just been read");
-        // It needs no claim: the other cores hear of each of its slices.
-        self.reply.allow_memory(self.memory.work.request_bytes_max());
+        // It needs no reservation: the other cores hear of each of its slices.
+        self.reply.allow_memory(self.memory.work.limit_bytes(Use::Reply));
         self.running.long_read = Some(LongRead::new(copy, args, &self.reply, timeout_ms, read));
         Ok(())
     }

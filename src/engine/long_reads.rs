@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use super::call::{Call, Caller};
 use super::error::CommandError;
-use super::memory::{self, CoreMemory, LARGE_WORK_BYTES, Ledger, WorkBudget};
+use super::memory::{CoreMemory, LARGE_WORK_BYTES};
 use super::scheduler::TimeSlice;
 use super::spec::CommandResult;
 use super::stats::CoreStats;
@@ -41,7 +41,7 @@ pub struct LongRead {
 /// A read whose client waits.
 struct Running {
     read: LongRead,
-    /// Its place among the jobs of the node.
+    /// Its ticket in the line for memory.
     number: u64,
     command: CommandId,
     caller: Caller,
@@ -119,7 +119,7 @@ impl LongReads {
 
     #[inline(never)]
     fn has_next(&self, memory: &CoreMemory, nanos: &NanoClock) -> bool {
-        self.next(&memory.work, memory.ledger(), nanos.now_ns()).is_some()
+        self.next(memory, nanos.now_ns()).is_some()
     }
 
     /// Whether any read runs, or waits for memory.
@@ -135,10 +135,10 @@ impl LongReads {
 
     /// The place of the first read that is overdue, or need not wait for memory.
     #[inline(never)]
-    fn next(&self, budget: &WorkBudget, ledger: &dyn Ledger, now_ns: u64) -> Option<usize> {
-        self.running.iter().position(|running| {
-            running.is_overdue(now_ns) || memory::may_job_grow(budget, ledger, running.number, running.memory_bytes)
-        })
+    fn next(&self, memory: &CoreMemory, now_ns: u64) -> Option<usize> {
+        self.running
+            .iter()
+            .position(|running| running.is_overdue(now_ns) || memory.may_job_grow(running.number, running.memory_bytes))
     }
 
     /// The number of the oldest read that must wait for its turn while memory is short, or 0.
@@ -190,7 +190,7 @@ impl LongReads {
                 return None;
             }
         }
-        let place = self.next(&memory.work, memory.ledger(), slice_begun_ns);
+        let place = self.next(memory, slice_begun_ns);
         let mut running = self.running.remove(place?)?;
         let before_bytes = memory.work_bytes();
         let end_bytes = before_bytes.saturating_add_unsigned(memory.work.step_bytes(running.memory_bytes));

@@ -22,15 +22,12 @@ mod replies;
 
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{
-    counted_bytes, follow_system, note_growth, publish, renew_allowances, reserve_for_idle_work, unbudgeted_room_bytes,
+    counted_bytes, follow_backstop, follow_system, note_growth, publish, renew_allowances, reserve_for_idle_work,
     update_budget,
 };
-pub use admission::{is_large_call, may_exceed};
+pub use admission::{bytes_of_call, bytes_of_commands};
 pub use by_core::HeldMemory;
-pub use queues::{
-    Copies, HUGE_WRITE_BYTES, is_huge, is_queue_full, keeps_large_arguments, may_be_huge, queued_bytes,
-    room_for_copies_bytes,
-};
+pub use queues::{copies_bytes, is_huge, is_queue_full, may_be_huge, queued_bytes, recorded_copies_count};
 pub(super) use queues::{is_forwarded_write_too_large, is_write_too_large};
 pub(super) use replies::note_cut_reply;
 pub use replies::{charge_reply, handle_overrun, limit_reply, output_bytes_max, read_again, reply_bytes_max};
@@ -40,8 +37,8 @@ use super::call::Call;
 use super::core::{Core, Effect};
 use super::flush;
 use super::loans;
+use super::memory::Figure;
 use super::memory::shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
-use super::memory::size;
 use super::origin::Check;
 use super::spec::Flags;
 use crate::base::account::{DataBuffer, data_bytes};
@@ -115,11 +112,11 @@ pub fn lacks_memory(core: &mut Core) -> bool {
     core.view.config.maxmemory.bytes != 0 && is_full(core)
 }
 
-/// The bytes that eviction has still to free. `None` if this node evicts nothing.
-pub fn unevicted_bytes(core: &Core) -> Option<usize> {
+/// Whether this node evicts keys when it is above its limit.
+fn may_evict(core: &Core) -> bool {
     let view = &core.view;
     let is_exempt = view.config.maxmemory.bytes == 0 || view.replication.role.is_replica() || view.disk.loading;
-    eviction_rule(core).filter(|_| !is_exempt).map(|_| size(excess_bytes(core)))
+    !is_exempt && eviction_rule(core).is_some()
 }
 
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
@@ -178,10 +175,10 @@ fn relieve(core: &mut Core) -> Pressure {
         return Pressure::None;
     }
     let begun_ns = core.time.nanos.now_ns();
-    let is_ahead = core.memory.ledger().expected_bytes() > 0;
+    let is_cut = core.memory.ledger().figure(Figure::CutBytes) > 0;
     let pressure = match ease(core, begun_ns) {
-        // No write is refused for one that has not arrived.
-        Pressure::Full if is_ahead && counted_bytes(core).unsigned_abs() <= core.view.config.maxmemory.bytes => {
+        // No write is refused for the cut of the backstop.
+        Pressure::Full if is_cut && counted_bytes(core).unsigned_abs() <= core.view.config.maxmemory.bytes => {
             Pressure::None
         }
         pressure => pressure,

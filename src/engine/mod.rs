@@ -36,6 +36,7 @@ pub mod fieldsets;
 pub mod flush;
 pub mod gate;
 pub mod group_users;
+pub mod holds;
 pub mod host;
 pub mod hot_key_session;
 pub mod hot_keys;

@@ -9,6 +9,7 @@ pub mod views;
 
 use super::context::FirstContext;
 use super::error::CommandError;
+use super::memory::Use;
 use super::origin::{Check, Origin};
 use super::view::NodeState;
 
@@ -390,7 +391,7 @@ pub fn reply_of(
         }
         Ok(Outcome::Page(reply, cursor)) => {
             let now_ms = core.time.clock.monotonic_us() / 1000;
-            let limit_bytes = core.memory.work.limit_bytes();
+            let limit_bytes = core.memory.work.limit_bytes(Use::All);
             core.node_mut().search.cursors.keep(cursor, now_ms, limit_bytes).map(|()| reply).map_err(CommandError::from)
         }
         Err(Stop::Refused(error)) => Err(error.into()),

@@ -3,22 +3,22 @@
 //!
 //! | Kind | Who waits | Stalls |
 //! |---|---|---|
-//! | Pause | Whatever may change data or be replicated, at the gate. No key expires or is evicted | `ClientPause`, `Handover`, `CutOff`, `SlowCore` |
-//! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression`, `FullContainer` |
+//! | Hold | Writes, before they run | The rows of `holds` |
 //! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `SyncThrottle`, `Search` |
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
-//! | Large requests | Those with large replies or arguments (`runtime::server::congestion`) | `WorkMemory` |
+//! | Large work | What finds no room in the line (`memory::line`) | `WorkMemory` |
 //!
 //! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `rules`.
 
+use super::holds::{BY_ENTRY, Entry, HOLDS, Hold, Kind, guards_of};
 use super::view::NodeView;
 use crate::base::clock::{Clock, UnixMillis};
 use crate::base::guards::{Guard, GuardSet};
 use crate::base::verdict::Reason;
 use crate::keyspace::{Keyspace, search};
 
-const NODE_PAUSES: GuardSet = GuardSet::NONE.with(Guard::Handover).with(Guard::CutOff).with(Guard::SlowCore);
-const NO_ROOM: GuardSet = GuardSet::NONE.with(Guard::Disk).with(Guard::Compression).with(Guard::FullContainer);
+const PAUSES: GuardSet = guards_of(Entry::Client, Some(Kind::Pause));
+const NO_ROOM: GuardSet = guards_of(Entry::Client, Some(Kind::NoRoom));
 const THROTTLES: GuardSet = GuardSet::NONE.with(Guard::Replica).with(Guard::SyncThrottle);
 /// These concern only a core whose records go to core 0.
 const OF_RECORDS: GuardSet = THROTTLES.with(Guard::Merge);
@@ -28,9 +28,9 @@ const OF_RECORDS: GuardSet = THROTTLES.with(Guard::Merge);
 pub struct Stalls {
     /// Those that have been reported. [`Stalls::present`] adds those that follow from the time or from the keys.
     reported: GuardSet,
-    /// Whether `reported` had one of `NO_ROOM` at the last [`Stalls::update`]. It changes only between requests of the slow path, so
+    /// Those of `NO_ROOM` that `reported` had at the last [`Stalls::update`]. It changes only between requests of the slow path, so
     /// that the fast path and the gate agree.
-    lacks_room: bool,
+    without_room: GuardSet,
     client_pause_end: Option<UnixMillis>,
     pauses_reads: bool,
     /// Replies have waited long for the in-sync set.
@@ -58,10 +58,38 @@ impl Stalls {
         self.reported.has(stall)
     }
 
+    /// Admits a write that comes by this entry. `is_concerned` says whether the work counts as a write for a kind of hold.
+    ///
+    /// # Errors
+    /// The first hold that makes it wait.
+    #[inline]
+    pub fn admit(
+        &self,
+        entry: Entry,
+        now: UnixMillis,
+        is_concerned: impl Fn(Kind) -> bool,
+    ) -> Result<(), &'static Hold> {
+        let mut raised = self.reported.common(PAUSES);
+        raised.extend(self.without_room);
+        raised.set(Guard::ClientPause, self.is_paused_by_client(now));
+        let raised = raised.common(BY_ENTRY[entry as usize]);
+        if raised.is_empty() {
+            return Ok(());
+        }
+        std::hint::cold_path();
+        HOLDS.iter().find(|hold| raised.has(hold.guard) && is_concerned(hold.kind)).map_or(Ok(()), Err)
+    }
+
+    /// The guard of the first hold of this kind for a write that comes by this entry.
+    #[inline]
+    pub fn holder(&self, entry: Entry, kind: Kind, now: UnixMillis) -> Option<Guard> {
+        self.admit(entry, now, |of_hold| of_hold == kind).err().map(|hold| hold.guard)
+    }
+
     /// Whether writes wait at the gate for the disk, for compression or for memory.
     #[inline]
     pub fn lacks_room(&self) -> bool {
-        self.lacks_room
+        !self.without_room.is_empty()
     }
 
     /// Whether writes are limited for a replica.
@@ -118,7 +146,7 @@ impl Stalls {
     /// Whether any pause is in force. The data must not change then.
     #[inline]
     pub fn is_paused(&self, now: UnixMillis) -> bool {
-        self.reported.has_any(NODE_PAUSES) || self.is_paused_by_client(now)
+        self.reported.has_any(PAUSES) || self.is_paused_by_client(now)
     }
 
     /// Whether a pause holds a request at the gate. With `writes`, the request may change data or be replicated.
@@ -126,9 +154,10 @@ impl Stalls {
         if writes { self.is_paused(now) } else { self.pauses_late(false, now) }
     }
 
-    /// Whether a pause holds a request that has passed the gate before. A core that is cut off ends what it has begun.
+    /// Whether a pause holds a request that has passed the gate before.
     pub fn pauses_late(&self, writes: bool, now: UnixMillis) -> bool {
-        self.has(Guard::Handover) && writes || self.is_paused_by_client(now) && (self.pauses_reads || writes)
+        let holder = self.holder(Entry::Late, Kind::Pause, now);
+        holder.is_some_and(|guard| writes || guard == Guard::ClientPause && self.pauses_reads)
     }
 
     /// What the node's verdict says of the pause that holds reads, or with `writes` writes.
@@ -152,12 +181,8 @@ impl Stalls {
 
     /// The guard for which a request waits that a pause, a migration or a brief load holds.
     pub fn pausing_guard(&self, view: &NodeView, clock: &Clock) -> Guard {
-        match self.reported.iter().find(|guard| NODE_PAUSES.has(*guard)) {
-            _ if self.is_paused_by_client(clock.unix()) => Guard::ClientPause,
-            Some(guard) => guard,
-            None if view.disk.loading => Guard::Loading,
-            None => Guard::Migration,
-        }
+        let otherwise = if view.disk.loading { Guard::Loading } else { Guard::Migration };
+        self.holder(Entry::Client, Kind::Pause, clock.unix()).unwrap_or(otherwise)
     }
 
     /// Whether a pause or a migration may make requests wait at the gate.
@@ -169,7 +194,7 @@ impl Stalls {
     /// Whether the requests that a pause holds are dropped when their client closes. That is so for the long pauses: a primary
     /// that is cut off from the other nodes, and CLIENT PAUSE unless the node itself makes requests wait too.
     pub fn drops_abandoned_requests(&self, view: &NodeView, clock: &Clock) -> bool {
-        let is_held = self.reported.has_any(NODE_PAUSES) || view.migration.held.is_some();
+        let is_held = self.reported.has_any(PAUSES) || view.migration.held.is_some();
         view.cluster.is_cut_off || self.is_paused_by_client(clock.unix()) && !is_held
     }
 
@@ -189,13 +214,33 @@ impl Stalls {
     #[inline]
     pub(super) fn update(&mut self, view: &NodeView, is_budget_spent: bool) {
         self.set(Guard::Disk, (is_budget_spent || self.disk_behind_since_us.is_some()) && view.disk.refusal.is_none());
-        self.lacks_room = self.reported.has_any(NO_ROOM);
+        self.without_room = self.reported.common(NO_ROOM);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_entry_waits_for_the_holds_of_its_column() {
+        use Entry::{Background, Client, Import, Late, Stream};
+        for (guard, held) in [
+            (Guard::CutOff, &[Client][..]),
+            (Guard::Handover, &[Client, Late]),
+            (Guard::Compression, &[Client, Late, Import]),
+            (Guard::FullContainer, &[Client, Late, Stream, Import, Background]),
+        ] {
+            let mut stalls = Stalls::default();
+            stalls.set(guard, true);
+            stalls.without_room = stalls.reported.common(NO_ROOM);
+            for entry in [Client, Late, Stream, Import, Background] {
+                let holder = stalls.admit(entry, UnixMillis(0), |_| true).err().map(|hold| hold.guard);
+                assert_eq!(holder, held.contains(&entry).then_some(guard), "{guard:?}, {entry:?}");
+                assert!(stalls.admit(entry, UnixMillis(0), |_| false).is_ok());
+            }
+        }
+    }
 
     #[test]
     fn stalls_begin_and_end_one_by_one() {

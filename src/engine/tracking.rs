@@ -12,6 +12,7 @@ use super::client::Client;
 use super::core::{Core, Effect};
 use super::delivery::{self, Delivery};
 use super::keys;
+use super::memory::{Posted, Use};
 use super::scripts::Held;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
@@ -134,7 +135,7 @@ fn invalidate_all_here(core: &mut Core) {
 #[inline(always)]
 fn excess(core: &Core) -> usize {
     let (count, max) = (core.keyspace.readers().keys_count() as u64, core.view.config.tracking_table_max_keys);
-    core.memory.ledger().enter_tracked_keys(core.keys_owner(), count);
+    core.memory.ledger().post_for(core.keys_owner(), Posted::TrackedKeys, count);
     if count == 0 {
         return 0;
     }
@@ -149,7 +150,7 @@ fn excess_over(core: &Core, max: u64) -> usize {
     if count <= share {
         0
     } else {
-        (count - share).min(core.memory.ledger().tracked_keys().saturating_sub(max)) as usize
+        (count - share).min(core.memory.ledger().posted(Posted::TrackedKeys).saturating_sub(max)) as usize
     }
 }
 
@@ -162,7 +163,7 @@ pub fn memory_bytes(core: &Core) -> usize {
 /// that the keys of other cores have as many readers as its own.
 fn unfit_count(core: &Core) -> usize {
     let readers = core.keyspace.readers();
-    let pairs_max = core.memory.work.limit_bytes() / 2 / PAIR_BYTES;
+    let pairs_max = core.memory.work.limit_bytes(Use::All) / 2 / PAIR_BYTES;
     if readers.pairs_count() <= pairs_max / core.view.owners.cores_count() {
         return 0;
     }

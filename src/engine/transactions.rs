@@ -17,6 +17,7 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute;
 use super::loans;
+use super::memory::Use;
 use super::memory_limit;
 use super::monitor;
 use super::placement::{self, Placed, RunsOn};
@@ -406,7 +407,7 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     let stands_at = queue.iter_mut().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
         has_only_read &= queued.command.spec().flags.has(Flags::READONLY);
-        let is_overrun = last_write < Some(place) && output.len_bytes() > core.memory.hard_limit_bytes(&core.view);
+        let is_overrun = last_write < Some(place) && output.len_bytes() > core.memory.work.limit_bytes(Use::Unfailing);
         core.memory.work.begin_part(has_only_read || is_overrun);
         run_queued(core, exec, queued, output);
         is_aborted = core.memory.work.end_part() && has_only_read;

@@ -244,6 +244,11 @@ impl RequestParser {
         self.filling.as_ref().map_or(0, |filling| filling.length)
     }
 
+    /// The bytes of the large argument that is being collected which have not come yet, or 0.
+    pub fn missing_bytes(&self) -> usize {
+        self.filling.as_ref().map_or(0, |filling| filling.length - filling.sizes().0)
+    }
+
     /// Lends out the buffer of the large argument that is being collected, with the number of bytes that the caller may
     /// append. They fit into its capacity. Nothing may be fed until [`RequestParser::return_large`].
     ///

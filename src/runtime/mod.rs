@@ -28,9 +28,6 @@ mod server;
 pub mod simulation;
 mod stored_data;
 
-#[cfg(test)]
-pub(crate) use cores::ledger::{CoreLedger, NodeLedger};
-
 use std::sync::Arc;
 
 use nix::sys::signal::{SigSet, Signal};

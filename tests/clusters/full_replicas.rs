@@ -18,17 +18,17 @@ fn primary_and_replica(seed: u64) -> [Node; 2] {
     [primary, replica]
 }
 
-/// Leaves about so many bytes of the container free. The kernel has its share of it.
+/// Leaves about so many bytes of the container free. That is beside the margin for the kernel.
 fn leave_free(replica: &Node, free_bytes: usize) {
     let container_bytes = usable_bytes().unwrap() as usize;
     let used_bytes: usize = replica.info("used_memory").parse().unwrap();
-    set_waste_bytes(container_bytes - container_bytes / 256 - (10 << 20) - used_bytes - free_bytes);
+    set_waste_bytes(container_bytes - (8 << 20) - used_bytes - free_bytes);
     sleep_ms(120);
 }
 
 fn fill_container(replica: &Node) {
     set_waste_bytes(usable_bytes().unwrap() as usize);
-    wait_until("the brake is on", || replica.info("write_stalls") != "none");
+    wait_until("the backstop is on", || replica.info("write_stalls") != "none");
 }
 
 #[test]

@@ -117,6 +117,12 @@ impl GuardSet {
         self.0 = self.0 & !(1 << guard as u32) | u64::from(is_in) << guard as u32;
     }
 
+    /// The guards that are in both sets.
+    #[inline]
+    pub fn common(self, others: GuardSet) -> GuardSet {
+        GuardSet(self.0 & others.0)
+    }
+
     pub fn extend(&mut self, others: GuardSet) {
         self.0 |= others.0;
     }

@@ -162,6 +162,7 @@ guards! {
 /// They are counted where all errors are, because most come from code that sees no core. The first row that fits counts.
 pub const ERRORS: &[(&str, &str, Guard)] = &[
     ("OOM command needs more memory than", "", Guard::WorkRefusal),
+    ("EXECABORT", "OOM command needs more memory than", Guard::WorkRefusal),
     ("ERR too many cursors", "", Guard::CursorLimit),
     ("ERR too many bytes in cursors", "", Guard::CursorLimit),
     ("ERR too many ", ": the limit is ", Guard::SizeLimit),

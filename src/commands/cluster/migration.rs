@@ -8,7 +8,6 @@ pub mod tasks;
 use super::slots::slot;
 use super::{ADMIN, ROW, membership, needs_cluster};
 use crate::base::core_id::CoreId;
-use crate::base::guards::Guard;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
@@ -26,6 +25,7 @@ use crate::engine::core::{Core, Effect, FirstCore};
 use crate::engine::effect::MigrationEffect;
 use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Awaited, Verdict};
+use crate::engine::holds::Entry;
 use crate::engine::keys;
 use crate::engine::memory::SnapshotRoom;
 use crate::engine::memory_limit;
@@ -522,8 +522,8 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.view.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
-    if core.stalls.lacks_room() && (core.stalls.has(Guard::Compression) || core.stalls.has(Guard::FullContainer)) {
-        return Verdict::Wait(Awaited::RoomForWrites);
+    if let Err(hold) = core.stalls.admit(Entry::Import, core.time.clock.unix(), |_| true) {
+        return Verdict::Wait(Awaited::EndOfHold(hold.kind));
     }
     // New keys would take the room that the snapshot's copies still need.
     if SnapshotRoom::has_copies(&core.memory) && SnapshotRoom::shortage(&core.memory, &core.view).is_some() {

@@ -9,6 +9,7 @@ use crate::base::clock::monotonic_us;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
+use crate::engine::memory::Use;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
@@ -96,7 +97,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
                 Err(error) => return call.exchange_first(cx).and(Err(error.into())),
             };
             if matches!(request.output, Output::Aggregate { cursor: Some(_), .. }) {
-                own.cursors.check_room(cx.core.memory.work.limit_bytes())?;
+                own.cursors.check_room(cx.core.memory.work.limit_bytes(Use::All))?;
                 // Shards read the command again for each page, and an alias may name another index by then.
                 let words = [&call.args[0], listed.name].into_iter().chain(call.args.iter().skip(2));
                 subject.cluster.iter_mut().for_each(|cluster| cluster.command = words.clone().collect());

@@ -258,7 +258,7 @@ fn report(figures: &Figures<'_>) -> String {
 
 /// Lists the consumers that hold much memory for work, the largest first. Empty if there is none.
 fn holders_of_work(figures: &Figures<'_>) -> String {
-    let held = &figures.common.work.reservations;
+    let held = &figures.common.work.holdings;
     let mut rows: Vec<&Row> = ROWS.iter().filter(|row| held[row.consumer] >= HOLDER_BYTES_MIN).collect();
     rows.sort_by_key(|row| Reverse(held[row.consumer]));
     let line = |row: &&Row| format!(" * {}: {}, for {}.\n", row.name, human(held[row.consumer]), row.contents);

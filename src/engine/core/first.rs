@@ -16,6 +16,7 @@ use crate::cluster::machine::{Machine, Now};
 use crate::cluster::membership::{Durability, Step};
 use crate::config::Config;
 use crate::engine::error::{CommandError, not_saved};
+use crate::engine::memory::Posted;
 use crate::engine::node::Node;
 
 impl Core {
@@ -45,12 +46,12 @@ impl Core {
 
     /// Tells the other cores whether this one has keys. It does so with each tick, after a load, and when the role changes.
     pub fn offer_keys(&self) {
-        self.memory.ledger().offer_keys(self.keyspace.has_keys());
+        self.memory.ledger().post(Posted::HasKeys, self.keyspace.has_keys().into());
     }
 
     /// Whether this core has keys, or another one had some at its last [`Core::offer_keys`].
     pub fn has_keys_on_any_core(&self) -> bool {
-        self.keyspace.has_keys() || self.memory.ledger().has_keys()
+        self.keyspace.has_keys() || self.memory.ledger().posted(Posted::HasKeys) != 0
     }
 
     /// See `Saving::is_finishing` (core 0).

@@ -7,6 +7,7 @@
 
 use super::Core;
 use crate::base::clock::Clock;
+use crate::engine::memory::Posted;
 
 /// A core is overdue when its sign of life is later than this.
 const DELAY_MAX_MS: u64 = 300;
@@ -14,12 +15,12 @@ const DELAY_MAX_MS: u64 = 300;
 impl Core {
     /// Shows that this core is alive at `now_ms`, in monotonic milliseconds. The next sign is due a tick later.
     pub fn promise_life(&self, now_ms: u64) {
-        self.memory.ledger().promise_life(now_ms + 1000 / u64::from(self.view.config.hz.clamp(1, 500)));
+        self.memory.ledger().post(Posted::LifeDueMs, now_ms + 1000 / u64::from(self.view.config.hz.clamp(1, 500)));
     }
 
     /// This core owes no sign of life until its next promise.
     pub fn withdraw_promise(&self) {
-        self.memory.ledger().promise_life(0);
+        self.memory.ledger().post(Posted::LifeDueMs, 0);
     }
 
     /// Shows life while this core has no turn: in a script, at the barrier, and while its keys are lent. `turn` is the
@@ -44,7 +45,8 @@ impl Core {
 
     /// When the slowest core should have shown life, if it is overdue.
     fn overdue_since_ms(&self, now_ms: u64) -> Option<u64> {
-        self.memory.ledger().earliest_promise_ms().filter(|due_ms| now_ms > due_ms + DELAY_MAX_MS)
+        Some(self.memory.ledger().posted(Posted::LifeDueMs))
+            .filter(|due_ms| *due_ms > 0 && now_ms > due_ms + DELAY_MAX_MS)
     }
 }
 

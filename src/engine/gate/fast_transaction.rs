@@ -8,6 +8,7 @@ use super::{Verdict, enqueue, judge};
 use crate::base::assertions::test_assert;
 use crate::base::slot::Slot;
 use crate::engine::core::Core;
+use crate::engine::memory::HUGE_BYTES;
 use crate::engine::memory_limit;
 use crate::engine::span;
 use crate::engine::spec::{Flags, Trait};
@@ -91,7 +92,7 @@ impl FastTransaction {
                 && !queued.needs_all_keys
                 && queued.slot.is_some_and(|own| own == slot || may_differ)
         };
-        let is_plain = transaction.objection.is_none() && transaction.stored_bytes < memory_limit::HUGE_WRITE_BYTES;
+        let is_plain = transaction.objection.is_none() && transaction.stored_bytes < HUGE_BYTES;
         (is_served(core, slot) && is_plain && transaction.queue.iter().all(may_run)).then_some(slot)
     }
 

@@ -21,6 +21,7 @@ use super::command_log::{LogEntry, LogKind};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::flush;
+use super::holds::Kind;
 use super::memory_limit;
 use super::origin::{Check, Origin};
 use super::placement::{Placed, RunsOn, place};
@@ -60,12 +61,10 @@ pub enum Verdict {
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// The end of CLIENT PAUSE, or of a migration.
-    EndOfPause,
+    /// The end of a hold. A migration and a brief load count as pauses.
+    EndOfHold(Kind),
     /// The moment at which all cores stand between two requests.
     Barrier,
-    /// The disk or compression, which is behind.
-    RoomForWrites,
     /// A snapshot, which must first save some of the old values that it keeps.
     RoomInSnapshot,
     /// The end of a script that stands still, and keeps its Lua machine meanwhile.
@@ -85,7 +84,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if matches!(verdict, Verdict::Refused { error: CommandError::Loading, .. })
         && core.view.disk.is_load_awaited(core.time.clock.monotonic_us())
     {
-        return Verdict::Wait(Awaited::EndOfPause);
+        return Verdict::Wait(Awaited::EndOfHold(Kind::Pause));
     }
     if let Verdict::Refused { error, command: Some(command) } = &verdict
         && command.spec().has(Trait::RunsTransaction)
@@ -94,7 +93,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
     let client = &mut core.clients[index as usize];
     match &verdict {
-        Verdict::Wait(Awaited::EndOfPause) => {
+        Verdict::Wait(Awaited::EndOfHold(Kind::Pause)) => {
             client.paused_request = Some(client.traffic.requests_count);
             verdict
         }
@@ -243,7 +242,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.stalls.is_paused_by_client(core.time.clock.unix())
         && stalled::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
     {
-        return Verdict::Wait(Awaited::EndOfPause);
+        return Verdict::Wait(Awaited::EndOfHold(Kind::Pause));
     }
     if let Some(error) = refusal(core, client, spec) {
         return Verdict::Refused { error, command: Some(command) };
@@ -276,7 +275,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     {
         // During FAILOVER the other node is still a replica, and would send the client back.
         return match core.view.replication.holds_writes {
-            true => Verdict::Wait(Awaited::EndOfPause),
+            true => Verdict::Wait(Awaited::EndOfHold(Kind::Pause)),
             false => Verdict::Refused { error, command: Some(command) },
         };
     }

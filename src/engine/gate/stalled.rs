@@ -5,6 +5,7 @@ use crate::base::guards::Guard;
 use crate::base::slot::Slot;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
+use crate::engine::holds::{Entry, Kind};
 use crate::engine::migration;
 use crate::engine::rules::{self, Asked};
 use crate::engine::spec::{CommandSpec, Flags};
@@ -13,12 +14,17 @@ use crate::resp::Args;
 /// What a request must wait for that the gate would accept. `slot` is that of its keys.
 #[inline]
 pub(super) fn awaited(core: &Core, client: &Client, asked: Asked<'_>, slot: Option<Slot>) -> Option<Awaited> {
-    if core.stalls.is_paused(core.time.clock.unix()) && is_held_by_pause(core, client, asked)
-        || core.view.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
-    {
-        return Some(Awaited::EndOfPause);
+    if core.view.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot) {
+        return Some(Awaited::EndOfHold(Kind::Pause));
     }
-    (core.stalls.lacks_room() && needs_room(core, client, asked)).then_some(Awaited::RoomForWrites)
+    let is_concerned = |kind| match kind {
+        Kind::Pause => is_held_by_pause(core, client, asked),
+        Kind::NoRoom => needs_room(core, client, asked),
+    };
+    core.stalls
+        .admit(Entry::Client, core.time.clock.unix(), is_concerned)
+        .err()
+        .map(|hold| Awaited::EndOfHold(hold.kind))
 }
 
 /// Whether this request waits while there is no room. Other nodes have their own limits.

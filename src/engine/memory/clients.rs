@@ -1,6 +1,6 @@
 //! What each client is charged with, and `maxmemory-clients`.
 
-use super::pressure::Transit;
+use super::line::Transit;
 use super::state::CoreMemory;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hash::HashMap;
@@ -20,9 +20,8 @@ pub struct Charge {
     /// Its large replies and arguments, and the age of the oldest.
     pub transit: Transit,
     pub transit_age: Option<TransitAge>,
-    /// Its large transaction (`queues`), and the part of that which may add data.
+    /// Its large transaction (`queues`).
     pub queued_bytes: i64,
-    pub stored_bytes: i64,
 }
 
 /// Since when the same bytes of a client have been in transit.

@@ -1,21 +1,89 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
-use super::forecast::LongScripts;
-use super::huge_writes::HugeWrites;
-use super::pressure::Transit;
+use super::line::Head;
 use super::shares::ExcessTrend;
-use super::uploads::Uploads;
 use crate::base::consumers::Consumer;
 use crate::base::core_id::CoreId;
-use crate::keyspace::modules::ModuleKinds;
+use crate::base::shared_number::SharedNumber;
 use crate::keyspace::{EvictionRule, KeySample};
 
-/// What a snapshot has that some replicas cannot load.
+/// A number of which each core enters its own part. All parts are 0 at first.
 #[derive(Clone, Copy, Debug)]
-pub struct CutContents {
-    /// It has keys outside database 0.
-    pub uses_other_databases: bool,
-    pub module_kinds: ModuleKinds,
+pub enum Posted {
+    /// The sum of what the cores keep until a snapshot has seen it, or its reader has got on.
+    SnapshotHeldBytes,
+    /// The sum of the changes since the start.
+    Changes,
+    /// The sum of the keys for which the cores remember the clients that cache them.
+    TrackedKeys,
+    /// When the next sign of life of any core is due, in monotonic milliseconds. A part of 0 means none.
+    LifeDueMs,
+    /// 1 if any core has keys, hashes with expiring fields, or keys outside of database 0.
+    HasKeys,
+    HasExpiringFields,
+    UsesOtherDatabases,
+    /// The bits of the module types of which any core has values.
+    ModuleKinds,
+    /// The last two at the cut of a snapshot for replicas. Later ticks do not change them.
+    CutUsesOtherDatabases,
+    CutModuleKinds,
+}
+
+impl Posted {
+    pub const COUNT: usize = Posted::CutModuleKinds as usize + 1;
+
+    /// The node's number from the parts of its cores.
+    pub fn combine(self, parts: impl Iterator<Item = u64>) -> u64 {
+        match self {
+            Posted::SnapshotHeldBytes | Posted::Changes | Posted::TrackedKeys => parts.sum(),
+            Posted::LifeDueMs => parts.filter(|due_ms| *due_ms > 0).min().unwrap_or(0),
+            _ => parts.fold(0, |bits, part| bits | part),
+        }
+    }
+}
+
+/// A sum to which each core adds its part.
+#[derive(Clone, Copy, Debug)]
+pub enum Sum {
+    /// The three parts of `line::Transit`.
+    Moving,
+    Slow,
+    Unfilled,
+    /// What large transactions have queued (`memory_limit::queues`).
+    Queued,
+    /// What the clients take, as of the last time that their cores looked.
+    Clients,
+    /// The requests that wait in the line.
+    Waiters,
+    /// What the consumers hold that the allocator's figures leave out. Only [`Ledger::add_held`] changes it.
+    Uncounted,
+}
+
+impl Sum {
+    pub const COUNT: usize = Sum::Uncounted as usize + 1;
+}
+
+/// A number that any core may set. It is 0 at first. Times are monotonic milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub enum Figure {
+    /// By the last reading (`measure`): the limit of the container or else the memory of the machine, the bytes that the node could
+    /// have allocated in all, those that it had, and those that were resident although they were not allocated.
+    SystemBytes,
+    CapacityBytes,
+    NodeBytes,
+    WasteBytes,
+    /// When the next reading is due, and when it may come if memory is lacking.
+    ReadingDueMs,
+    EarliestReadingMs,
+    /// How far below `maxmemory` a cache evicts (`backstop`).
+    CutBytes,
+    /// What a large script has taken, and until when the next ones reserve as much (`line`).
+    ScriptBytes,
+    ScriptEndMs,
+}
+
+impl Figure {
+    pub const COUNT: usize = Figure::ScriptEndMs as usize + 1;
 }
 
 /// What the cores of a node know of one another's memory. Each core has a handle of its own.
@@ -37,117 +105,44 @@ pub trait Ledger {
     /// that can be freed at any time. Also calls `settle_counted`, in such an order that no core takes either for live data.
     fn enter_removed(&self, core: CoreId, retained_bytes: i64, waste_bytes: i64, own_bytes: i64);
 
-    /// As `settle`, for the large requests and replies in transit.
-    fn settle_transit(&self, own: Transit) -> Transit;
+    /// As `settle`, for another sum.
+    fn settle_sum(&self, sum: Sum, own: i64) -> i64;
 
-    /// The `Transit::unfilled_bytes` of all cores. They are allocated and not resident, so they would hide as much waste.
-    fn unfilled_bytes(&self) -> usize;
+    /// A sum as the cores have entered it.
+    fn sum(&self, sum: Sum) -> i64;
 
-    /// As `settle`, for the memory that replies which are being made have claimed (`replies`).
-    fn settle_claimed(&self, own_bytes: i64) -> i64;
+    fn figure(&self, figure: Figure) -> u64;
 
-    /// Changes the sum of a consumer's reservations (`pool`).
-    fn add_reserved(&self, consumer: Consumer, bytes: i64);
+    fn set_figure(&self, figure: Figure, value: u64);
 
-    fn reserved_bytes(&self, consumer: Consumer) -> i64;
+    /// Changes what a consumer holds on all cores (`pool`).
+    fn add_held(&self, consumer: Consumer, bytes: i64);
 
-    /// The sum of all reservations that the allocator's figures leave out.
-    fn uncounted_bytes(&self) -> i64;
+    fn held_by(&self, consumer: Consumer) -> i64;
 
-    /// As `settle`, for the bytes of large writes that are arriving (`work`).
-    fn settle_incoming(&self, own_bytes: i64) -> i64;
+    /// The bytes of all reservations.
+    fn reserved(&self) -> &SharedNumber;
 
-    /// Enters how much eviction must free ahead for all of them.
-    fn enter_expected(&self, bytes: i64);
+    /// A ticket for the line. It is above 0, and above all earlier ones.
+    fn next_ticket(&self) -> u64;
 
-    fn expected_bytes(&self) -> i64;
+    /// Enters the head of this core's part of the line. `wait` says since when some of that part waits, in monotonic
+    /// milliseconds, and has the id of its only client, or 0.
+    fn enter_line(&self, head: Head, wait: Option<(u64, u64)>);
 
-    /// Enters how far below `maxmemory` a full container makes the node evict (`limit_cut`, core 0).
-    fn enter_limit_cut(&self, bytes: usize);
+    /// The oldest head of all cores. While a core enters its own, the result can be a mix of two.
+    fn head(&self) -> Head;
 
-    fn limit_cut_bytes(&self) -> usize;
+    /// The earliest wait of all cores on which another client than this one waits.
+    fn earliest_wait_ms(&self, client_id: u64) -> Option<u64>;
 
-    fn enter_long_scripts(&self, scripts: LongScripts);
-
-    /// The last entry of any core. While one is made, the result can be a mix of two.
-    fn long_scripts(&self) -> LongScripts;
-
-    /// Enters the large arguments that this core's clients are sending.
-    fn enter_uploads(&self, own: Uploads);
-
-    /// Those of all cores together.
-    fn uploads(&self) -> Uploads;
-
-    /// Enters the huge writes of this core's clients that have begun or wait.
-    fn enter_huge_writes(&self, own: HugeWrites);
-
-    /// Those of all cores together.
-    fn huge_writes(&self) -> HugeWrites;
-
-    /// Enters the limit of the container, or else the memory of the machine (core 0).
-    fn enter_system_bytes(&self, bytes: u64);
-
-    /// `None` before the first measurement.
-    fn system_bytes(&self) -> Option<u64>;
-
-    /// Enters how many bytes the node could have allocated in all, by the last measurement (`available`, core 0).
-    fn enter_capacity(&self, bytes: usize);
-
-    /// `None` before the first measurement.
-    fn capacity_bytes(&self) -> Option<usize>;
-
-    /// Enters how many bytes of the process are resident although they are not allocated.
-    fn enter_resident_waste(&self, bytes: usize);
-
-    fn resident_waste_bytes(&self) -> usize;
-
-    /// Enters what the large transactions of this core's clients have queued (`queues`).
-    fn enter_queued(&self, own_bytes: i64);
-
-    /// The sum of that for all cores.
-    fn queued_bytes(&self) -> i64;
-
-    /// Enters since when work of this core waits for memory, in monotonic milliseconds, and the id of its only client, or 0.
-    fn enter_work_wait(&self, wait: Option<(u64, u64)>);
-
-    /// The earliest such time of all cores on which another client than this one waits.
-    fn earliest_work_wait_ms(&self, client_id: u64) -> Option<u64>;
-
-    /// Takes or returns the right to receive a pipeline whose client does not read. One core has it at a time. Returns
-    /// true if that has succeeded.
-    fn set_pipeline_turn(&self, is_taken: bool) -> bool;
-
-    /// Enters that a query or a long read waits for memory at this monotonic millisecond.
-    fn enter_job_wait(&self, now_ms: u64);
-
-    /// The last such time of any core, or 0.
-    fn last_job_wait_ms(&self) -> u64;
-
-    /// Enters the number of the oldest query that works on this node, or 0 (core 0).
-    fn set_oldest_query(&self, number: u64);
+    /// Enters the ticket of the oldest query that works on this node, or 0 (core 0).
+    fn set_oldest_query(&self, ticket: u64);
 
     fn oldest_query(&self) -> u64;
 
-    /// A number for a new query or long read. It is above 0, and above those of all earlier ones.
-    fn next_job_number(&self) -> u64;
-
-    /// Enters the number of this core's oldest large read, or 0.
-    fn set_oldest_read(&self, number: u64);
-
-    /// Lets the oldest of that query and those reads go on while memory is short.
-    fn give_turn_to_oldest_job(&self);
-
-    /// The number of that job, or 0.
-    fn job_with_turn(&self) -> u64;
-
     /// What waits to be freed on the other cores.
     fn waste_elsewhere(&self) -> i64;
-
-    /// Enters what this core keeps until a snapshot has seen it, or its reader has got on.
-    fn hold(&self, own_bytes: u64);
-
-    /// What all cores keep for a snapshot.
-    fn held_bytes(&self) -> u64;
 
     /// Enters how many keys a core could evict under its settings. `rule` is `None` if these let it evict nothing.
     fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64);
@@ -178,62 +173,17 @@ pub trait Ledger {
     /// A core has freed so much, or will not.
     fn answer(&self, core: CoreId, bytes: i64);
 
-    /// Enters how many changes this core has seen since its start.
-    fn offer_changes(&self, changes: u64);
+    /// Enters this core's part of a fact.
+    fn post(&self, fact: Posted, value: u64);
 
-    /// The changes of all cores, as of the last time that each entered its own.
-    fn changes(&self) -> u64;
+    /// The same for a core whose keys this one may have borrowed.
+    fn post_for(&self, core: CoreId, fact: Posted, value: u64);
 
-    /// Enters for how many keys a core remembers the clients that cache them.
-    fn enter_tracked_keys(&self, core: CoreId, count: u64);
-
-    /// The tracked keys of all cores.
-    fn tracked_keys(&self) -> u64;
-
-    /// Enters whether this core has hashes with expiring fields.
-    fn offer_expiring_fields(&self, has_any: bool);
-
-    /// Whether any core has such hashes, as of its last tick.
-    fn has_expiring_fields(&self) -> bool;
-
-    /// Enters when this core's next sign of life is due, in monotonic milliseconds.
-    fn promise_life(&self, due_ms: u64);
-
-    /// The earliest such time of all cores. `None` before the first one.
-    fn earliest_promise_ms(&self) -> Option<u64>;
-
-    /// Enters whether this core has keys.
-    fn offer_keys(&self, has_any: bool);
-
-    /// Whether any core has keys, as of the last time that each entered its own.
-    fn has_keys(&self) -> bool;
-
-    /// Enters whether this core has keys outside of database 0.
-    fn offer_other_databases(&self, uses_any: bool);
-
-    /// Whether any core has such keys, as of its last tick.
-    fn uses_other_databases(&self) -> bool;
-
-    /// Enters the module types of which this core has values.
-    fn offer_module_kinds(&self, kinds: ModuleKinds);
-
-    /// The module types of which any core has values, as of its last tick or cut.
-    fn module_kinds(&self) -> ModuleKinds;
-
-    /// Enters what this core has at the cut of a snapshot for replicas. Later ticks do not change that.
-    fn offer_cut_contents(&self, contents: CutContents);
-
-    /// What all cores together had at that cut.
-    fn cut_contents(&self) -> CutContents;
-
-    /// Enters what this core's clients take, and returns what those of all cores take.
-    fn settle_clients(&self, own_bytes: i64) -> i64;
+    /// A fact of the whole node, as of the last time that each core has entered its part.
+    fn posted(&self, fact: Posted) -> u64;
 
     /// Enters what the largest client of this core takes that may be closed.
     fn offer_client(&self, largest_bytes: u64);
-
-    /// What the clients of all cores take, as of the last time that their cores looked.
-    fn clients_bytes(&self) -> i64;
 
     /// The largest client of the other cores that may be closed, and its core.
     fn largest_client_elsewhere(&self) -> (u64, CoreId);

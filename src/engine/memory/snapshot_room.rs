@@ -1,7 +1,12 @@
-//! Whether a snapshot has room for the old values that writes leave to it. It may take half of the room.
+//! Whether a snapshot or a slot move may keep more of the old values that writes leave to it.
+//!
+//! Like all growing work (`line`), it may take half of the room that reservations leave. It has no ticket, because it returns its
+//! memory by itself: the write waits, and the snapshot takes that write's keys next.
 
-use super::available::size;
+use super::ledger::Posted;
+use super::measure::size;
 use super::state::CoreMemory;
+use crate::base::clock::monotonic_us;
 use crate::base::consumers::Consumer;
 use crate::engine::view::NodeView;
 
@@ -32,7 +37,7 @@ pub struct SnapshotRoom {
 impl SnapshotRoom {
     /// Comes at the cut of a snapshot, whose walks need up to so many bytes without any write.
     pub fn begin(memory: &mut CoreMemory, walks_bytes: usize) {
-        memory.work.forecast.snapshot = SnapshotRoom { node_bytes: memory.node_bytes(), walks_bytes };
+        memory.work.snapshot = SnapshotRoom { node_bytes: memory.node_bytes(), walks_bytes };
     }
 
     /// Whether the snapshot would not be short after a write has copied so many bytes at once.
@@ -40,23 +45,34 @@ impl SnapshotRoom {
         if let Some(room_bytes) = view.debug.snapshot_room_bytes {
             return copied_bytes <= room_bytes;
         }
-        let SnapshotRoom { node_bytes, walks_bytes } = memory.work.forecast.snapshot;
+        let SnapshotRoom { node_bytes, walks_bytes } = memory.work.snapshot;
         let copied_bytes = copied_bytes as usize;
         let grown_bytes = || memory.node_bytes().saturating_sub(node_bytes + walks_bytes) + copied_bytes;
         copied_bytes <= LEAST_BYTES
             || !memory.work.is_on()
-            || grown_bytes() <= memory.room_bytes(view).saturating_sub(copied_bytes)
+            || grown_bytes() <= unreserved_bytes(memory).saturating_sub(copied_bytes)
     }
 
     /// Whether the page cache has room for a file that is as large as the node's memory.
     pub fn could_cache_file(memory: &CoreMemory, view: &NodeView) -> bool {
-        view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64) >= memory.node_bytes() as u64
+        view.debug.snapshot_room_bytes.unwrap_or_else(|| unreserved_bytes(memory) as u64) >= memory.node_bytes() as u64
     }
 
-    /// Whether copies outside of a snapshot, which hold so many bytes, have taken more than half of the room.
-    pub fn is_exceeded_by(memory: &CoreMemory, view: &NodeView, held_bytes: u64) -> bool {
-        let room_bytes = || view.debug.snapshot_room_bytes.unwrap_or_else(|| memory.room_bytes(view) as u64);
-        held_bytes > LEAST_BYTES as u64 && memory.work.is_on() && held_bytes > room_bytes()
+    /// Whether a slot move lacks room for so many more bytes. Its earlier buffers may still be resident, whether or not the last
+    /// reading has seen them, so this measures again when the answer is close.
+    pub fn is_exceeded_by(memory: &CoreMemory, view: &NodeView, bytes: u64) -> bool {
+        /// A payload is there so many times while it is made and sent.
+        const COPIES_COUNT: u64 = 3;
+        let lacks =
+            |bytes: u64| bytes > view.debug.snapshot_room_bytes.unwrap_or_else(|| unreserved_bytes(memory) as u64);
+        if bytes <= LEAST_BYTES as u64 || !memory.work.is_on() || !lacks(bytes.saturating_mul(COPIES_COUNT)) {
+            return false;
+        }
+        memory.measure_if_due(monotonic_us() / 1000, true);
+        if lacks(bytes) {
+            memory.measure_anew();
+        }
+        lacks(bytes)
     }
 
     /// How many bytes of a primary's stream the cores may have to apply at one time. It is 0 while the snapshot must first save
@@ -67,13 +83,13 @@ impl SnapshotRoom {
             // Without copies it is the data that have grown, and no wait would change that.
             Some(SnapshotShortage::Copies) if SnapshotRoom::has_copies(memory) => 0,
             _ if !memory.work.is_on() => u64::MAX,
-            _ => (memory.room_bytes(view) / STREAM_EXPANSION).max(STREAM_BYTES_MIN) as u64,
+            _ => (unreserved_bytes(memory) / STREAM_EXPANSION).max(STREAM_BYTES_MIN) as u64,
         }
     }
 
     /// Whether any core keeps old values for a snapshot.
     pub fn has_copies(memory: &CoreMemory) -> bool {
-        memory.ledger.reserved_bytes(Consumer::SnapshotCopies) > 0
+        memory.ledger.held_by(Consumer::SnapshotCopies) > 0
     }
 
     /// `None` if writes need not wait. Only valid during a snapshot.
@@ -81,15 +97,15 @@ impl SnapshotRoom {
         if view.debug.snapshot_room_bytes == Some(0) {
             return Some(SnapshotShortage::Copies);
         }
-        let SnapshotRoom { node_bytes, walks_bytes } = memory.work.forecast.snapshot;
-        let buffers_bytes = size(memory.ledger.reserved_bytes(Consumer::SnapshotBuffers)).saturating_sub(walks_bytes);
+        let SnapshotRoom { node_bytes, walks_bytes } = memory.work.snapshot;
+        let buffers_bytes = size(memory.ledger.held_by(Consumer::SnapshotBuffers)).saturating_sub(walks_bytes);
         let grown_bytes = memory.node_bytes().saturating_sub(node_bytes + walks_bytes);
         if buffers_bytes.max(grown_bytes) <= LEAST_BYTES || !memory.work.is_on() {
             return None;
         }
-        let room_bytes = memory.room_bytes(view).max(LEAST_BYTES);
+        let room_bytes = unreserved_bytes(memory).max(LEAST_BYTES);
         // Removed keys cost nothing until new ones have come in their place.
-        let removed_bytes = (memory.ledger.held_bytes() as usize).min(grown_bytes);
+        let removed_bytes = (memory.ledger.posted(Posted::SnapshotHeldBytes) as usize).min(grown_bytes);
         match buffers_bytes.max(removed_bytes) > room_bytes {
             true => Some(SnapshotShortage::Buffers),
             false => (grown_bytes > room_bytes).then_some(SnapshotShortage::Copies),
@@ -97,10 +113,15 @@ impl SnapshotRoom {
     }
 }
 
+fn unreserved_bytes(memory: &CoreMemory) -> usize {
+    memory.room_bytes().saturating_sub(memory.ledger.reserved().get() as usize)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Config;
+    use crate::engine::memory::Figure;
     use crate::engine::memory_limit::follow_system;
 
     #[test]
@@ -119,13 +140,13 @@ mod tests {
             let config = Config::default();
             let users = config.users(|_| Ok(())).unwrap();
             let mut core = crate::runtime::detached_core(config, users);
-            core.memory.ledger().enter_system_bytes((117 << 20) + core.memory.node_bytes() as u64);
+            core.memory.ledger().set_figure(Figure::SystemBytes, (108 << 20) + core.memory.node_bytes() as u64);
             follow_system(&mut core);
             SnapshotRoom::begin(&mut core.memory, 0);
             let has_room = |mib: u64| SnapshotRoom::has_room_for(&core.memory, &core.view, mib << 20);
             assert_eq!([45, 55].map(has_room), [true, false]);
             core.memory.hold(consumer, grown_mib << 20);
-            core.memory.ledger().hold(removed_mib << 20);
+            core.memory.ledger().post(Posted::SnapshotHeldBytes, removed_mib << 20);
             assert_eq!(SnapshotRoom::shortage(&core.memory, &core.view), expected, "{consumer:?} {grown_mib}");
         }
     }

@@ -1,11 +1,11 @@
 //! One core's state of the memory limits. Only the modules of this folder change its accounts.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
-use super::brake::Brake;
+use super::backstop::Backstop;
 use super::clients::TurnReplies;
-use super::ledger::Ledger;
-use super::pool::Reservation;
+use super::ledger::{Ledger, Posted};
+use super::pool::Holding;
 use super::shares::{ExcessTrend, tolerance_bytes};
 use super::work::WorkBudget;
 use crate::base::account;
@@ -13,6 +13,7 @@ use crate::base::block_size::Counter;
 use crate::base::clock::Clock;
 use crate::base::consumers::ByConsumer;
 use crate::base::core_id::CoreId;
+use crate::base::system_memory::AvailableMemory;
 use crate::config::Config;
 use crate::keyspace::{Keyspace, retained_bytes};
 
@@ -26,6 +27,16 @@ pub struct MemoryFigures {
     pub data_bytes: i64,
 }
 
+/// What the engine uses of the allocator. Each function is about the thread that calls it.
+#[derive(Clone, Copy)]
+pub struct Allocator {
+    pub figures: fn() -> MemoryFigures,
+    /// Adds to those figures.
+    pub counter: Counter,
+    /// Returns the free pages of work to the system.
+    pub return_pages: fn(),
+}
+
 /// How much memory one core has, by the allocator and by what that cannot see.
 pub struct CoreMemory {
     pub work: WorkBudget,
@@ -34,14 +45,13 @@ pub struct CoreMemory {
     pub system_bytes: u64,
     /// What all cores know about the node's memory.
     pub(super) ledger: Box<dyn Ledger>,
-    pub(super) brake: Brake,
-    pub(super) own_reservations: ByConsumer<Reservation>,
-    /// Reads the allocator's counters of this thread, and adds to them.
-    figures: fn() -> MemoryFigures,
-    counter: Counter,
+    pub(super) gauge: RefCell<AvailableMemory>,
+    pub(super) backstop: Backstop,
+    pub(super) own_holdings: ByConsumer<Holding>,
+    pub(super) allocator: Allocator,
     startup_bytes: i64,
     /// Work memory that was set aside when `maxmemory` last changed (core 0 only).
-    reserved_bytes: i64,
+    aside_bytes: i64,
     /// Its part of the counted bytes when it last compared the node's memory with `maxmemory`.
     judged_bytes: Cell<i64>,
     /// When it may next wake the cores that can make room by packing, in monotonic microseconds.
@@ -56,29 +66,30 @@ pub struct CoreMemory {
 
 impl CoreMemory {
     /// Nothing is counted beside the allocator's figures yet.
-    pub fn new(
-        figures: fn() -> MemoryFigures,
-        counter: Counter,
-        system_bytes: u64,
-        ledger: Box<dyn Ledger>,
-    ) -> CoreMemory {
+    pub fn new(allocator: Allocator, gauge: AvailableMemory, system_bytes: u64, ledger: Box<dyn Ledger>) -> CoreMemory {
         CoreMemory {
             work: WorkBudget::default(),
             transfers: Transfers::default(),
             system_bytes,
             ledger,
-            brake: Brake::default(),
-            own_reservations: ByConsumer::default(),
-            figures,
-            counter,
+            gauge: RefCell::new(gauge),
+            backstop: Backstop::default(),
+            own_holdings: ByConsumer::default(),
+            allocator,
             startup_bytes: 0,
-            reserved_bytes: 0,
+            aside_bytes: 0,
             judged_bytes: Cell::new(0),
             wake_packers_at_us: 0,
             full_at_us: None,
             refused_count: Cell::new(0),
             replies: None,
         }
+    }
+
+    /// The last guard before the kernel kills the node.
+    #[inline]
+    pub fn backstop(&self) -> &Backstop {
+        &self.backstop
     }
 
     /// Comes once, before the first client.
@@ -94,12 +105,12 @@ impl CoreMemory {
     /// What counts against `maxmemory` beside the data.
     #[inline]
     pub fn fixed_bytes(&self) -> i64 {
-        self.startup_bytes + self.reserved_bytes
+        self.startup_bytes + self.aside_bytes
     }
 
     /// With this, Lua counts the memory that scripts take.
     pub fn counter(&self) -> Counter {
-        self.counter
+        self.allocator.counter
     }
 
     /// How many allocations `Room` has refused since the last call.
@@ -116,13 +127,13 @@ impl CoreMemory {
     /// Bytes that this core has allocated, as the memory limits count them.
     #[inline]
     pub fn allocated_bytes(&self) -> i64 {
-        (self.figures)().allocated_bytes
+        (self.allocator.figures)().allocated_bytes
     }
 
     /// The part of them that is work. Only the difference of two results has a meaning.
     #[inline]
     pub fn work_bytes(&self) -> isize {
-        let figures = (self.figures)();
+        let figures = (self.allocator.figures)();
         (figures.allocated_bytes - figures.data_bytes) as isize
     }
 }
@@ -210,13 +221,13 @@ impl CoreMemory {
             self.ledger.enter_removed(owner, retained_bytes(keyspace).cast_signed(), waste_bytes, own_bytes);
         }
         self.ledger.settle(self.allocated_bytes());
-        self.ledger.hold(own.held_for_snapshot_bytes());
+        self.ledger.post(Posted::SnapshotHeldBytes, own.held_for_snapshot_bytes());
     }
 
     /// Sets so many more bytes of work aside, up to 1 MiB in all. Without `maxmemory`, nothing is set aside.
-    pub(in crate::engine) fn reserve(&mut self, config: &Config, work_bytes: i64) {
+    pub(in crate::engine) fn set_aside(&mut self, config: &Config, work_bytes: i64) {
         let bytes_max = if config.maxmemory.bytes == 0 { 0 } else { RESERVED_BYTES_MAX };
-        self.reserved_bytes = (work_bytes + self.reserved_bytes).clamp(0, bytes_max);
+        self.aside_bytes = (work_bytes + self.aside_bytes).clamp(0, bytes_max);
     }
 
     /// Takes note of the node's excess, and returns true if it grows faster than the cores free memory.

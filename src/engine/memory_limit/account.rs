@@ -5,7 +5,7 @@
 
 use crate::engine::core::Core;
 use crate::engine::loans;
-use crate::engine::memory::{LARGE_WORK_BYTES, size};
+use crate::engine::memory::{Figure, LARGE_WORK_BYTES, size};
 
 /// The bytes of the whole node that count against `maxmemory`.
 #[inline]
@@ -13,10 +13,10 @@ pub fn counted_bytes(core: &Core) -> i64 {
     core.memory.counted_bytes(|| publish(core))
 }
 
-/// Bytes above the limit; negative below it. They include what large writes are about to store, if the container is tight.
+/// Bytes above the limit; negative below it. The backstop can lower the limit.
 #[inline]
 pub(super) fn excess_bytes(core: &Core) -> i64 {
-    (counted_bytes(core) + core.memory.ledger().expected_bytes())
+    (counted_bytes(core) + core.memory.ledger().figure(Figure::CutBytes).cast_signed())
         .saturating_sub_unsigned(core.view.config.maxmemory.bytes)
 }
 
@@ -41,13 +41,16 @@ pub fn publish(core: &Core) {
 /// computed from its `used_memory`. The amount then stays fixed, and later work evicts nothing.
 pub fn reserve_for_idle_work(core: &mut Core) {
     let work_bytes = core.memory.ledger().settle(core.memory.allocated_bytes()) - counted_bytes(core);
-    core.memory.reserve(&core.view.config, work_bytes);
+    core.memory.set_aside(&core.view.config, work_bytes);
     publish(core);
 }
 
 /// Follows the last measured size of the container or machine, and `maxmemory`.
 pub fn follow_system(core: &mut Core) {
-    core.memory.system_bytes = core.memory.ledger().system_bytes().unwrap_or(core.memory.system_bytes);
+    let measured_bytes = core.memory.ledger().figure(Figure::SystemBytes);
+    if measured_bytes != 0 {
+        core.memory.system_bytes = measured_bytes;
+    }
     core.memory.work.configure(&core.view.config, core.memory.system_bytes);
     renew_allowances(core);
 }
@@ -57,13 +60,10 @@ pub fn renew_allowances(core: &mut Core) {
     core.view.set_allowances(core.memory.allowances(&core.view));
 }
 
-/// The room for all work, unless the user has set a budget. Otherwise 0. What clients keep in use may take a part of it.
-pub fn unbudgeted_room_bytes(core: &Core) -> usize {
-    if core.memory.work.is_on() && core.view.config.maxmemory_work.is_some() {
-        0
-    } else {
-        core.memory.room_for_work_bytes(&core.view, size(counted_bytes(core)))
-    }
+/// Brings the backstop up to date, and takes a reading of the room if one is due.
+pub fn follow_backstop(core: &mut Core) {
+    let data_bytes = super::may_evict(core).then(|| size(counted_bytes(core)));
+    core.memory.follow_backstop(&core.view, core.time.clock.monotonic_us() / 1000, data_bytes);
 }
 
 /// Takes note of a step of a query, which has allocated so many bytes.
@@ -73,16 +73,10 @@ pub fn note_growth(core: &mut Core, bytes: isize) {
     }
 }
 
-/// How often the size of a large write is needed again for files and other nodes. A snapshot encodes the values that it replaces.
-pub(super) fn recorded_copies_count(core: &Core) -> usize {
-    core.log.journal.copies_count() + usize::from(core.keyspace.is_in_snapshot())
-}
-
-/// Measures the node's work, and sets this core's level.
+/// Measures the node's work, and tells the other cores of this one's part of the line.
 pub fn update_budget(core: &mut Core) {
     let counted_bytes = counted_bytes(core);
     let oldest_read = core.running.long_reads.oldest_large_number();
-    core.memory.set_recorded_copies(recorded_copies_count(core));
     let Core { memory, view, time, stalls, stats, .. } = core;
     memory.update_budget(view, &time.clock, counted_bytes, oldest_read, stalls, &mut stats.guards);
 }
@@ -99,7 +93,7 @@ mod tests {
         let users = config.users(|_| Ok(())).unwrap();
         let mut core = crate::runtime::detached_core(config, users);
         for (system_bytes, fits) in [(100 << 20, false), (1000 << 20, true), (100 << 20, false)] {
-            core.memory.ledger().enter_system_bytes(system_bytes);
+            core.memory.ledger().set_figure(Figure::SystemBytes, system_bytes);
             follow_system(&mut core);
             assert_eq!(Room::new(None, &core.keyspace, &core.memory).has(200 << 20), fits);
             assert_eq!(core.view.allowances().data_limit_bytes(), system_bytes / 10 * 7);

@@ -1,8 +1,7 @@
-//! Which requests are large, and may have to wait for memory (`memory::work`).
+//! What a request reserves for its reply before it runs (`memory::line`).
 //!
-//! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys,
-//! and a script also by those that have just run.
-//! A wrong guess costs only time.
+//! A read is tried out, so a short range of a large value reserves nothing. Any other request is judged by the values of its keys,
+//! and a script also by those that have just run. A wrong guess costs only time.
 
 use crate::engine::call::{Call, Caller};
 use crate::engine::context::Context;
@@ -19,32 +18,36 @@ const GROWTH_FACTOR: usize = 4;
 /// A fast command with at most so many arguments returns few elements, or frees those that it returns.
 const FEW_ARGUMENTS: usize = 7;
 
-/// Whether a read has a large reply, or another call may need more than `free_bytes`.
-pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> bool {
+/// The bytes that a call may need. 0 if they are few.
+pub fn bytes_of_call(core: &mut Core, call: &Call<'_>) -> usize {
     let spec = call.command.spec();
+    let of_values = bytes_of_commands(core, call.caller.db, [(spec, call.args)]);
+    let recent_bytes = core.memory.work.recent_bytes_of(call.caller.client.id);
     match *handler_of(call.command) {
-        _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
-        _ if spec.runs_script() && core.memory.has_long_scripts(&core.time.clock) => true,
+        _ if recent_bytes >= LARGE_REQUEST_BYTES => of_values.max(recent_bytes),
         Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.key_users.is_borrowing()) => {
-            // Scarcity can last, so small values are not read twice then.
-            (core.memory.work.is_congested() || may_exceed(core, call.caller.db, [(spec, call.args)], 0))
-                && has_large_reply(core, call, handler)
+            // A reply can be far larger than its values, as that of SRANDMEMBER.
+            let if_large = if of_values == 0 { usize::MAX } else { of_values };
+            if has_large_reply(core, call, handler) { if_large } else { 0 }
         }
-        _ => may_exceed(core, call.caller.db, [(spec, call.args)], free_bytes),
+        _ => of_values,
     }
 }
 
-/// Whether these commands together are large, and may need more than `free_bytes`.
-pub fn may_exceed<'a>(
+/// The bytes that these commands may need together. 0 if they are few.
+pub fn bytes_of_commands<'a>(
     core: &Core,
     db: u16,
     commands: impl IntoIterator<Item = (&'a CommandSpec, Args<'a>)>,
-    free_bytes: usize,
-) -> bool {
+) -> usize {
+    let mut script_bytes = 0;
     let mut values_bytes = 0;
     for (spec, args) in
         commands.into_iter().filter(|(spec, args)| !spec.flags.has(Flags::FAST) || args.len() > FEW_ARGUMENTS)
     {
+        if spec.runs_script() {
+            script_bytes = core.memory.script_bytes(core.time.clock.monotonic_us() / 1000);
+        }
         // A request with wrong keys fails by itself.
         let indexes = keys::indexes(spec, &args).into_iter().flatten();
         // XCLAIM returns entries although its row says that it only changes them.
@@ -54,7 +57,8 @@ pub fn may_exceed<'a>(
             values_bytes += stored_bytes(&core.keyspace, db.into(), Key::new(key));
         }
     }
-    values_bytes.saturating_mul(GROWTH_FACTOR) > free_bytes.max(LARGE_REQUEST_BYTES)
+    let bytes = values_bytes.saturating_mul(GROWTH_FACTOR).max(script_bytes);
+    if bytes > LARGE_REQUEST_BYTES { bytes } else { 0 }
 }
 
 /// Runs the handler of a read, and drops its reply. That counts nothing, announces nothing and removes no expired key.

@@ -6,7 +6,7 @@ use crate::engine::call::{Call, Caller};
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::memory::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, size};
+use crate::engine::memory::{CHARGED_REPLY_BYTES_MIN, HUGE_BYTES, Use, clients_limit_bytes};
 use crate::engine::row::{Run, handler_of};
 use crate::engine::spec::{Flags, RunKind};
 use crate::engine::table::CommandId;
@@ -37,7 +37,9 @@ pub fn limit_reply(core: &Core, call: &Call<'_>, output: &mut ReplyBuffer) -> bo
 fn memory_bytes_max(core: &Core, call: &Call<'_>) -> usize {
     match call.command.spec().run {
         RunKind::OnKeys => core.memory.work.share_bytes(),
-        _ => core.memory.work.request_bytes_max(),
+        // Its shares have been limited, and the reply only joins them.
+        _ if call.command.spec().flags.has(Flags::BY_CORE) => core.memory.work.limit_bytes(Use::All),
+        _ => core.memory.work.limit_bytes(Use::Copy),
     }
 }
 
@@ -69,8 +71,8 @@ fn is_bounded(core: &Core, caller: &Caller, command: CommandId) -> bool {
 
 /// Handles the reply to a call that has outgrown [`allowance_of`], and begins at `mark`.
 ///
-/// Each core has only its share of the spare room, because it cannot tell the others of a reply that is growing. A read that
-/// needs more claims it in the ledger, and runs again. Each claim is four times the last, so few bytes are written twice.
+/// Each core has only its share of the room, because it cannot tell the others of a reply that is growing. A read that needs
+/// more reserves twice as much, and runs again.
 ///
 /// # Errors
 /// As [`handle_overrun`].
@@ -92,7 +94,7 @@ pub fn read_again(
     core.keyspace.set_notes(NotesWanted { missed: false, ..wanted });
     while matches!(outcome, Ok(Some(Overrun::Memory))) {
         output.truncate_to(mark);
-        let Some(bytes) = claim(core, allowance.memory_bytes) else { break };
+        let Some(bytes) = reserve_more(core, allowance.memory_bytes) else { break };
         allowance.memory_bytes = bytes;
         output.allow(allowance);
         let reply = Reply::new(output, call.caller.resp);
@@ -102,23 +104,26 @@ pub fn read_again(
     }
     core.keyspace.set_notes(wanted);
     (core.keyspace.stats.hits, core.keyspace.stats.misses) = (stats.hits, stats.misses);
-    // The other cores learn of the reply before its claim ends.
+    // The other cores learn of the reply before its reservation ends.
     update_budget(core);
-    core.memory.ledger().settle_claimed(0);
+    core.memory.run_with(None);
+    update_budget(core);
     outcome?.map_or(Ok(()), |overrun| handle_overrun(core, &call.caller, call.command, overrun))
 }
 
-/// Claims more memory for a reply that has outgrown `bytes`, and returns its new limit. All claims together get the half of
-/// the spare room that is in no core's share.
-fn claim(core: &mut Core, bytes: usize) -> Option<usize> {
-    update_budget(core);
-    let spare_bytes = core.memory.work.spare_bytes();
-    let pool_bytes = spare_bytes / 2 + spare_bytes / (2 * core.view.active_cores);
-    let wanted_bytes = bytes.saturating_mul(4).min(pool_bytes);
-    let others_bytes = size(core.memory.ledger().settle_claimed(wanted_bytes as i64)).saturating_sub(wanted_bytes);
-    let granted_bytes = wanted_bytes.min(pool_bytes.saturating_sub(others_bytes));
-    core.memory.ledger().settle_claimed(granted_bytes as i64);
-    (granted_bytes > bytes).then_some(granted_bytes)
+/// Reserves more memory for a reply that has outgrown `bytes`, and returns its new limit.
+fn reserve_more(core: &mut Core, bytes: usize) -> Option<usize> {
+    let reserve = |core: &mut Core| {
+        update_budget(core);
+        let wanted_bytes = bytes.saturating_mul(2).min(core.memory.work.limit_bytes(Use::Reply));
+        let granted_bytes = core.memory.reserve_for_reply(wanted_bytes).max(wanted_bytes.min(HUGE_BYTES));
+        (granted_bytes > bytes).then_some(granted_bytes)
+    };
+    reserve(core).or_else(|| {
+        // The last reading may include pages that earlier replies have left.
+        core.memory.measure_anew();
+        reserve(core)
+    })
 }
 
 /// Handles a reply that has outgrown its allowance for good. For a limit of clients, its client is closed.
@@ -179,9 +184,8 @@ pub fn charge_reply(
 fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
     let work = &core.memory.work;
     let bytes = work.recent_bytes_of(caller.client.id);
-    bytes > work.base_bytes()
-        && work.spare_bytes() == 0
-        && (caller.must_not_wait || bytes > core.memory.pipeline_limit_bytes(&core.view))
+    bytes > work.limit_bytes(Use::Pipeline)
+        || caller.must_not_wait && work.has_own_budget() && bytes > work.limit_bytes(Use::All)
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.

@@ -9,7 +9,7 @@ use crate::engine::call::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::memory::{LARGE_REQUEST_BYTES, size};
+use crate::engine::memory::{LARGE_REQUEST_BYTES, Use, size};
 use crate::engine::memory_limit;
 use crate::engine::origin::Check;
 use crate::engine::scripts::reach;
@@ -135,7 +135,8 @@ impl Script {
         if self.run.has_written() {
             let written_bytes = size(core.memory.allocated_bytes() - before_bytes);
             if written_bytes >= LARGE_REQUEST_BYTES {
-                core.memory.note_long_script(&core.time.clock, written_bytes);
+                core.memory.note_script(now_us() / 1000, written_bytes);
+                memory_limit::update_budget(core);
             }
             core.dependencies().note_writing_script(self.run.caller());
         }
@@ -146,15 +147,18 @@ impl Script {
     fn reserve(&self, core: &mut Core, grown_bytes: usize) -> bool {
         core.memory.hold(Consumer::Scripts, (self.machine.engine.memory_bytes() + grown_bytes) as i64);
         core.memory.hold(Consumer::UndoLogs, core.scripting.attempt.added_bytes().max(0));
-        core.memory.note_long_script(&core.time.clock, 0);
-        !core.memory.is_script_too_large(&core.view, grown_bytes)
+        if grown_bytes >= LARGE_REQUEST_BYTES {
+            core.memory.note_script(now_us() / 1000, grown_bytes);
+            memory_limit::update_budget(core);
+        }
+        !core.memory.is_script_too_large(grown_bytes)
     }
 
     /// Enters the memory of a large machine whose script has ended. Collects its garbage at once if the container needs that.
     #[cold]
     fn release(&mut self, core: &mut Core, memory_bytes: usize) {
         core.memory.hold(Consumer::Scripts, memory_bytes as i64);
-        if core.memory.must_collect_scripts(&core.view) {
+        if core.memory.must_collect_scripts() {
             self.machine.collect_if_grown();
             core.memory.hold(Consumer::Scripts, self.machine.engine.memory_bytes() as i64);
         }
@@ -196,7 +200,9 @@ impl Script {
                         Supply::GoOn
                     }
                 },
-                Demand::ReplyBudget if self.run.may_be_refused() => Supply::Bytes(core.memory.work.request_bytes_max()),
+                Demand::ReplyBudget if self.run.may_be_refused() => {
+                    Supply::Bytes(core.memory.work.limit_bytes(Use::Copy))
+                }
                 Demand::ReplyBudget => Supply::GoOn,
                 Demand::Check(args) => self.run.check(core, &args),
                 Demand::Call(command) => match self.run.call(core, command) {

@@ -9,7 +9,7 @@ use crate::base::immutable::Immutable;
 use crate::config::ActiveCores;
 use crate::engine::core::{Core, FirstCore};
 use crate::engine::loans;
-use crate::engine::memory_limit;
+use crate::engine::memory::Use;
 use crate::keyspace::Keyspace;
 use crate::keyspace::search::{delta, delta_mut, with_delta};
 use crate::search::catalog::Definitions;
@@ -29,8 +29,8 @@ const STEPS_PER_BACKLOG_STEP: u32 = 8;
 pub fn pinned_bytes_max(core: &Core) -> usize {
     let of_system =
         usize::try_from(core.memory.system_bytes / 16).unwrap_or(usize::MAX).max(UNLIMITED_PINNED_BYTES_MIN);
-    let of_budget = (core.memory.work.limit_bytes() / 4).clamp(PINNED_BYTES_MIN, of_system);
-    of_budget.max(memory_limit::unbudgeted_room_bytes(core) / 4)
+    let of_budget = (core.memory.work.limit_bytes(Use::All) / 4).clamp(PINNED_BYTES_MIN, of_system);
+    if core.memory.work.has_own_budget() { of_budget } else { of_budget.max(core.memory.room_bytes() / 4) }
 }
 
 /// Gives new definitions to the deltas at hand, and on core 0 to the indexes.
@@ -54,7 +54,7 @@ pub fn configure_workers(core: &mut FirstCore<'_>) {
     let resting_count = if is_auto { core.view.facts.cores_count.min(RESTING_WORKERS_MAX) } else { 0 };
     let allowed_bytes = core.view.allowances().bytes_of(Consumer::Indexing) as usize;
     let cores_count = core.view.active_cores.max(resting_count).min(allowed_bytes / BYTES_PER_WORKER);
-    let limit_bytes = (core.memory.work.limit_bytes() / 4).min(allowed_bytes);
+    let limit_bytes = (core.memory.work.limit_bytes(Use::All) / 4).min(allowed_bytes);
     core.node_mut().search.indexes.configure_workers(cores_count, limit_bytes);
 }
 

@@ -230,7 +230,7 @@ fn certificates(scrape: &Scrape<'_>, out: &mut Samples) {
 
 fn reservations(scrape: &Scrape<'_>, out: &mut Samples) {
     for row in &consumers::ROWS {
-        out.add(&[("consumer", row.name)], scrape.figures.common.work.reservations[row.consumer] as f64);
+        out.add(&[("consumer", row.name)], scrape.figures.common.work.holdings[row.consumer] as f64);
     }
 }
 

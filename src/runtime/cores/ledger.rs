@@ -5,60 +5,41 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use crate::base::consumers::{ByConsumer, Consumer, ROWS};
 use crate::base::core_id::CoreId;
-use crate::engine::memory::LongScripts;
-use crate::engine::memory::{CutContents, ExcessTrend, HugeWrites, Ledger, Transit, Uploads};
-use crate::keyspace::modules::ModuleKinds;
+use crate::base::shared_number::SharedNumber;
+use crate::engine::memory::{ExcessTrend, Figure, Head, Ledger, Posted, Sum};
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
 /// Changes smaller than this are not told to the others at once.
 const STEP_BYTES: i64 = 1024;
 
 /// The node's counters.
+#[derive(Default)]
 pub struct NodeLedger {
     allocated_bytes: AtomicI64,
     allocated_peak_bytes: AtomicI64,
-    clients_bytes: AtomicI64,
     counted_bytes: AtomicI64,
-    /// The moving, the slow and the unfilled bytes of [`Transit`].
-    transit_bytes: [AtomicI64; 3],
-    claimed_bytes: AtomicI64,
-    queued_bytes: AtomicI64,
-    pool: PoolSums,
-    resident_waste_bytes: AtomicU64,
-    /// `u64::MAX` before the first measurement.
-    capacity_bytes: AtomicU64,
-    /// 0 before the first measurement.
-    system_bytes: AtomicU64,
-    jobs: JobNumbers,
-    is_pipeline_turn_taken: AtomicBool,
+    reserved_bytes: SharedNumber,
+    sums: Apart<[AtomicI64; Sum::COUNT]>,
+    held_bytes: Apart<ByConsumer<AtomicI64>>,
+    figures: Apart<[AtomicU64; Figure::COUNT]>,
+    tickets: Apart<Tickets>,
     cores: Vec<CoreLine>,
 }
 
-/// The sums of the pool. Only large work changes them, so they share no cache line with the allocated bytes.
+/// Counters that change at other times than the allocated bytes, on cache lines of their own.
 #[derive(Default)]
 #[repr(align(128))]
-struct PoolSums {
-    incoming_bytes: AtomicI64,
-    expected_bytes: AtomicI64,
-    limit_cut_bytes: AtomicU64,
-    long_scripts_end_ms: AtomicU64,
-    script_written_bytes: AtomicU64,
-    uncounted_bytes: AtomicI64,
-    reserved_bytes: ByConsumer<AtomicI64>,
-}
+struct Apart<T>(T);
 
-/// The order of queries and long reads.
+/// The order of large work.
 #[derive(Default)]
-#[repr(align(128))]
-struct JobNumbers {
+struct Tickets {
     last: AtomicU64,
     oldest_query: AtomicU64,
-    with_turn: AtomicU64,
-    last_wait_ms: AtomicU64,
 }
 
 /// One core's counters, on cache lines of their own.
@@ -73,44 +54,23 @@ struct CoreLine {
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
     removed: Removed,
-    work_wait: WorkWait,
+    line: Apart<LinePart>,
     /// The largest of its clients that may be closed.
     largest_client_bytes: AtomicU64,
-    /// Changes since its start.
-    changes: AtomicU64,
-    tracked_keys: AtomicU64,
-    /// When its next sign of life is due, in monotonic milliseconds. 0 before the first one.
-    life_due_ms: AtomicU64,
-    has_keys: AtomicBool,
-    has_expiring_fields: AtomicBool,
-    uses_other_databases: AtomicBool,
-    module_kinds: AtomicU16,
-    cut: CutLine,
+    facts: [AtomicU64; Posted::COUNT],
 }
 
-/// What one core had at the last snapshot point.
+/// One core's part of the line.
 #[derive(Default)]
-struct CutLine {
-    uses_other_databases: AtomicBool,
-    module_kinds: AtomicU16,
-}
-
-/// The work of one core that waits for memory.
-#[derive(Default)]
-struct WorkWait {
-    /// In monotonic milliseconds. 0 if none waits.
-    since_ms: AtomicU64,
+struct LinePart {
+    /// Its [`Head`]. The ticket is inverted, so that 0 means none.
+    inverted_ticket: AtomicU64,
     client_id: AtomicU64,
-    /// The number of its oldest large read, or 0.
-    oldest_read: AtomicU64,
-    /// Its [`Uploads`].
-    uploaded_bytes: AtomicU64,
-    upload_buffer_bytes: AtomicU64,
-    upload_rank: AtomicU64,
-    upload_next_bytes: AtomicU64,
-    /// Its [`HugeWrites`]. The time is 1 too high, so that 0 means none.
-    huge_claimed_bytes: AtomicU64,
-    huge_waiting_since_us: AtomicU64,
+    wanted_bytes: AtomicU64,
+    is_write: AtomicBool,
+    /// In monotonic milliseconds. 0 if none of it waits.
+    waits_since_ms: AtomicU64,
+    waiter_id: AtomicU64,
 }
 
 /// The memory of one core's removed keys.
@@ -120,8 +80,6 @@ struct Removed {
     waste_bytes: AtomicI64,
     /// What a snapshot or an index still has. It is taken off the node's counted bytes.
     retained_bytes: AtomicI64,
-    /// What a slow reader of a snapshot costs.
-    held_bytes: AtomicU64,
 }
 
 /// One core's part of a sum, as it was last entered.
@@ -153,22 +111,7 @@ struct SampleLines {
 
 impl NodeLedger {
     pub fn new(cores_count: usize) -> NodeLedger {
-        NodeLedger {
-            allocated_bytes: AtomicI64::new(0),
-            allocated_peak_bytes: AtomicI64::new(0),
-            clients_bytes: AtomicI64::new(0),
-            counted_bytes: AtomicI64::new(0),
-            transit_bytes: Default::default(),
-            claimed_bytes: AtomicI64::new(0),
-            queued_bytes: AtomicI64::new(0),
-            pool: PoolSums::default(),
-            resident_waste_bytes: AtomicU64::new(0),
-            capacity_bytes: AtomicU64::new(u64::MAX),
-            system_bytes: AtomicU64::new(0),
-            jobs: JobNumbers::default(),
-            is_pipeline_turn_taken: AtomicBool::new(false),
-            cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
-        }
+        NodeLedger { cores: (0..cores_count).map(|_| CoreLine::default()).collect(), ..NodeLedger::default() }
     }
 
     /// Most bytes that all cores together had allocated at a tick.
@@ -184,11 +127,9 @@ pub struct CoreLedger {
     /// What this core has entered in the sums.
     allocated: Entered,
     counted: Entered,
-    transit: [Entered; 3],
-    claimed: Entered,
-    queued: Entered,
-    incoming: Entered,
-    clients: Entered,
+    sums: [Entered; Sum::COUNT],
+    /// Its part of the line, as it was last entered.
+    entered_line: Cell<(Head, Option<(u64, u64)>)>,
     excess_trend: ExcessTrend,
 }
 
@@ -199,17 +140,22 @@ impl CoreLedger {
             id,
             allocated: Entered::default(),
             counted: Entered::default(),
-            transit: Default::default(),
-            claimed: Entered::default(),
-            queued: Entered::default(),
-            incoming: Entered::default(),
-            clients: Entered::default(),
+            sums: Default::default(),
+            entered_line: Cell::default(),
             excess_trend: ExcessTrend::default(),
         }
     }
 
     fn line(&self, core: CoreId) -> &CoreLine {
         &self.node.cores[core.index()]
+    }
+}
+
+/// For numbers that are entered often and change rarely. A store would take the line out of the other cores' caches.
+#[inline]
+fn store_changed(entry: &AtomicU64, value: u64) {
+    if entry.load(Ordering::Relaxed) != value {
+        entry.store(value, Ordering::Relaxed);
     }
 }
 
@@ -248,195 +194,81 @@ impl Ledger for CoreLedger {
         removed.waste_bytes.store(waste_bytes, Ordering::Release);
     }
 
-    fn settle_transit(&self, own: Transit) -> Transit {
-        let settle = |at: usize, bytes: i64| self.transit[at].settle(&self.node.transit_bytes[at], bytes, STEP_BYTES);
-        Transit {
-            moving_bytes: settle(0, own.moving_bytes),
-            slow_bytes: settle(1, own.slow_bytes),
-            unfilled_bytes: settle(2, own.unfilled_bytes),
-        }
+    fn settle_sum(&self, sum: Sum, own: i64) -> i64 {
+        let step = if matches!(sum, Sum::Clients | Sum::Waiters) { 1 } else { STEP_BYTES };
+        self.sums[sum as usize].settle(&self.node.sums.0[sum as usize], own, step)
     }
 
-    fn unfilled_bytes(&self) -> usize {
-        usize::try_from(self.node.transit_bytes[2].load(Ordering::Relaxed)).unwrap_or(0)
+    fn sum(&self, sum: Sum) -> i64 {
+        self.node.sums.0[sum as usize].load(Ordering::Relaxed)
     }
 
-    fn settle_claimed(&self, own_bytes: i64) -> i64 {
-        self.claimed.settle(&self.node.claimed_bytes, own_bytes, 1)
+    fn figure(&self, figure: Figure) -> u64 {
+        self.node.figures.0[figure as usize].load(Ordering::Relaxed)
     }
 
-    fn add_reserved(&self, consumer: Consumer, bytes: i64) {
-        self.node.pool.reserved_bytes[consumer].fetch_add(bytes, Ordering::Relaxed);
+    fn set_figure(&self, figure: Figure, value: u64) {
+        store_changed(&self.node.figures.0[figure as usize], value);
+    }
+
+    fn add_held(&self, consumer: Consumer, bytes: i64) {
+        self.node.held_bytes.0[consumer].fetch_add(bytes, Ordering::Relaxed);
         if !ROWS[consumer as usize].is_counted {
-            self.node.pool.uncounted_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.node.sums.0[Sum::Uncounted as usize].fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    fn reserved_bytes(&self, consumer: Consumer) -> i64 {
-        self.node.pool.reserved_bytes[consumer].load(Ordering::Relaxed)
+    fn held_by(&self, consumer: Consumer) -> i64 {
+        self.node.held_bytes.0[consumer].load(Ordering::Relaxed)
     }
 
-    #[inline]
-    fn uncounted_bytes(&self) -> i64 {
-        self.node.pool.uncounted_bytes.load(Ordering::Relaxed)
+    fn reserved(&self) -> &SharedNumber {
+        &self.node.reserved_bytes
     }
 
-    fn settle_incoming(&self, own_bytes: i64) -> i64 {
-        self.incoming.settle(&self.node.pool.incoming_bytes, own_bytes, 1)
+    fn next_ticket(&self) -> u64 {
+        self.node.tickets.0.last.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    fn enter_expected(&self, bytes: i64) {
-        if self.expected_bytes() != bytes {
-            self.node.pool.expected_bytes.store(bytes, Ordering::Relaxed);
+    fn enter_line(&self, head: Head, wait: Option<(u64, u64)>) {
+        if self.entered_line.replace((head, wait)) == (head, wait) {
+            return;
         }
+        let own = &self.line(self.id).line.0;
+        let (since_ms, waiter_id) = wait.unwrap_or_default();
+        own.waiter_id.store(waiter_id, Ordering::Relaxed);
+        own.waits_since_ms.store(since_ms, Ordering::Relaxed);
+        own.client_id.store(head.client_id, Ordering::Relaxed);
+        own.wanted_bytes.store(head.wanted_bytes as u64, Ordering::Relaxed);
+        own.is_write.store(head.is_write, Ordering::Relaxed);
+        // Of two cores that enter a ticket and then look for the head, at least one sees the other's.
+        own.inverted_ticket.store(!head.ticket, Ordering::SeqCst);
     }
 
-    #[inline]
-    fn expected_bytes(&self) -> i64 {
-        self.node.pool.expected_bytes.load(Ordering::Relaxed)
+    fn head(&self) -> Head {
+        let parts =
+            self.node.cores.iter().map(|core| (!core.line.0.inverted_ticket.load(Ordering::SeqCst), &core.line.0));
+        let oldest = parts.min_by_key(|(ticket, _)| *ticket).filter(|(ticket, _)| *ticket != Head::NONE.ticket);
+        oldest.map_or(Head::NONE, |(ticket, part)| Head {
+            ticket,
+            client_id: part.client_id.load(Ordering::Relaxed),
+            wanted_bytes: part.wanted_bytes.load(Ordering::Relaxed) as usize,
+            is_write: part.is_write.load(Ordering::Relaxed),
+        })
     }
 
-    fn enter_limit_cut(&self, bytes: usize) {
-        self.node.pool.limit_cut_bytes.store(bytes as u64, Ordering::Relaxed);
+    fn earliest_wait_ms(&self, client_id: u64) -> Option<u64> {
+        let parts = self.node.cores.iter().map(|core| &core.line.0);
+        let of_others = parts.filter(|part| part.waiter_id.load(Ordering::Relaxed) != client_id);
+        of_others.map(|part| part.waits_since_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
     }
 
-    fn limit_cut_bytes(&self) -> usize {
-        self.node.pool.limit_cut_bytes.load(Ordering::Relaxed) as usize
-    }
-
-    fn enter_long_scripts(&self, scripts: LongScripts) {
-        self.node.pool.script_written_bytes.store(scripts.written_bytes as u64, Ordering::Relaxed);
-        self.node.pool.long_scripts_end_ms.store(scripts.end_ms, Ordering::Relaxed);
-    }
-
-    fn long_scripts(&self) -> LongScripts {
-        LongScripts {
-            end_ms: self.node.pool.long_scripts_end_ms.load(Ordering::Relaxed),
-            written_bytes: self.node.pool.script_written_bytes.load(Ordering::Relaxed) as usize,
-        }
-    }
-
-    fn enter_uploads(&self, own: Uploads) {
-        let line = &self.line(self.id).work_wait;
-        line.uploaded_bytes.store(own.arrived_bytes, Ordering::Relaxed);
-        line.upload_buffer_bytes.store(own.buffer_bytes, Ordering::Relaxed);
-        line.upload_rank.store(own.highest_rank, Ordering::Relaxed);
-        line.upload_next_bytes.store(own.next_bytes, Ordering::Relaxed);
-    }
-
-    fn uploads(&self) -> Uploads {
-        let of_core = |line: &CoreLine| Uploads {
-            arrived_bytes: line.work_wait.uploaded_bytes.load(Ordering::Relaxed),
-            buffer_bytes: line.work_wait.upload_buffer_bytes.load(Ordering::Relaxed),
-            highest_rank: line.work_wait.upload_rank.load(Ordering::Relaxed),
-            next_bytes: line.work_wait.upload_next_bytes.load(Ordering::Relaxed),
-        };
-        self.node.cores.iter().map(of_core).fold(Uploads::default(), Uploads::and)
-    }
-
-    fn enter_huge_writes(&self, own: HugeWrites) {
-        let line = &self.line(self.id).work_wait;
-        // In this order, so that whoever sees that a write waits no longer also sees its claim.
-        line.huge_claimed_bytes.store(own.claimed_bytes, Ordering::Relaxed);
-        line.huge_waiting_since_us.store(own.waiting_since_us.map_or(0, |us| us + 1), Ordering::Release);
-    }
-
-    fn huge_writes(&self) -> HugeWrites {
-        let of_core = |line: &CoreLine| HugeWrites {
-            waiting_since_us: line.work_wait.huge_waiting_since_us.load(Ordering::Acquire).checked_sub(1),
-            claimed_bytes: line.work_wait.huge_claimed_bytes.load(Ordering::Relaxed),
-        };
-        self.node.cores.iter().map(of_core).fold(HugeWrites::default(), HugeWrites::and)
-    }
-
-    fn enter_system_bytes(&self, bytes: u64) {
-        self.node.system_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    fn system_bytes(&self) -> Option<u64> {
-        Some(self.node.system_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
-    }
-
-    fn enter_capacity(&self, bytes: usize) {
-        self.node.capacity_bytes.store(bytes as u64, Ordering::Relaxed);
-    }
-
-    #[inline]
-    fn capacity_bytes(&self) -> Option<usize> {
-        let bytes = self.node.capacity_bytes.load(Ordering::Relaxed);
-        (bytes != u64::MAX).then_some(bytes as usize)
-    }
-
-    fn enter_resident_waste(&self, bytes: usize) {
-        self.node.resident_waste_bytes.store(bytes as u64, Ordering::Relaxed);
-    }
-
-    fn resident_waste_bytes(&self) -> usize {
-        self.node.resident_waste_bytes.load(Ordering::Relaxed) as usize
-    }
-
-    fn enter_queued(&self, own_bytes: i64) {
-        self.queued.settle(&self.node.queued_bytes, own_bytes, STEP_BYTES);
-    }
-
-    fn queued_bytes(&self) -> i64 {
-        self.node.queued_bytes.load(Ordering::Relaxed)
-    }
-
-    fn enter_work_wait(&self, wait: Option<(u64, u64)>) {
-        let (since_ms, client_id) = wait.unwrap_or_default();
-        let own = &self.line(self.id).work_wait;
-        own.client_id.store(client_id, Ordering::Relaxed);
-        own.since_ms.store(since_ms, Ordering::Relaxed);
-    }
-
-    fn earliest_work_wait_ms(&self, client_id: u64) -> Option<u64> {
-        let of_others =
-            self.node.cores.iter().filter(|line| line.work_wait.client_id.load(Ordering::Relaxed) != client_id);
-        of_others.map(|line| line.work_wait.since_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
-    }
-
-    fn set_pipeline_turn(&self, is_taken: bool) -> bool {
-        self.node.is_pipeline_turn_taken.swap(is_taken, Ordering::Relaxed) != is_taken
-    }
-
-    fn enter_job_wait(&self, now_ms: u64) {
-        self.node.jobs.last_wait_ms.fetch_max(now_ms, Ordering::Relaxed);
-    }
-
-    fn last_job_wait_ms(&self) -> u64 {
-        self.node.jobs.last_wait_ms.load(Ordering::Relaxed)
-    }
-
-    fn set_oldest_query(&self, number: u64) {
-        if self.oldest_query() != number {
-            self.node.jobs.oldest_query.store(number, Ordering::Relaxed);
-        }
-    }
-
-    fn next_job_number(&self) -> u64 {
-        self.node.jobs.last.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    fn set_oldest_read(&self, number: u64) {
-        let entered = &self.line(self.id).work_wait.oldest_read;
-        if entered.load(Ordering::Relaxed) != number {
-            entered.store(number, Ordering::Relaxed);
-        }
-    }
-
-    fn give_turn_to_oldest_job(&self) {
-        let reads = self.node.cores.iter().map(|line| line.work_wait.oldest_read.load(Ordering::Relaxed));
-        let number = reads.chain([self.oldest_query()]).filter(|number| *number != 0).min().unwrap_or(0);
-        self.node.jobs.with_turn.store(number, Ordering::Relaxed);
-    }
-
-    fn job_with_turn(&self) -> u64 {
-        self.node.jobs.with_turn.load(Ordering::Relaxed)
+    fn set_oldest_query(&self, ticket: u64) {
+        store_changed(&self.node.tickets.0.oldest_query, ticket);
     }
 
     fn oldest_query(&self) -> u64 {
-        self.node.jobs.oldest_query.load(Ordering::Relaxed)
+        self.node.tickets.0.oldest_query.load(Ordering::Relaxed)
     }
 
     fn waste_elsewhere(&self) -> i64 {
@@ -444,24 +276,16 @@ impl Ledger for CoreLedger {
         others.map(|(_, line)| line.removed.waste_bytes.load(Ordering::Acquire)).sum()
     }
 
-    fn enter_tracked_keys(&self, core: CoreId, count: u64) {
-        let entry = &self.line(core).tracked_keys;
-        // This runs in every turn, and a store would take the line out of the other cores' caches.
-        if entry.load(Ordering::Relaxed) != count {
-            entry.store(count, Ordering::Relaxed);
-        }
+    fn post(&self, fact: Posted, value: u64) {
+        self.post_for(self.id, fact, value);
     }
 
-    fn tracked_keys(&self) -> u64 {
-        self.node.cores.iter().map(|line| line.tracked_keys.load(Ordering::Relaxed)).sum()
+    fn post_for(&self, core: CoreId, fact: Posted, value: u64) {
+        store_changed(&self.line(core).facts[fact as usize], value);
     }
 
-    fn hold(&self, own_bytes: u64) {
-        self.line(self.id).removed.held_bytes.store(own_bytes, Ordering::Relaxed);
-    }
-
-    fn held_bytes(&self) -> u64 {
-        self.node.cores.iter().map(|line| line.removed.held_bytes.load(Ordering::Relaxed)).sum()
+    fn posted(&self, fact: Posted) -> u64 {
+        fact.combine(self.node.cores.iter().map(|line| line.facts[fact as usize].load(Ordering::Relaxed)))
     }
 
     fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64) {
@@ -517,80 +341,6 @@ impl Ledger for CoreLedger {
 
     fn offer_client(&self, largest_bytes: u64) {
         self.line(self.id).largest_client_bytes.store(largest_bytes, Ordering::Relaxed);
-    }
-
-    fn offer_changes(&self, changes: u64) {
-        self.line(self.id).changes.store(changes, Ordering::Relaxed);
-    }
-
-    fn changes(&self) -> u64 {
-        self.node.cores.iter().map(|line| line.changes.load(Ordering::Relaxed)).sum()
-    }
-
-    fn offer_expiring_fields(&self, has_any: bool) {
-        self.line(self.id).has_expiring_fields.store(has_any, Ordering::Relaxed);
-    }
-
-    fn has_expiring_fields(&self) -> bool {
-        self.node.cores.iter().any(|line| line.has_expiring_fields.load(Ordering::Relaxed))
-    }
-
-    fn promise_life(&self, due_ms: u64) {
-        self.line(self.id).life_due_ms.store(due_ms, Ordering::Relaxed);
-    }
-
-    fn earliest_promise_ms(&self) -> Option<u64> {
-        self.node.cores.iter().map(|line| line.life_due_ms.load(Ordering::Relaxed)).filter(|due_ms| *due_ms > 0).min()
-    }
-
-    fn offer_keys(&self, has_any: bool) {
-        self.line(self.id).has_keys.store(has_any, Ordering::Relaxed);
-    }
-
-    fn has_keys(&self) -> bool {
-        self.node.cores.iter().any(|line| line.has_keys.load(Ordering::Relaxed))
-    }
-
-    fn offer_other_databases(&self, uses_any: bool) {
-        self.line(self.id).uses_other_databases.store(uses_any, Ordering::Relaxed);
-    }
-
-    fn uses_other_databases(&self) -> bool {
-        self.node.cores.iter().any(|line| line.uses_other_databases.load(Ordering::Relaxed))
-    }
-
-    fn offer_module_kinds(&self, kinds: ModuleKinds) {
-        self.line(self.id).module_kinds.store(kinds.0, Ordering::Relaxed);
-    }
-
-    fn module_kinds(&self) -> ModuleKinds {
-        ModuleKinds(self.node.cores.iter().fold(0, |bits, line| bits | line.module_kinds.load(Ordering::Relaxed)))
-    }
-
-    fn offer_cut_contents(&self, contents: CutContents) {
-        self.line(self.id).cut.uses_other_databases.store(contents.uses_other_databases, Ordering::Relaxed);
-        self.line(self.id).cut.module_kinds.store(contents.module_kinds.0, Ordering::Relaxed);
-        // A replica that comes right after the cut is judged by these.
-        self.offer_other_databases(contents.uses_other_databases);
-        self.offer_module_kinds(contents.module_kinds);
-    }
-
-    fn cut_contents(&self) -> CutContents {
-        let lines = || self.node.cores.iter();
-        CutContents {
-            uses_other_databases: lines().any(|line| line.cut.uses_other_databases.load(Ordering::Relaxed)),
-            module_kinds: ModuleKinds(
-                lines().fold(0, |bits, line| bits | line.cut.module_kinds.load(Ordering::Relaxed)),
-            ),
-        }
-    }
-
-    fn settle_clients(&self, own_bytes: i64) -> i64 {
-        self.clients.settle(&self.node.clients_bytes, own_bytes, 1)
-    }
-
-    fn clients_bytes(&self) -> i64 {
-        self.node.clients_bytes.load(Ordering::Relaxed)
     }
 
     fn largest_client_elsewhere(&self) -> (u64, CoreId) {
@@ -663,15 +413,27 @@ mod tests {
     }
 
     #[test]
+    fn the_head_is_the_oldest_of_all_cores_and_a_client_does_not_wait_for_itself() {
+        let cores = handles(3);
+        assert_eq!(cores[0].head(), Head::NONE);
+        let [old, new] = [7, 8].map(|client_id| Head { ticket: cores[0].next_ticket(), client_id, ..Head::NONE });
+        cores[1].enter_line(new, Some((200, 8)));
+        cores[2].enter_line(old, Some((100, 7)));
+        assert_eq!((cores[0].head(), cores[0].earliest_wait_ms(7)), (old, Some(200)));
+        cores[2].enter_line(Head::NONE, None);
+        assert_eq!((cores[0].head(), cores[0].earliest_wait_ms(8)), (new, None));
+    }
+
+    #[test]
     fn the_largest_client_is_another_core_s() {
         let cores = handles(3);
-        assert_eq!(cores[0].settle_clients(1000), 1000);
-        assert_eq!(cores[1].settle_clients(500), 1500);
+        assert_eq!(cores[0].settle_sum(Sum::Clients, 1000), 1000);
+        assert_eq!(cores[1].settle_sum(Sum::Clients, 500), 1500);
         cores[0].offer_client(900);
         cores[1].offer_client(400);
         assert_eq!(cores[0].largest_client_elsewhere(), (400, CoreId::new(1)));
         assert_eq!(cores[2].largest_client_elsewhere(), (900, CoreId::FIRST));
-        assert_eq!(cores[2].clients_bytes(), 1500);
-        assert_eq!(cores[0].settle_clients(0), 500);
+        assert_eq!(cores[2].sum(Sum::Clients), 1500);
+        assert_eq!(cores[0].settle_sum(Sum::Clients, 0), 500);
     }
 }

@@ -25,6 +25,9 @@ pub struct SocketCalls {
     pub has_ended: fn(RawFd) -> bool,
     /// Sets TCP_NODELAY. Has no effect on Unix sockets.
     pub set_nodelay: fn(RawFd, bool),
+    /// Keeps the unread input and the unsent output of a TCP socket to about so many bytes each. `None` leaves both to the kernel
+    /// again. Before Linux 5.14, the bound for the input stays.
+    pub bound_buffers: fn(RawFd, Option<usize>),
     /// The bytes in the send queue that the peer's host has not acknowledged. 0 if that is not known.
     pub queued_bytes: fn(RawFd) -> usize,
     /// Returns another descriptor of the socket, for a thread beside the cores.
@@ -65,6 +68,11 @@ impl Socket {
         (self.calls.set_nodelay)(self.descriptor, nodelay);
     }
 
+    /// See [`SocketCalls::bound_buffers`].
+    pub fn bound_buffers(&self, bytes: Option<usize>) {
+        (self.calls.bound_buffers)(self.descriptor, bytes);
+    }
+
     /// See [`SocketCalls::queued_bytes`].
     pub fn queued_bytes(&self) -> usize {
         (self.calls.queued_bytes)(self.descriptor)
@@ -103,6 +111,7 @@ pub static KERNEL_SOCKETS: SocketCalls = SocketCalls {
     shut_down: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Both)),
     has_ended: |descriptor| with_socket(descriptor, has_ended).unwrap_or(false),
     set_nodelay: |descriptor, on| _ = with_socket(descriptor, |socket| SockRef::from(&socket).set_tcp_nodelay(on)),
+    bound_buffers: |descriptor, bytes| _ = with_socket(descriptor, |socket| bound_buffers(socket, bytes)),
     queued_bytes: |descriptor| {
         let mut bytes: libc::c_int = 0;
         // SAFETY: this request writes one int, or nothing if it fails.
@@ -130,6 +139,21 @@ fn with_socket<T>(descriptor: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> io::Re
     call(unsafe { BorrowedFd::borrow_raw(descriptor) })
 }
 
+fn bound_buffers(socket: BorrowedFd<'_>, bytes: Option<usize>) -> io::Result<()> {
+    // Unlike the size of the send buffer, this leaves the bytes alone that are on their way, which a distant client needs.
+    SockRef::from(&socket).set_tcp_notsent_lowat(bytes.and_then(|bytes| u32::try_from(bytes).ok()).unwrap_or(0))?;
+    if let Some(bytes) = bytes {
+        // The kernel doubles this, and tunes the buffer no longer.
+        return SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
+    }
+    let (no_locks, length): (libc::c_int, _) = (0, size_of::<libc::c_int>() as libc::socklen_t);
+    // SAFETY: the call only reads one int.
+    unsafe {
+        libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_BUF_LOCK, (&raw const no_locks).cast(), length)
+    };
+    Ok(())
+}
+
 fn has_ended(socket: BorrowedFd<'_>) -> io::Result<bool> {
     // Besides POLLRDHUP, poll reports only a hang-up and an error.
     let mut polled = [PollFd::new(socket, PollFlags::from_bits_retain(libc::POLLRDHUP))];
@@ -143,6 +167,22 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use super::*;
+
+    #[test]
+    fn a_bounded_socket_takes_little_output_that_its_peer_does_not_read() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let theirs = listener.accept().unwrap().0;
+        ours.set_nonblocking(true).unwrap();
+        for socket in [&ours, &theirs] {
+            (KERNEL_SOCKETS.bound_buffers)(socket.as_raw_fd(), Some(128 << 10));
+        }
+        let chunk = vec![0; 1 << 20];
+        let mut fill = || (0..100).map_while(|_| ours.write(&chunk).ok()).sum::<usize>();
+        assert!((1..512 << 10).contains(&fill()));
+        (KERNEL_SOCKETS.bound_buffers)(ours.as_raw_fd(), None);
+        assert_eq!(SockRef::from(&ours).tcp_notsent_lowat().unwrap(), 0);
+    }
 
     #[test]
     fn the_end_of_a_stream_is_seen_behind_unread_bytes() {

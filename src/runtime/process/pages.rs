@@ -38,7 +38,7 @@ const DISCARDED_BYTES_MIN: usize = 16 << 10;
 /// [`move_in_steps`] has so many bytes twice.
 const MOVED_STEP_BYTES: usize = 1 << 20;
 /// [`EagerRelease`] goes on for so long after its cause has ended.
-const LINGER_US: u64 = 2_000_000;
+const LINGER_US: u64 = 200_000;
 
 /// Whether memory is tight ([`EagerRelease`]).
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);

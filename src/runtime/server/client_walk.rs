@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::connections::Connections;
 use super::tick::report;
-use super::{CoreServer, congestion, unread_pipelines};
+use super::{CoreServer, slow_clients};
 use crate::base::guards::Guard;
 use crate::engine::client::Client;
 use crate::engine::client_figures::{ClientFigures, RoundSums};
@@ -114,7 +114,7 @@ pub fn visit_part(CoreServer { core, connections, limits, client_walk: walk, .. 
             || connection.is_stalled
             || quiet_ms > timeout_ms && may_time_out(client, connection)
             || is_handshake_late(client, connection, now)
-            || congestion::has_too_many_names(&core.memory.work, client);
+            || slow_clients::has_too_many_names(&core.memory.work, client);
         if needs_tick {
             connections.watch(index as u32);
         }
@@ -139,7 +139,7 @@ pub fn visit_watched(CoreServer { core, connections, limits, .. }: &mut CoreServ
         let connection = connections.at(index);
         report(client, connection);
         if core.memory.work.is_on() {
-            unread_pipelines::note_progress(client, connection);
+            slow_clients::note_progress(client, connection);
         }
         let is_idle = now.since(client.last_interaction) > timeout_ms && may_time_out(client, connection);
         // It has a tick more, in which a reply leaves that has just been made.

@@ -2,7 +2,7 @@
 
 use std::os::fd::RawFd;
 
-use super::unread_pipelines;
+use super::slow_clients::has_stopped_reading;
 use crate::base::client_ref::ClientRef;
 use crate::base::consumers::Consumer;
 use crate::base::index_set::IndexSet;
@@ -10,7 +10,7 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::memory::clients_limit_bytes;
 use crate::persistence::aof::budget::queue_bytes_max;
-use crate::runtime::net::connection::Connection;
+use crate::runtime::net::connection::{Connection, InputRoom};
 
 /// The range of [`waiting_input_max_bytes`].
 const WAITING_INPUT_MIN_BYTES: usize = 16 << 10;
@@ -34,8 +34,6 @@ pub struct Connections {
     pub resumed: Vec<u32>,
     /// Connections to stop receiving from for now.
     pub paused: Vec<u32>,
-    /// The client that has the turn of `unread_pipelines`, if it is on this core.
-    pub pipeline_turn: Option<ClientRef>,
     /// The former indexes of Unix sockets that have gone to another core. The backend still waits for their end.
     pub moved_away: Vec<u32>,
     /// Clients whose `closing` is set.
@@ -129,13 +127,14 @@ impl Connections {
     }
 
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
-    /// it would not see the client leave otherwise. For one that does not read, see `unread_pipelines`.
+    /// it would not see the client leave otherwise. For one that does not read, see `needs::claim_input`.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
         let is_full =
             |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core, found);
         self.get(index).is_some_and(|found| {
             !is_full(found)
-                || unread_pipelines::may_send(core, self.pipeline_turn, &core.clients[index as usize], found)
+                || has_stopped_reading(&core.clients[index as usize], found)
+                    && (!core.memory.work.is_short() || found.input.room == InputRoom::Granted)
                 || core.clients[index as usize].may_be_blocked()
         })
     }
@@ -220,7 +219,7 @@ impl Connections {
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
 /// once, so they share a budget. The rest of an upload that waits for room stays in its socket.
 fn waiting_input_max_bytes(core: &Core, connection: &Connection) -> usize {
-    if connection.input.awaits_room || core.stalls.lacks_room() || core.memory.work.is_congested() {
+    if connection.input.room == InputRoom::Awaited || core.stalls.lacks_room() || core.memory.work.screens_requests() {
         return WAITING_INPUT_MIN_BYTES;
     }
     let clients_count = core.clients.len() * core.view.active_cores;

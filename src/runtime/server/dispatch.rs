@@ -11,7 +11,7 @@ use super::routing::{self, FastRouter, Request};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, fast_transactions, huge_writes, listeners, reruns, splitting, tick, writers};
+use super::{CoreServer, PREFETCH_MIN, fast_transactions, listeners, needs, reruns, splitting, tick, writers};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -24,7 +24,9 @@ use crate::engine::execute;
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::PipelineOrder;
 use crate::engine::gate::{self, Awaited, Verdict, fast_script};
+use crate::engine::holds::Kind;
 use crate::engine::keys::{is_likely_script, likely_key};
+use crate::engine::memory::Purpose;
 use crate::engine::origin::Origin;
 use crate::engine::placement::RunsOn;
 use crate::engine::span;
@@ -138,7 +140,10 @@ impl CoreServer {
                 let mut call = Call { command, caller, slot, args: *args };
                 call.caller.is_slot_open = is_slot_open;
                 self.run_request(&mut call, place, way);
-                if self.limits.claims.has(client) && self.connections.at(client.index).pending.has_running() {
+                // So the reservation ends with its write.
+                if self.limits.claims.purpose_of(client) == Some(Purpose::Copies)
+                    && self.connections.at(client.index).pending.has_running()
+                {
                     self.waiting().begin(client, Until::RequestsHaveRun);
                 }
                 command.spec().flags.has_any(Flags::REPLICATES)
@@ -176,7 +181,7 @@ impl CoreServer {
         routing::earlier_requests(&mut self.core, self.connections.at(index), index, args)
             .or_else(|| listeners::wait_for_script(&self.core, &mut self.connections, index, args))
             .or_else(|| self.prepare_listener(client, args))
-            .or_else(|| huge_writes::claim_room(self, client, args))
+            .or_else(|| needs::claim_copies(self, client, args))
     }
 
     /// Checks a request at the gate of its origin.
@@ -213,9 +218,10 @@ impl CoreServer {
                 routing::route(&mut self.core, &mut self.mesh, connection, request).ok_or(Until::RequestsHaveRun)
             }
             Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
-            Verdict::Wait(Awaited::EndOfPause) => Err(Until::PauseEnds),
-            Verdict::Wait(Awaited::RoomForWrites) => Err(Until::WritesHaveRoom),
-            Verdict::Wait(Awaited::RoomInSnapshot | Awaited::EndOfScript) => Err(Until::NextTick),
+            Verdict::Wait(Awaited::EndOfHold(Kind::Pause)) => Err(Until::PauseEnds),
+            Verdict::Wait(Awaited::EndOfHold(Kind::NoRoom)) => Err(Until::WritesHaveRoom),
+            Verdict::Wait(Awaited::RoomInSnapshot) => Err(Until::SnapshotHasRoom),
+            Verdict::Wait(Awaited::EndOfScript) => Err(Until::NextTick),
             Verdict::Wait(Awaited::EarlierRequests) => Err(Until::RequestsHaveRun),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         }

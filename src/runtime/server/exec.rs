@@ -77,7 +77,6 @@ impl CoreServer {
         let watch_cores = std::mem::take(&mut client.watch_cores);
         client.watched_keys.clear();
         transaction.queue.iter().for_each(|one| client.writes.note_command(one.command.spec().flags));
-        core.memory.forget_incoming();
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
         // At the barrier, each core has looked at its own watches.

@@ -72,7 +72,6 @@ impl CoreServer {
 /// Takes the transaction from a client whose EXEC has been admitted.
 #[inline(always)]
 fn take_transaction(core: &mut Core, command: CommandId, caller: &Caller, args: &Args<'_>) -> Exec {
-    core.memory.forget_incoming();
     let client = &mut core.clients[caller.client.index as usize];
     let queue = client.transaction.take().expect("the gate has found a transaction").queue;
     note_command(client, command.spec());

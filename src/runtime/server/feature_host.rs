@@ -234,6 +234,10 @@ impl Clients for CoreServer {
         let connection = self.connections.remove_if(index, Connection::is_idle)?;
         let client = self.core.clients.remove(index as usize);
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
+        if self.limits.backstop.forget(client.id) {
+            // The other core decides anew.
+            connection.bound_buffers(None);
+        }
         self.limits.account_gone(&self.core, &client);
         self.census.move_client(self.core.view.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })

@@ -3,7 +3,8 @@
 use super::waits::Until;
 use crate::base::guards::{Effect, Guard, Row};
 use crate::engine::core::Core;
-use crate::engine::memory::Braked;
+use crate::engine::holds::{Entry, Kind};
+use crate::engine::memory::Purpose;
 use crate::runtime::cores::census::Census;
 
 /// The log names each guard at most so often.
@@ -16,22 +17,18 @@ pub fn guard_of(core: &Core, until: Until) -> Option<Guard> {
     match until {
         Until::PauseEnds => Some(core.stalls.pausing_guard(&core.view, &core.time.clock)),
         Until::KeysAreUnlocked => Some(Guard::Migration),
-        Until::ValuesAreSaved => Some(Guard::Snapshot),
+        Until::ValuesAreSaved | Until::SnapshotHasRoom => Some(Guard::Snapshot),
         Until::QueueHasRoom(_) => Some(Guard::CoreQueue),
         Until::MergeHasRoom => Some(Guard::Merge),
         Until::IndexHasRoom(_) => Some(Guard::Search),
         Until::WritesAreAllowed if core.stalls.has(Guard::SyncThrottle) => Some(Guard::SyncThrottle),
         Until::WritesAreAllowed => Some(Guard::Replica),
-        Until::WritesHaveRoom if core.stalls.has(Guard::Disk) => Some(Guard::Disk),
-        Until::WritesHaveRoom if core.stalls.has(Guard::FullContainer) => Some(Guard::FullContainer),
-        Until::UploadHasRoom | Until::CopiesHaveRoom | Until::WorkHasRoom if core.memory.braked() != Braked::Nobody => {
-            Some(Guard::FullContainer)
-        }
-        Until::WritesHaveRoom => core.stalls.lacks_room().then_some(Guard::Compression),
+        Until::WritesHaveRoom => core.stalls.holder(Entry::Client, Kind::NoRoom, core.time.clock.unix()),
         Until::OutputIsRead => Some(Guard::UnreadOutput),
-        Until::WorkHasRoom => Some(Guard::WorkMemory),
-        Until::UploadHasRoom | Until::CopiesHaveRoom => Some(Guard::LargeUpload),
-        // `held_output` counts the output that waits for too long, and the budget for work counts the second one as a job.
+        Until::RoomIsReserved(_) if core.memory.room_bytes() == 0 => Some(Guard::FullContainer),
+        Until::RoomIsReserved(Purpose::Reply | Purpose::Job) => Some(Guard::WorkMemory),
+        Until::RoomIsReserved(_) => Some(Guard::LargeUpload),
+        // `held_output` counts the output that waits for too long.
         Until::OutputIsReleased
         | Until::KeysAreListed
         | Until::RequestsHaveRun

@@ -188,7 +188,7 @@ impl CoreServer {
         let unused = self.run_requests(run, &buffer[start..]);
         let input = &mut self.connections.at(index).input;
         input.give_back(buffer, start + unused.start..start + unused.end);
-        if self.core.memory.work.is_short() || self.core.memory.is_container_nearly_full() {
+        if self.core.memory.work.is_short() {
             input.trim();
         }
     }
@@ -201,7 +201,6 @@ impl CoreServer {
         let Some(request) = self.connections.at(index).input.take_huge_request(&limits) else { return true };
         gate::note_large_request(&mut self.core, run.client, &request.as_args());
         self.connections.at(index).input.parsed.push_back(request);
-        self.core.memory.forget_incoming();
         while self.run_parsed(run) {}
         self.connections.may_run(&self.core, index)
     }
@@ -263,7 +262,6 @@ impl CoreServer {
         let index = run.client.index;
         let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
         let args = parser.args(data);
-        self.core.memory.forget_incoming();
         if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
             self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
         }

@@ -1,30 +1,21 @@
 //! Keeps the account of what one core's clients take, and applies `maxmemory`, `maxmemory-work` and `maxmemory-clients`.
 
+use super::backstop::Backstop;
+use super::claims::{self, Claims};
 use super::connections::Connections;
-use super::huge_writes::Claims;
 use super::message::Message;
 use super::tick::report;
-use super::uploads::{self, Uploaders};
 use super::waits::Until;
-use super::work::Work;
-use super::{CoreServer, congestion, reservations};
+use super::{CoreServer, holdings, needs, slow_clients};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
-use crate::base::simulated;
-use crate::base::system_memory::{self, AvailableMemory};
 use crate::engine::attention;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory::{self, Braked, Charge, LARGE_WORK_BYTES, Transit};
+use crate::engine::memory::{self, Charge, LARGE_WORK_BYTES, Sum, Transit};
 use crate::engine::memory_limit;
 use crate::resp::SHARED_BYTES_MIN;
-use crate::runtime::features::{defragmentation, replication};
-use crate::runtime::process::pages::{self, EagerRelease};
-
-/// The available memory is measured so often, and at each tick while the work takes much of it.
-const MEASURE_EVERY_MS: u64 = 1000;
-/// The brake can begin in each turn, but [`end_streams`] walks all clients.
-const END_STREAMS_EVERY_MS: u64 = 100;
+use crate::runtime::features::replication;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -38,7 +29,7 @@ pub struct Limits {
     has_budget: bool,
     /// The sum of this core's clients.
     charged: Charge,
-    /// Some of them has a large request, reply or transaction, or had at the last [`measure_work`].
+    /// Some of them has a large request, reply or transaction, or had at the last [`measure_work`], or the backstop waits.
     has_large_clients: bool,
     /// No client of this core that may be closed takes more. Other cores compare their clients with it.
     largest_bytes: u64,
@@ -46,14 +37,8 @@ pub struct Limits {
     round_largest_bytes: u64,
     /// What the core had allocated when it last applied `maxmemory-clients`.
     checked_bytes: i64,
-    release: EagerRelease,
-    uploaders: Uploaders,
     pub(super) claims: Claims,
-    /// The monotonic millisecond from which [`end_streams`] may run again.
-    end_streams_at_ms: u64,
-    /// On core 0: the gauge of the system's memory, and when it is due, in monotonic milliseconds.
-    available: AvailableMemory,
-    measure_at_ms: u64,
+    pub(super) backstop: Backstop,
 }
 
 impl Limits {
@@ -63,7 +48,7 @@ impl Limits {
         self.is_evicting
             || core.memory.work.has_waiters()
             || core.stalls.has(Guard::Compression)
-            || core.memory.braked() != Braked::Nobody
+            || core.memory.backstop().is_helping()
             || self.is_charging && !connections.dirty.is_empty()
     }
 
@@ -101,7 +86,7 @@ impl Limits {
         self.clients_limit_bytes.is_some()
             || client.charge.transit != Transit::default()
             || client.charge.queued_bytes != 0
-            || congestion::is_large(client, connection)
+            || slow_clients::is_large(client, connection)
     }
 
     /// As `account`, after a send. Small buffers are kept for the next replies, so nothing has changed for them.
@@ -121,7 +106,7 @@ impl Limits {
         let bytes = std::mem::take(&mut self.round_largest_bytes);
         if self.is_charging {
             self.offer_largest(core, bytes);
-            core.memory.ledger().settle_clients(self.charged.limited_bytes);
+            core.memory.ledger().settle_sum(Sum::Clients, self.charged.limited_bytes);
         }
     }
 
@@ -132,6 +117,7 @@ impl Limits {
 
     /// A client has left this core, and its memory with it.
     pub fn account_gone(&mut self, core: &Core, client: &Client) {
+        self.backstop.forget(client.id);
         self.replace(core, client.charge, Charge::default());
     }
 
@@ -152,15 +138,9 @@ impl Limits {
         let mut charge = Charge::default();
         // The buffers of a primary and of replicas are those of the log, which has its own limits.
         if !(client.is_upstream || client.is_replica || client.is_gone()) {
-            let (transit, transit_age) = congestion::transit_of(client, connection, core.time.clock.monotonic());
+            let (transit, transit_age) = slow_clients::transit_of(client, connection, core.time.clock.monotonic());
             let queued_bytes = memory_limit::queued_bytes(&core.memory.work, client) as i64;
-            charge = Charge {
-                limited_bytes: client.memory_bytes() as i64,
-                transit,
-                transit_age,
-                queued_bytes,
-                stored_bytes: client.transaction.as_ref().map_or(0, |own| queued_bytes.min(own.stored_bytes as i64)),
-            };
+            charge = Charge { limited_bytes: client.memory_bytes() as i64, transit, transit_age, queued_bytes };
         }
         let old = std::mem::replace(&mut client.charge, charge);
         // Before the sum of the node grows. Otherwise another core would close a smaller client for this one, also
@@ -177,10 +157,9 @@ impl Limits {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
         self.charged.transit = self.charged.transit + new.transit - old.transit;
         self.has_large_clients |= new.transit != Transit::default() || new.queued_bytes != 0;
-        self.charged.stored_bytes += new.stored_bytes - old.stored_bytes;
         if new.queued_bytes != old.queued_bytes {
             self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
-            core.memory.ledger().enter_queued(self.charged.queued_bytes);
+            core.memory.ledger().settle_sum(Sum::Queued, self.charged.queued_bytes);
         }
     }
 
@@ -192,7 +171,7 @@ impl Limits {
             self.is_charging = settings != (None, false);
             if self.is_charging {
                 (0..connections.indexes_end()).for_each(|index| self.account_one(core, connections, index));
-                core.memory.ledger().settle_clients(self.charged.limited_bytes);
+                core.memory.ledger().settle_sum(Sum::Clients, self.charged.limited_bytes);
             }
         }
     }
@@ -203,8 +182,7 @@ impl CoreServer {
     /// while this one slept.
     #[inline]
     pub fn refresh_tight_budget(&mut self) {
-        let active_cores = self.core.view.active_cores;
-        if self.limits.has_budget && active_cores > 1 && self.core.memory.work.is_tight(active_cores) {
+        if self.core.memory.work.is_tight() && self.core.view.active_cores > 1 {
             memory_limit::update_budget(&mut self.core);
         }
     }
@@ -217,19 +195,10 @@ impl CoreServer {
         } else if self.limits.is_charging {
             self.limit_clients();
         }
-        if self.core.memory.is_brake_due(self.core.time.clock.monotonic_us() / 1000) {
-            self.follow_brake();
+        if self.core.memory.backstop().is_due(self.core.time.clock.monotonic_us() / 1000) {
+            self.follow_backstop();
         }
-        let work = &self.core.memory.work;
-        let is_full = work.has_large_transit() || self.core.memory.is_container_nearly_full();
-        self.limits.release.follow(
-            is_full || work.releases_pages(self.core.view.active_cores),
-            is_full || work.is_short(),
-            self.core.time.clock.monotonic_us(),
-        );
-        if is_full {
-            self.core.log.journal.free_large_chunks();
-        }
+        self.limits.backstop.release_pages(&mut self.core);
         self.core.note_guard(Guard::LargeAllocation, self.core.memory.take_refused_count());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Guard::Compression, false);
@@ -247,52 +216,15 @@ impl CoreServer {
         }
     }
 
-    /// Holds or releases the writes of this core's clients, by the resident size of the process.
-    #[cold]
-    pub(super) fn follow_brake(&mut self) {
-        let core = &mut self.core;
-        let ledger = core.memory.ledger();
-        let filled_bytes = ledger.settle(core.memory.allocated_bytes()) - ledger.unfilled_bytes() as i64;
-        let anonymous_bytes = || match simulated::must_repeat() {
-            // Simulated nodes share one process, whose size tells nothing about them.
-            true => simulated::waste_bytes().map(|bytes| (bytes as u64).saturating_add_signed(filled_bytes)),
-            false => system_memory::anonymous_bytes(),
-        };
-        let level = |core: &Core| (core.memory.braked() != Braked::Nobody, core.memory.is_container_nearly_full());
-        let level_before = level(core);
-        let excess_bytes = memory_limit::unevicted_bytes(core);
-        let has_waiters = self.waits.first(Until::WorkHasRoom).is_some();
-        core.memory.follow_brake(&core.view, &core.time.clock, excess_bytes, has_waiters, anonymous_bytes);
-        if core.memory.is_container_nearly_full() {
-            core.log.journal.free_spare_chunks();
-        }
-        pages::follow_room(core.memory.container_free_bytes());
-        if core.stalls.set(Guard::FullContainer, core.memory.braked() == Braked::Writes) {
-            core.update_stalls();
-        }
-        if level(core) > level_before {
-            let now_ms = core.time.clock.monotonic_us() / 1000;
-            if core.memory.braked() != Braked::Nobody && now_ms >= self.limits.end_streams_at_ms {
-                self.limits.end_streams_at_ms = now_ms + END_STREAMS_EVERY_MS;
-                end_streams(core, &mut self.connections);
-            }
-            pages::release_work();
-            defragmentation::expect_waste(self);
-        }
-    }
-
     /// Charges the clients of this turn, measures the work, and closes those that take too much.
     #[inline(never)]
     fn limit_clients(&mut self) {
         self.core.memory.forget_replies();
         self.evict_clients();
-        self.limits.claims.release(&self.core, &self.connections, &self.waits);
         measure_work(self);
-        reservations::renew(self);
-        let indexes = self.connections.dirty.iter().copied().chain(self.limits.uploaders.indexes());
-        if self.core.memory.work.is_short()
-            && let Some(client) = congestion::victim(&mut self.core, &self.connections, indexes)
-        {
+        holdings::renew(self);
+        let indexes = self.connections.dirty.iter().copied();
+        if let Some(client) = slow_clients::victim(&mut self.core, &self.connections, &self.limits.claims, indexes) {
             evict_client(self, client);
         }
     }
@@ -308,7 +240,7 @@ impl CoreServer {
             self.check_output(index);
             self.limits.account(&mut self.core, &self.connections, index);
         }
-        if self.core.memory.ledger().settle_clients(self.limits.charged.limited_bytes) >= limit_bytes {
+        if self.core.memory.ledger().settle_sum(Sum::Clients, self.limits.charged.limited_bytes) >= limit_bytes {
             self.core.memory.ledger().note_peak(self.core.memory.allocated_bytes());
             evict_largest(self, limit_bytes);
         }
@@ -321,15 +253,24 @@ impl CoreServer {
 #[inline(never)]
 pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     let index = client.index;
-    if !server.limits.concerns(&server.core, &server.connections, index) {
+    let is_calm = server.limits.claims.is_empty() && !server.core.memory.backstop().is_helping();
+    if is_calm && !server.limits.concerns(&server.core, &server.connections, index) {
         return;
     }
-    note_upload(server, client);
-    if let Some(until) = congestion::wait_after_run(&server.core, &server.connections, client) {
+    let CoreServer { core, connections, limits, .. } = server;
+    let (own, connection) = (&core.clients[index as usize], connections.at(index));
+    let must_read = slow_clients::must_read_first(&core.memory.work, own, connection);
+    if !own.is_node() && connection.output_bytes() + connection.input.len_bytes() >= LARGE_WORK_BYTES {
+        limits.backstop.bound_socket(core, connections, client);
+    }
+    if must_read {
+        server.waiting().begin(client, Until::OutputIsRead);
+    }
+    if let Some(until) = needs::claim_input(server, client) {
         server.waiting().begin(client, until);
-        if !server.connections.may_receive(&server.core, index) {
-            server.connections.pause_receiving(&server.core, index);
-        }
+    }
+    if !server.connections.may_receive(&server.core, index) {
+        server.connections.pause_receiving(&server.core, index);
     }
     // Dirty connections are charged together, before a limit is applied.
     if !server.connections.at(index).is_dirty {
@@ -340,78 +281,23 @@ pub fn after_run(server: &mut CoreServer, client: ClientRef) {
     }
 }
 
-/// Notes a client's upload, if it has one. Measures the work each time that a large one has grown by a step, so that one turn
-/// cannot let many in.
-fn note_upload(server: &mut CoreServer, client: ClientRef) {
-    let (core, connection) = (&server.core, server.connections.at(client.index));
-    let own = &core.clients[client.index as usize];
-    let is_large = uploads::competes(core, client, connection);
-    if (is_large || uploads::has_minor_upload(core, connection))
-        && server.limits.has_budget
-        && congestion::may_wait(own)
-    {
-        server.limits.note_large_client();
-        server.limits.uploaders.add(client, core.time.clock.monotonic());
-        let charged_bytes = own.charge.transit.bytes().unsigned_abs() as usize;
-        if is_large && connection.input.parser.arrived_bytes() / LARGE_WORK_BYTES != charged_bytes / LARGE_WORK_BYTES {
-            measure_work(server);
+/// Receives again from the clients that send before they read, if it is their turn. All connections with output must be dirty.
+pub fn receive_unread_pipelines(server: &mut CoreServer) {
+    for place in 0..server.connections.dirty.len() {
+        let index = server.connections.dirty[place];
+        let found = server.core.clients.get(index as usize).zip(server.connections.get(index));
+        if let Some((own, _)) = found.filter(|(own, connection)| slow_clients::is_held_back(own, connection)) {
+            let client = ClientRef { core: server.core.view.id, index, id: own.id };
+            needs::claim_input(server, client);
+            server.connections.resume_receiving(index);
         }
     }
 }
 
-/// Ends the streams of all clients, so that each passes [`brakes_upload`] before it receives more.
-#[cold]
-fn end_streams(core: &Core, connections: &mut Connections) {
-    for (_, client) in core.clients.iter().filter(|(_, client)| congestion::may_wait(client)) {
-        if let Some(connection) = connections.get_mut(client.index).filter(|found| found.may_be_streaming()) {
-            connection.slow_receives();
-            connections.paused.push(client.index);
-        }
-    }
-}
-
-/// Applies the brake to a connection that is about to receive again. Returns true if its upload must wait. Otherwise it gets
-/// one buffer at a time: hundreds of clients can be in line, and a stream would take all that each of them has sent.
+/// Whether anything on this core waits for memory. The core then only naps, because no other one tells it of free memory.
 #[inline]
-pub fn brakes_upload(server: &mut CoreServer, index: u32) -> bool {
-    let (core, connections) = (&server.core, &mut server.connections);
-    if core.memory.braked() == Braked::Nobody {
-        return false;
-    }
-    let Some(own) = core.clients.get(index as usize).filter(|own| congestion::may_wait(own)) else { return false };
-    let client = ClientRef { core: core.view.id, index, id: own.id };
-    connections.at(index).slow_receives();
-    let must_wait = !connections.at(index).is_waiting && !uploads::may_go_on(core, connections, client);
-    if must_wait {
-        server.waiting().begin(client, Until::UploadHasRoom);
-    }
-    must_wait
-}
-
-/// Whether the next client that waits for room may write. A nearly full container is measured before each one: the writes of all
-/// waiting clients together could take more than it has left.
-pub fn has_room_for_writer(server: &mut CoreServer) -> bool {
-    server.core.update_stalls();
-    if !server.core.stalls.lacks_room() && server.core.memory.is_container_nearly_full() {
-        server.follow_brake();
-    }
-    !server.core.stalls.lacks_room()
-}
-
-/// Whether work that could run now is a script that must wait for the brake. Scripts that have passed the gate together would
-/// otherwise run before the first one's memory is seen.
-#[cold]
-pub fn brakes_script(server: &mut CoreServer, work: &Work) -> bool {
-    let may_wait =
-        !(server.core.running.is_at_barrier() || server.core.is_under_script() || work.caller().must_not_wait);
-    if !(may_wait && work.may_write() && work.commands().any(|(spec, _)| spec.runs_script())) {
-        return false;
-    }
-    server.core.log.journal.free_large_chunks();
-    reservations::renew(server);
-    memory_limit::update_budget(&mut server.core);
-    server.follow_brake();
-    server.core.memory.braked() != Braked::Nobody
+pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
+    core.memory.work.has_waiters() || core.memory.backstop().is_helping() || waits.first(Until::KeysAreListed).is_some()
 }
 
 /// Closes a client of any core for a limit of memory, and frees the output whose send has not begun.
@@ -434,7 +320,7 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     loop {
         server.limits.offer_largest(&server.core, clients.last().map_or(0, |(bytes, _)| *bytes));
         let ledger = server.core.memory.ledger();
-        let total_bytes = ledger.settle_clients(server.limits.charged.limited_bytes);
+        let total_bytes = ledger.settle_sum(Sum::Clients, server.limits.charged.limited_bytes);
         let (elsewhere_bytes, elsewhere) = ledger.largest_client_elsewhere();
         let Some((bytes, client)) = clients.pop().filter(|_| total_bytes >= limit_bytes) else { return };
         // Other cores cannot help one whose own clients exceed the limit.
@@ -446,54 +332,34 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     }
 }
 
-/// Counts what this core has in transit, and brings its view of the budget for work up to date.
+/// Ends the claims that are no longer needed, counts what this core has in transit, and brings its budget up to date.
 pub fn measure_work(server: &mut CoreServer) {
-    let stream_bytes = replication::stream::incoming_bytes(server);
-    let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
-    let mut has_waiting_uploads = false;
-    let mut uploaded_bytes = 0;
-    if !limits.uploaders.is_empty() {
-        uploaded_bytes = limits.uploaders.publish(core, connections, waits);
-        for wait in waits.line(Until::UploadHasRoom).take(2) {
-            core.memory.work.note_waiter(wait.client.id);
-            has_waiting_uploads = true;
+    let stream_bytes = replication::stream::awaited_bytes(server);
+    let CoreServer { core, mesh, connections, limits, merging, waits, lending, .. } = server;
+    let now_ms = core.time.clock.monotonic_us() / 1000;
+    limits.claims.follow_stream(stream_bytes, now_ms);
+    if !limits.claims.is_empty() {
+        // The other cores learn of new values before their reservation ends.
+        memory_limit::publish(core);
+        for client in limits.claims.release_unneeded(core, connections, waits, lending) {
+            limits.account(core, connections, client.index);
+            // A silent upload turns slow at a tick.
+            connections.watch(client.index);
         }
     }
     if limits.has_budget {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
-        limits.has_large_clients = limits.charged.transit != Transit::default()
-            || limits.charged.queued_bytes != 0
-            || !limits.uploaders.is_empty()
-            || !limits.claims.is_empty();
-        core.memory.ledger().settle_clients(limits.charged.limited_bytes);
-        let transit = limits.charged.transit.and_moving(mesh.transit_bytes() + merging.messages.len_bytes() as i64);
-        let arrived_bytes = limits.claims.waiting_bytes() + limits.charged.stored_bytes.unsigned_abs() as usize;
-        let incoming_bytes = stream_bytes + uploaded_bytes + arrived_bytes;
-        core.memory.work.set_transit(transit, incoming_bytes, has_waiting_uploads);
-        memory_limit::update_budget(core);
+        let charged = &limits.charged;
+        limits.has_large_clients = charged.transit != Transit::default()
+            || charged.queued_bytes != 0
+            || !limits.claims.is_empty()
+            || core.memory.backstop().is_helping();
+        core.memory.ledger().settle_sum(Sum::Clients, charged.limited_bytes);
+        let own_bytes = merging.messages.len_bytes() + limits.claims.running_bytes(now_ms);
+        let moving_bytes = charged.transit.moving_bytes + mesh.transit_bytes() + own_bytes as i64;
+        core.memory.work.set_transit(Transit { moving_bytes, ..charged.transit });
     }
-}
-
-/// Tells the budget for work of the process's resident size, and of the memory that is available (core 0).
-pub fn measure_system(core: &Core, limits: &mut Limits) {
-    // Simulated nodes share one process, whose size tells nothing about them.
-    if simulated::must_repeat() {
-        return;
-    }
-    core.memory.measure_waste(&core.view, system_memory::anonymous_bytes);
-    let work = &core.memory.work;
-    let now_ms = core.time.clock.monotonic_us() / 1000;
-    // A `maxmemory` that does not fit may have been set for a container that has just been enlarged.
-    let may_have_grown = core.view.allowances().data_limit_bytes() >= core.memory.system_bytes;
-    if now_ms >= limits.measure_at_ms
-        || may_have_grown
-        || work.free_bytes() < work.limit_bytes() - work.limit_bytes() / 4
-    {
-        limits.measure_at_ms = now_ms + MEASURE_EVERY_MS;
-        if let Some((measured, resident_bytes)) = limits.available.measure().zip(system_memory::anonymous_bytes()) {
-            core.memory.note_available(measured, resident_bytes);
-        }
-    }
+    claims::publish(server);
 }
 
 /// The clients that may be closed, each with the bytes that it takes.

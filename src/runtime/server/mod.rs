@@ -14,6 +14,7 @@
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `resting`: the cores that take no part in requests
 //! - `waits`, `waiting`, `resuming`, `writers`, `busy_script`: requests that cannot go on at once
+//! - `needs`, `claims`, `slow_clients`, `backstop`: requests and clients that take much memory
 //! - `effects`, `pushes`, `listeners`, `subscriptions`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
 //!
@@ -27,10 +28,11 @@ mod accepting;
 pub mod at_barrier;
 mod background;
 mod backlog;
+mod backstop;
 mod busy_script;
+mod claims;
 mod client_walk;
 mod clients;
-mod congestion;
 mod connections;
 mod departures;
 mod disk_waits;
@@ -42,8 +44,8 @@ mod feature_host;
 mod gather;
 mod guards;
 mod held_output;
+mod holdings;
 pub mod host;
-mod huge_writes;
 mod input;
 mod lending;
 mod limits;
@@ -52,24 +54,23 @@ mod mail;
 mod maintenance;
 mod merging;
 pub mod message;
+mod needs;
 mod ordering;
 mod output;
 mod precautions;
 mod pushes;
 mod replies;
 mod reruns;
-mod reservations;
 mod resting;
 mod resuming;
 mod routing;
+mod slow_clients;
 mod splitting;
 mod stall_log;
 mod state_updates;
 mod subscriptions;
 mod tick;
 mod turn_progress;
-mod unread_pipelines;
-mod uploads;
 mod waiting;
 mod waits;
 mod way;

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 
 use super::CoreServer;
-use super::congestion;
 use super::connections::Connections;
 use super::listeners::catch_up_with_pushes;
 use super::message::Message;
+use super::needs;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -148,8 +148,10 @@ impl CoreServer {
         args: &Args<'_>,
         place: RunsOn,
     ) -> Option<Until> {
-        if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
-            return Some(Until::KeysAreListed);
+        if needs::lists_keys(spec, args)
+            && let Some(until) = needs::claim_listing(self, client)
+        {
+            return Some(until);
         }
         if (self.core.view.replication.has_large_buffer || !self.precautions.promoters.is_empty())
             && self.holds_promotion(client, spec, args)

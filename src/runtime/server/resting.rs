@@ -26,6 +26,7 @@ use crate::engine::core::Core;
 use crate::engine::hot_key_session::Session;
 use crate::engine::hot_keys;
 use crate::engine::latency::LatencyEvents;
+use crate::engine::memory::Posted;
 use crate::engine::scripts::{Libraries, ScriptCache};
 use crate::engine::slot_usage::SlotCost;
 use crate::engine::stalls::Stalls;
@@ -110,7 +111,7 @@ pub struct Records {
 
 impl Records {
     fn take(core: &mut Core) -> Records {
-        core.memory.ledger().offer_changes(0);
+        core.memory.ledger().post(Posted::Changes, 0);
         core.offer_keys();
         Records {
             logged: core.observed.command_logs.take_all(),

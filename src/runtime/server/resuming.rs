@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::message::Departure;
 use super::waits::{Until, Wait};
 use super::work::Work;
-use super::{CoreServer, congestion, huge_writes, limits, uploads};
+use super::{CoreServer, backstop, claims, needs, slow_clients};
 use crate::base::client_ref::ClientRef;
 use crate::base::guards::Guard;
 use crate::engine::client::WaitState;
@@ -35,31 +35,26 @@ impl CoreServer {
                 Until::MergeHasRoom => !core.stalls.has(Guard::Merge),
                 _ => false,
             });
-            congestion::end_waits_for_reading(&self.core, &self.connections, &mut self.waits);
-            uploads::end_waits(&self.core, &self.connections, &mut self.waits);
-            huge_writes::end_waits(self);
+            slow_clients::end_waits_for_reading(&self.core, &self.connections, &mut self.waits);
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {
             self.resume_throttled_writers();
-            self.resume_waiting_writers();
-            resume_in_turn(self, Until::WorkHasRoom, |server| {
-                limits::measure_work(server);
-                congestion::has_room(&server.core, &server.waits)
-            });
-            resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
+            resume_in_turn(self, Until::WritesHaveRoom, backstop::has_room_for_writer);
+            self.resume_claims();
+            resume_in_turn(self, Until::KeysAreListed, |server| !needs::is_listing_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);
         }
     }
 
-    /// Resumes the writers that have waited for room. In a nearly full container one goes on in each turn: the copies of a write
-    /// for other cores and files show only after its turn.
-    fn resume_waiting_writers(&mut self) {
-        let mut is_first = true;
-        resume_in_turn(self, Until::WritesHaveRoom, |server| {
-            (std::mem::take(&mut is_first) || !server.core.memory.is_container_nearly_full())
-                && limits::has_room_for_writer(server)
-        });
+    /// Resumes the clients that have waited in the line for memory, one at a time and the oldest first. A client that asks anew
+    /// meanwhile waits for the next turn.
+    #[inline]
+    fn resume_claims(&mut self) {
+        let Some(mut tickets) = self.limits.claims.tickets() else { return };
+        while claims::end_next_wait(self, &mut tickets) {
+            self.resume_ended_waits();
+        }
     }
 
     /// The throttle for a lagging replica has one budget for all writers. That for a full synchronisation has one for each.

@@ -12,6 +12,7 @@ use crate::engine::call::{self, Call};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order::{self, PipelineOrder};
+use crate::engine::memory::{HUGE_BYTES, Use};
 use crate::engine::memory_limit;
 use crate::engine::placement::{self, RunsOn};
 use crate::engine::span;
@@ -296,8 +297,13 @@ impl Request<'_> {
         const PART_BYTES: usize = 512;
         let work = &core.memory.work;
         work.screens_requests()
-            || self.place == RunsOn::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
-            || self.place == RunsOn::Transaction && work.has_large_transit()
+            || self.place == RunsOn::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes(Use::All) / 32
+            || self.place == RunsOn::Transaction
+                && self
+                    .own(core)
+                    .transaction
+                    .as_ref()
+                    .is_some_and(|own| own.memory_bytes() > HUGE_BYTES.max(work.free_bytes() / 8))
     }
 
     fn may_be_undone(&self, core: &Core) -> bool {

@@ -32,7 +32,6 @@ pub fn send_parts(core: &mut Core, mesh: &mut Mesh<Message>, connection: &mut Co
         return;
     }
     core.stats.called(call.command, 0, false, false);
-    core.memory.forget_incoming();
     let client = &mut core.clients[index as usize];
     let transaction = client.transaction.take().expect("the gate has found a transaction");
     for (queued, step) in transaction.queue.iter().zip(0..) {

@@ -2,11 +2,12 @@
 
 use super::client_walk::{self, Visited};
 use super::waits::Until;
-use super::{CoreServer, congestion, guards, limits, maintenance, reservations, resting, unread_pipelines};
+use super::{CoreServer, guards, holdings, limits, maintenance, resting, slow_clients};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
+use crate::engine::memory::Posted;
 use crate::engine::memory_limit;
 use crate::engine::readiness;
 use crate::persistence::aof::budget::transit_bytes_max;
@@ -23,18 +24,23 @@ impl CoreServer {
             self.census.note_first_tick(now_ms);
         }
         memory_limit::follow_system(&mut self.core);
-        self.limits.claims.release(&self.core, &self.connections, &self.waits);
         limits::measure_work(self);
-        reservations::renew(self);
+        holdings::renew(self);
         self.core.scripting.review_garbage();
         let own_bytes = self.core.memory.allocated_bytes();
         self.core.memory.ledger().note_peak(own_bytes);
-        self.core.memory.ledger().offer_changes(self.core.keyspace.stats.dirty);
-        self.core.memory.ledger().offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
-        self.core.memory.ledger().offer_module_kinds(self.core.keyspace.module_kinds());
+        self.core.memory.ledger().post(Posted::Changes, self.core.keyspace.stats.dirty);
+        self.core
+            .memory
+            .ledger()
+            .post(Posted::HasExpiringFields, u64::from(self.core.keyspace.all_expiring_hashes() > 0));
+        self.core.memory.ledger().post(Posted::ModuleKinds, self.core.keyspace.module_kinds().0.into());
         self.core.offer_keys();
         if self.core.view.config.has_cluster_databases() {
-            self.core.memory.ledger().offer_other_databases(self.core.keyspace.uses_other_databases());
+            self.core
+                .memory
+                .ledger()
+                .post(Posted::UsesOtherDatabases, self.core.keyspace.uses_other_databases().into());
         }
         features::begin_tick(self);
         self.precautions.forget_ended(&self.core, &mut self.mesh, &mut self.connections);
@@ -43,7 +49,7 @@ impl CoreServer {
         self.offers.catch_up(&mut self.core.clients.subscriptions);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.key_users.blocked.resume_put_off();
-        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
+        self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved | Until::SnapshotHasRoom));
         if self.core.view.debug.paused_tick {
             return;
         }
@@ -53,8 +59,10 @@ impl CoreServer {
         hot_keys::stop_if_due(&mut self.core);
         client_walk::visit_part(self);
         let Visited { indexes, idle } = client_walk::visit_watched(self, unheard_ms);
-        unread_pipelines::tick(&self.core, &mut self.connections);
-        if let Some(client) = congestion::victim(&mut self.core, &self.connections, indexes.into_iter()) {
+        limits::receive_unread_pipelines(self);
+        if let Some(client) =
+            slow_clients::victim(&mut self.core, &self.connections, &self.limits.claims, indexes.into_iter())
+        {
             limits::evict_client(self, client);
         }
         resting::tick(self);
@@ -78,7 +86,9 @@ impl CoreServer {
                 let clock = core.time.clock;
                 readiness::observe(core.node_mut(), &clock);
             }
-            limits::measure_system(&self.core, &mut self.limits);
+            // A `maxmemory` that does not fit may have been set for a container that has just been enlarged.
+            let may_have_grown = self.core.view.allowances().data_limit_bytes() >= self.core.memory.system_bytes;
+            self.core.memory.measure_if_due(now_ms, may_have_grown);
             follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }

@@ -25,10 +25,9 @@ impl CoreServer {
 impl Waiting<'_> {
     /// Lets no further request of a client begin on this core until the wait ends.
     pub fn begin(&mut self, client: ClientRef, until: Until) {
-        let awaits_room = self.waits.begin(client, until).until == Until::UploadHasRoom;
+        self.waits.begin(client, until);
         let Some(connection) = self.connections.of(self.core, client) else { return };
         connection.is_waiting = true;
-        connection.input.awaits_room = awaits_room;
         if until == Until::PauseEnds && self.core.clients[client.index as usize].wait == WaitState::None {
             self.core.clients[client.index as usize].wait = WaitState::Paused;
         }

@@ -15,6 +15,7 @@ use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 use crate::base::sparse::Sparse;
 use crate::engine::core::Core;
+use crate::engine::memory::Purpose;
 use crate::search::delta::IndexTag;
 
 /// What ends a wait.
@@ -52,20 +53,18 @@ pub enum Until {
     IndexHasRoom(IndexTag),
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
-    /// The disk, compression or defragmentation has caught up and it is this client's turn, or the state of the node changes.
+    /// No hold for a lack of room is on (`engine::holds`) and it is this client's turn, or the state of the node changes.
     WritesHaveRoom,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
     /// The client has read most of its output.
     OutputIsRead,
-    /// The budget for work has room for a large request, and it is this client's turn.
-    WorkHasRoom,
-    /// The same, and no other client of this core lists all keys.
+    /// The line for memory has granted the client's claim (`claims`).
+    RoomIsReserved(Purpose),
+    /// No other client of this core lists all keys.
     KeysAreListed,
-    /// The client's large request fits into the budget for work, or is the largest of the node. The container is not full.
-    UploadHasRoom,
-    /// The container has room for the copies of the client's huge write, or no other one runs, and it is this client's turn.
-    CopiesHaveRoom,
+    /// The next tick. A snapshot may have saved some of the old values that it keeps by then.
+    SnapshotHasRoom,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,

@@ -5,7 +5,7 @@
 
 use super::message::Departure;
 use super::waits::Until;
-use super::{CoreServer, congestion, limits};
+use super::{CoreServer, needs};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -371,7 +371,7 @@ impl CoreServer {
             || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
             || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
             || self.core.memory.work.screens_requests() && spec.run.is_for_owner()
-            || spec.runs_script() && self.core.memory.watches_scripts(&self.core.time.clock)
+            || spec.runs_script() && self.core.memory.work.screens_scripts()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, call.caller.client.id, || call.args.wire_bytes())
                 && spec.run.is_for_owner()
@@ -428,24 +428,15 @@ impl CoreServer {
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
         }
-        if self.core.memory.work.screens_requests()
-            && verdict.is_ok()
-            && congestion::holds(&mut self.core, &self.waits, &work)
-        {
-            return self.replies().hold(work, Until::WorkHasRoom);
-        }
-        if self.core.memory.watches_scripts(&self.core.time.clock)
-            && verdict.is_ok()
-            && limits::brakes_script(self, &work)
-        {
-            return self.replies().hold(work, Until::WorkHasRoom);
-        }
         let may_defer =
             !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier() && !self.core.key_users.is_borrowing();
         if may_defer && throttle::defers_write(self, caller.client.id, || work.deferrable_write_bytes()) {
             return self.replies().hold(work, Until::WritesAreAllowed);
         }
-        self.run_judged(work, verdict);
+        match needs::is_screened(self, &work) {
+            true => needs::run_or_hold(self, work, verdict),
+            false => self.run_judged(work, verdict),
+        }
     }
 
     /// Lets work wait until this core has the keys that it lacks.

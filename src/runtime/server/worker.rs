@@ -33,7 +33,7 @@ use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
 use super::background::{self, Place};
-use super::{client_walk, congestion, resting, stall_log};
+use super::{client_walk, limits, resting, stall_log};
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
@@ -371,7 +371,7 @@ impl<B: Backend> Worker<B> {
                 || self.server.background.has_work()
                 || features::needs_short_timer(&self.server)
                 || self.server.wants_loan()
-                || congestion::has_waiters(&self.server))
+                || limits::has_waiters(&self.server))
         {
             self.start_nap_timer(NAP);
         }

@@ -5,6 +5,7 @@ use super::waits::Until;
 use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::engine::call::Caller;
+use crate::engine::holds::{Entry, Kind};
 use crate::keyspace::search;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::replication::throttle;
@@ -31,15 +32,18 @@ pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> 
         }
     }
     // The gate holds this core's own clients.
-    if host.core().stalls.lacks_room() && caller.client.core != host.core().view.id {
+    let core = host.core();
+    if caller.client.core != core.view.id
+        && core.stalls.holder(Entry::Late, Kind::NoRoom, core.time.clock.unix()).is_some()
+    {
         return Some(Until::WritesHaveRoom);
     }
-    let core = host.core();
     // An import has megabytes of input after a pause, which can fill the container before the turn measures it.
-    let awaits_brake = caller.origin.is_migration() && core.memory.is_brake_due(core.time.clock.monotonic_us() / 1000);
+    let awaits_backstop =
+        caller.origin.is_migration() && core.memory.backstop().is_due(core.time.clock.monotonic_us() / 1000);
     match outrun_index {
         Some(index) if search::is_far_behind(&core.keyspace, index) => Some(Until::IndexHasRoom(index)),
-        index => (index.is_some() || awaits_brake).then_some(Until::NextTurn),
+        index => (index.is_some() || awaits_backstop).then_some(Until::NextTurn),
     }
 }
 

@@ -41,6 +41,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::commands::ROWS;
 use crate::config::{self, Config, Loaded, Sources};
+use crate::engine::memory::Figure;
 use crate::engine::memory::MemoryFigures;
 use crate::tls::{self, Credentials};
 
@@ -335,13 +336,14 @@ impl Node {
 
     /// Lets the node act as if its machine had so much memory.
     pub fn set_system_bytes(&mut self, bytes: u64) {
+        self.cores[0].worker.server.core.memory.ledger().set_figure(Figure::SystemBytes, bytes);
         self.cores.iter_mut().for_each(|core| core.worker.server.core.memory.system_bytes = bytes);
     }
 
     /// Lets the node act as if other processes left so much memory for it, beside what it has now.
     pub fn set_available_bytes(&mut self, bytes: u64) {
         let capacity_bytes = bytes.saturating_add_signed(self.allocated_bytes());
-        self.cores[0].worker.server.core.memory.ledger().enter_capacity(capacity_bytes as usize);
+        self.cores[0].worker.server.core.memory.ledger().set_figure(Figure::CapacityBytes, capacity_bytes);
     }
 
     /// Lets the node act as if so many bytes were resident although they are not allocated.

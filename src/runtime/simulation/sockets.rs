@@ -113,6 +113,7 @@ pub static MEMORY_SOCKETS: SocketCalls = SocketCalls {
     shut_down: |descriptor| with(descriptor, |socket| (socket.has_ended, socket.is_shut) = (true, true)),
     has_ended: |descriptor| with(descriptor, |socket| socket.has_ended),
     set_nodelay: |_, _| {},
+    bound_buffers: |_, _| {},
     queued_bytes: |_| 0,
     duplicate: |_| Err(io::Error::new(io::ErrorKind::Unsupported, "no other thread can use a simulated socket")),
     close: |descriptor| with(descriptor, |socket| (socket.is_shut, socket.is_closed) = (true, true)),

@@ -24,7 +24,7 @@ const KERNEL_TABLES: &[&str] = &["AvailableMemory>::measure"];
 /// Work that is due by the clock. The busier the machine, the more turns have some of it. None of these calls another.
 const PERIODIC_WORK: &[&str] = &[
     "CoreServer>::tick",
-    "CoreServer>::follow_brake",
+    "CoreServer>::follow_backstop",
     "CoreClock>::reread",
     "features::bus::tick::*",
     "offset_marks::mark_lower_end*",

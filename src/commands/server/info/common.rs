@@ -38,7 +38,7 @@ pub struct WorkFigures {
     pub budget_bytes: usize,
     pub room_bytes: usize,
     /// What each consumer holds.
-    pub reservations: ByConsumer<u64>,
+    pub holdings: ByConsumer<u64>,
 }
 
 impl CommonFigures {
@@ -59,8 +59,8 @@ impl CommonFigures {
             present_stalls: core.stalls.present(&core.view, &core.time.clock, &core.keyspace),
             work: WorkFigures {
                 budget_bytes: core.memory.work.shown_bytes(),
-                room_bytes: core.memory.room_bytes(&core.view),
-                reservations: core.memory.reservations(),
+                room_bytes: core.memory.room_bytes(),
+                holdings: core.memory.holdings(),
             },
             layout: Layout::present(&core.view),
             active_cores_reason: core.view.active_cores_reason,

@@ -319,7 +319,7 @@ pub const FIELDS: &[Field] = &[
     lines(Memory, "mem_work", |f| {
         consumers::ROWS
             .iter()
-            .map(|row| format!("mem_work_{}:{}", row.name, f.common.work.reservations[row.consumer]))
+            .map(|row| format!("mem_work_{}:{}", row.name, f.common.work.holdings[row.consumer]))
             .collect()
     }),
     integer(Memory, "maxmemory_work", |f, n| n.format(f.common.work.budget_bytes)),

@@ -50,6 +50,7 @@ use crate::engine::core::StateUpdate;
 use crate::engine::core::liveness::Watchdog;
 use crate::engine::flush;
 use crate::engine::group_users;
+use crate::engine::memory::Posted;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::replication::history::HistoryFacts;
@@ -403,7 +404,7 @@ fn open_if_loaded(host: &mut impl FirstHost) -> bool {
     let loaded = on_bus.loaded;
     let files = progress::files_at_start(loaded, &host.core().view.config);
     let version = file_versions::at_start(loaded, &host.core().view.config);
-    let changes_count = host.core().memory.ledger().changes();
+    let changes_count = host.core().memory.ledger().posted(Posted::Changes);
     step_with(host, |machine, now| {
         machine.note(Fact::ChangesCount(changes_count));
         machine.note(Fact::FirstFiles(version));
@@ -466,7 +467,7 @@ fn tick(host: &mut impl FirstHost) {
     host.first_core().tell_cluster_of_core_ports();
     host.node_mut().tell_cluster_of_settings();
     progress::report_keys(&mut host.first_core());
-    let changes_count = host.core().memory.ledger().changes();
+    let changes_count = host.core().memory.ledger().posted(Posted::Changes);
     run_step(host, |cluster, clock| {
         cluster.note(Fact::ChangesCount(changes_count));
         ((), cluster.tick(clock))

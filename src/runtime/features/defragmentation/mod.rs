@@ -6,9 +6,8 @@ use releaser::Releaser;
 
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
-use crate::engine::core::Core;
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
-use crate::engine::memory::Braked;
+use crate::engine::memory::{Posted, Sum};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
@@ -101,7 +100,7 @@ impl Feature for DefragDriver {
             DefragMessage::Purge => _ = own.purge.get_or_insert_default(),
             DefragMessage::ExpectWaste => {
                 own.machine.expect_waste();
-                if core.memory.is_container_nearly_full() {
+                if core.memory.backstop().is_on() {
                     watch(host);
                 }
             }
@@ -162,7 +161,7 @@ pub fn round_urgency(host: &impl Host) -> Option<Urgency> {
     let busy_percent = host.state::<DefragDriver>().round.as_ref()?.effort_percent;
     let idle_percent = host.core().view.config.active_defrag_cycle_max;
     // Parts that a snapshot shares could not move, and the round would seem fruitless.
-    match is_braked(host.core()) {
+    match host.core().memory.backstop().is_helping() {
         true => Some(Urgency::Urgent),
         false => {
             (!host.core().keyspace.has_snapshot_copies()).then_some(Urgency::Configured { busy_percent, idle_percent })
@@ -183,7 +182,7 @@ pub fn continue_round(host: &mut impl Host, slice: TimeSlice) {
     core.note_latency("active-defrag-cycle", slice.spent_ns(&core.time.nanos));
     if let Some(round) = own.round.take_if(|_| !has_more) {
         own.has_ended_round = true;
-        own.defragmented_changes_count = core.memory.ledger().changes();
+        own.defragmented_changes_count = core.memory.ledger().posted(Posted::Changes);
         core.keyspace.rewind_defragmentation();
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
     }
@@ -226,21 +225,14 @@ fn watch(host: &mut impl Host) {
         0 => stats.current_ms = 0,
         _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),
     }
-    let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.memory.ledger().changes());
-    if changes_count != read_changes_count
-        || core.memory.is_container_nearly_full()
-        || now_ms >= read_ms + QUIET_READING_MS
-    {
+    let ((read_ms, read_changes_count), changes_count) =
+        (own.last_reading, core.memory.ledger().posted(Posted::Changes));
+    if changes_count != read_changes_count || core.memory.backstop().is_on() || now_ms >= read_ms + QUIET_READING_MS {
         own.last_reading = (now_ms, changes_count);
         let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
         let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.view.config));
         give(host, order);
     }
-}
-
-/// Whether writes or a load wait for waste to return.
-fn is_braked(core: &Core) -> bool {
-    core.memory.braked() != Braked::Nobody
 }
 
 /// `None` if the node must not defragment now.
@@ -250,13 +242,13 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     own.peak_bytes = own.peak_bytes.max(used_bytes);
     let reading = Reading {
         now_ms: core.time.clock.monotonic_us() / 1000,
-        changes_count: core.memory.ledger().changes(),
+        changes_count: core.memory.ledger().posted(Posted::Changes),
         is_loading: core.view.disk.loading,
         is_saving: core.node.as_ref().is_some_and(|node| node.persistence.saving.is_under_way()),
         ..Reading::default()
     };
     // Append-only files leave as much waste as their writes did, so a full container cannot wait for the end of a load.
-    if !core.view.config.activedefrag || core.view.disk.loading && !core.memory.is_container_nearly_full() {
+    if !core.view.config.activedefrag || core.view.disk.loading && !core.memory.backstop().is_on() {
         return None;
     }
     if simulated::must_repeat() {
@@ -268,10 +260,10 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         return None;
     }
     let resident_bytes = system_memory::anonymous_bytes()?;
-    let used_bytes = used_bytes.saturating_sub(core.memory.ledger().unfilled_bytes() as u64);
+    let used_bytes = used_bytes.saturating_sub(core.memory.ledger().sum(Sum::Unfilled).max(0).unsigned_abs());
     own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
     let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
-    let spare_bytes = Some(core.memory.room_bytes(&core.view) as u64);
+    let spare_bytes = Some(core.memory.room_bytes() as u64);
     Some(Reading { used_bytes, waste_bytes, spare_bytes, ..reading })
 }
 

@@ -45,7 +45,8 @@ use crate::engine::attention;
 use crate::engine::compression;
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
-use crate::engine::memory::Braked;
+use crate::engine::holds::Entry;
+use crate::engine::memory::Posted;
 use crate::engine::scripting::libraries;
 use crate::engine::scripts::RestorePolicy;
 use crate::engine::search;
@@ -506,8 +507,8 @@ fn note_progress(host: &mut impl FirstHost) {
     let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
     reading.shared.key_delay_us.store(core.view.config.key_load_delay, Ordering::Relaxed);
-    let is_braked = core.memory.braked() == Braked::Writes;
-    let allowed_bytes = if is_braked { 0 } else { core.view.allowances().bytes_of(Consumer::Loading).max(1) };
+    let is_held = core.stalls.admit(Entry::Background, core.time.clock.unix(), |_| true).is_err();
+    let allowed_bytes = if is_held { 0 } else { core.view.allowances().bytes_of(Consumer::Loading).max(1) };
     reading.shared.allowed_bytes.store(allowed_bytes, Ordering::Relaxed);
     core.memory.hold(Consumer::Loading, reading.shared.held_bytes.load(Ordering::Relaxed).cast_signed());
     let now = core.time.clock.unix();
@@ -643,7 +644,7 @@ fn reload_reply(host: &mut impl FirstHost, source: Source, failure: Option<Strin
         (Source::Snapshot, _) => tracing::warn!("DB reloaded by DEBUG RELOAD"),
         (Source::AppendOnly, None) => {
             tracing::warn!("Append Only File loaded by DEBUG LOADAOF");
-            let changes = host.core().memory.ledger().changes();
+            let changes = host.core().memory.ledger().posted(Posted::Changes);
             host.node_mut().persistence.saving.forget_changes(changes);
         }
         // The node cannot go on with half of the append-only files.

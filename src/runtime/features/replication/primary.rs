@@ -15,6 +15,7 @@ use crate::base::user_data;
 use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::view::SyncRole;
 use crate::config::DisklessLoad;
+use crate::engine::memory::Posted;
 use crate::engine::relocation::room::CoreRoom;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
@@ -508,7 +509,7 @@ pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String
             if loading::keeps_old_data(&host.core().view.config) {
                 return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
             }
-            let changes = host.core().memory.ledger().changes();
+            let changes = host.core().memory.ledger().posted(Posted::Changes);
             host.node_mut().persistence.saving.forget_changes(changes);
             step(host, |machines, cx| machines.following.not_loaded(cx));
         }

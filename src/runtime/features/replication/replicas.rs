@@ -10,7 +10,8 @@ use crate::config::RdbDialect;
 use crate::engine::client::{CloseReason, ReplyMode};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::keyspace::modules::ModuleKind;
+use crate::engine::memory::Posted;
+use crate::keyspace::modules::{ModuleKind, ModuleKinds};
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
@@ -88,12 +89,12 @@ pub(super) fn asks(
         PeerModules::Unknown => PeerModules::configured(core.view.config.replica_modules),
         known => known,
     };
-    let lacked_module = replica.facts.modules.lacks(core.memory.ledger().module_kinds());
+    let lacked_module = replica.facts.modules.lacks(module_kinds(core, Posted::ModuleKinds));
     if lacked_module.is_some() && replica.facts.modules == PeerModules::Unknown {
         return probes::begin(host, &replica, Some((target, request.clone())));
     }
-    let lacks_fields = replica.facts.dialect.is_none() && core.memory.ledger().has_expiring_fields();
-    let lacks_keys = replica.facts.lacks_databases && core.memory.ledger().uses_other_databases();
+    let lacks_fields = replica.facts.dialect.is_none() && core.memory.ledger().posted(Posted::HasExpiringFields) != 0;
+    let lacks_keys = replica.facts.lacks_databases && core.memory.ledger().posted(Posted::UsesOtherDatabases) != 0;
     let need = lacks_fields.then_some(NEEDS_FIELD_EXPIRY).or(lacks_keys.then_some(NEEDS_DATABASES));
     if let Some(need) = need.map(str::to_owned).or(lacked_module.map(needs_module)) {
         tracing::warn!("Refusing replica {}: {need}", replica.name());
@@ -176,7 +177,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     }
     feed::flush_journal(host);
     step(host, |_, cx| hand_over::go_on(cx));
-    if host.core().memory.ledger().has_expiring_fields() {
+    if host.core().memory.ledger().posted(Posted::HasExpiringFields) != 0 {
         let lacks_fields = |replica: &Replica| replica.facts.dialect.is_none();
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_FIELD_EXPIRY, lacks_fields));
     }
@@ -260,15 +261,19 @@ fn spill_rules(host: &mut impl FirstHost) -> SpillRules {
     }
 }
 
+/// The module types whose bits this fact has.
+fn module_kinds(core: &Core, fact: Posted) -> ModuleKinds {
+    ModuleKinds(core.memory.ledger().posted(fact) as u16)
+}
+
 /// Tells the replicas of a snapshot at which replication offset its cut is.
 pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
-    let contents = host.core().memory.ledger().cut_contents();
-    if contents.uses_other_databases {
+    if host.core().memory.ledger().posted(Posted::CutUsesOtherDatabases) != 0 {
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
     }
     // The same holds for the types of modules. A replica that has not been asked yet is asked when it comes again.
-    for kind in contents.module_kinds.iter() {
+    for kind in module_kinds(host.core(), Posted::CutModuleKinds).iter() {
         let is_unfit = |one: &Replica| {
             matches!(one.state, ReplicaState::WaitsForSnapshot | ReplicaState::Receives)
                 && !one.facts.modules.kinds().contains(kind)

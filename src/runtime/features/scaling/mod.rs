@@ -308,7 +308,7 @@ fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
 fn core_room(core: &Core, coming_bytes: u64) -> CoreRoom {
     CoreRoom {
         system_bytes: core.memory.system_bytes,
-        available_bytes: core.memory.room_bytes(&core.view) as u64,
+        available_bytes: core.memory.room_bytes() as u64,
         coming_bytes,
         all_cores_count: core.view.facts.cores_count,
     }

@@ -80,7 +80,7 @@ pub fn tick(host: &mut impl FirstHost) {
     }
     gossip.told = alive;
     if has_news || !due.is_empty() {
-        jobs.add_own(core.memory.ledger().next_job_number(), Job::exchange(Some(due)));
+        jobs.add_own(core.memory.ledger().next_ticket(), Job::exchange(Some(due)));
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{SearchDriver, SearchMessage, graph_files, state, state_mut, worker};
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Core, FirstCore};
-use crate::engine::memory::Braked;
+use crate::engine::holds::Entry;
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::search::views;
 use crate::keyspace::search::{delta, delta_mut};
@@ -24,14 +24,14 @@ const STUCK_MS: u64 = 200;
 #[inline]
 pub fn indexing_urgency(host: &impl Host) -> Option<Urgency> {
     let own = state(host);
-    (own.is_used && !is_braked(host.core()) && (views::has_work(host.core()) || own.worker.has_tasks(true)))
+    (own.is_used && !is_held(host.core()) && (views::has_work(host.core()) || own.worker.has_tasks(true)))
         .then_some(Urgency::Urgent)
 }
 
 /// Whether indexes must not grow now, because the container is full until waste has returned.
 #[inline]
-fn is_braked(core: &Core) -> bool {
-    core.memory.braked() == Braked::Writes
+fn is_held(core: &Core) -> bool {
+    core.stalls.admit(Entry::Background, core.time.clock.unix(), |_| true).is_err()
 }
 
 /// Moves changes on, and gives the rest of the slice to the tasks of this core.

@@ -11,7 +11,6 @@ use crate::base::core_id::CoreId;
 use crate::base::guards::Guard;
 use crate::engine::call::{Call, OwnedCall};
 use crate::engine::core::Core;
-use crate::engine::memory;
 use crate::engine::memory_limit;
 use crate::engine::node_search::{Attempt, Deferred, Errand, Halt, NodeSearch};
 use crate::engine::scheduler::TimeSlice;
@@ -109,7 +108,7 @@ impl Jobs {
     /// The place in the line of the first job that need not wait for memory.
     fn next_ready(&self, core: &Core) -> Option<usize> {
         let bytes_of = |job: &u64| self.running.get(job).map_or(0, |running| running.memory_bytes);
-        let may_grow = |job: &u64| memory::may_job_grow(&core.memory.work, core.memory.ledger(), *job, bytes_of(job));
+        let may_grow = |job: &u64| core.memory.may_job_grow(*job, bytes_of(job));
         self.ready.iter().position(may_grow)
     }
 
@@ -206,7 +205,7 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let requester = Some(Requester { call: OwnedCall::new(call), target, attempt, forwarded_in });
     let is_on_index = matches!(&stand, Halt::InTask(task, _) if task.on_index().is_some());
     let in_round = State::InRound(Answers::default(), 1, (!is_on_index).then_some(host.node().search.layouts_count));
-    let number = host.core().memory.ledger().next_job_number();
+    let number = host.core().memory.ledger().next_ticket();
     let own = state_mut(host);
     own.is_used = true;
     own.jobs.add(number, Running { requester, deadline_ms, tasks_count: 1, ..Running::new(job, in_round) });

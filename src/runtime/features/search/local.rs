@@ -95,7 +95,7 @@ impl LocalQueries {
 pub fn begin(host: &mut impl Host, call: &Call<'_>, target: ReplyTarget) -> bool {
     let Some(query) = prepare(host.core(), &state(host).local, call, target) else { return false };
     host.core_mut().dependencies().note_read_of_all_cores(target.client);
-    let number = host.core().memory.ledger().next_job_number();
+    let number = host.core().memory.ledger().next_ticket();
     state_mut(host).local.running.insert(number, query);
     true
 }

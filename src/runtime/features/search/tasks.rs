@@ -7,7 +7,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::attention;
 use crate::engine::core::Core;
-use crate::engine::memory::{self, LARGE_WORK_BYTES};
+use crate::engine::memory::{LARGE_WORK_BYTES, Use};
 use crate::engine::memory_limit;
 use crate::engine::node_search::Task;
 use crate::engine::scheduler::TimeSlice;
@@ -91,11 +91,10 @@ impl Tasks {
     /// No task sees half of a script, and none deletes while writes are held. A large one may have to wait for memory. So does
     /// a small one behind `last_large_job`, because its next step may be as large.
     fn may_run(&self, core: &Core, assigned: &Assigned) -> bool {
-        let work = &core.memory.work;
         let oldest_job = core.memory.ledger().oldest_query();
         let bytes = if self.last_large_job > oldest_job { usize::MAX } else { assigned.memory_bytes };
         !(core.scripting.parked.is_busy() || assigned.task.deletes() && core.holds_late_writes())
-            && memory::may_job_grow(work, core.memory.ledger(), assigned.job, bytes)
+            && core.memory.may_job_grow(assigned.job, bytes)
     }
 }
 
@@ -158,7 +157,7 @@ fn run_one(host: &mut impl Host, assigned: &mut Assigned, end_ns: u64) -> Progre
         memory_limit::note_growth(core, grown_bytes);
     }
     let work = &core.memory.work;
-    let is_used_up = work.free_bytes() < work.limit_bytes() / 3;
+    let is_used_up = work.free_bytes() < work.limit_bytes(Use::All) / 3;
     let bytes_max = if is_used_up { LARGE_WORK_BYTES } else { 2 * LARGE_WORK_BYTES };
     if work.is_short() && assigned.memory_bytes >= bytes_max {
         own.tasks.last_large_job = own.tasks.last_large_job.max(job);

@@ -43,7 +43,7 @@ use crate::base::simulated;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::memory::{CutContents, SnapshotRoom, SnapshotShortage};
+use crate::engine::memory::{Posted, SnapshotRoom, SnapshotShortage};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::engine::write_log::journal::JournalReader;
 use crate::persistence::rdb::Dialect;
@@ -165,7 +165,7 @@ impl Feature for SnapshotsDriver {
         advance_rescues(host);
         let core = host.core();
         let (now_s, changes, is_whole) =
-            (core.time.clock.unix().seconds(), core.memory.ledger().changes(), core.has_whole_data());
+            (core.time.clock.unix().seconds(), core.memory.ledger().posted(Posted::Changes), core.has_whole_data());
         let node = host.node_mut();
         let cluster = node.cluster.as_deref().filter(|_| node.config.cluster_enabled);
         if let Some(myself) = cluster.map(|cluster| cluster.state().myself()) {
@@ -282,10 +282,17 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         // A replica that begins with this snapshot has selected no database.
         core.log.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
-        core.memory.ledger().offer_cut_contents(CutContents {
-            uses_other_databases: core.keyspace.uses_other_databases(),
-            module_kinds: core.keyspace.module_kinds(),
-        });
+        let uses_other_databases = core.keyspace.uses_other_databases().into();
+        let kinds = core.keyspace.module_kinds().0.into();
+        // A replica that comes right after the cut is judged by the last two.
+        for (fact, value) in [
+            (Posted::CutUsesOtherDatabases, uses_other_databases),
+            (Posted::CutModuleKinds, kinds),
+            (Posted::UsesOtherDatabases, uses_other_databases),
+            (Posted::ModuleKinds, kinds),
+        ] {
+            core.memory.ledger().post(fact, value);
+        }
     }
     let at_cut = own.walk.begin(core, cut);
     host.hold_output(true);
@@ -308,7 +315,7 @@ fn follow_room(host: &mut impl Host) {
         core.keyspace.end_snapshot_waits();
     }
     if let Some(target) = &own.target {
-        let keeps_much = core.memory.reservations()[Consumer::SnapshotCopies] > KEPT_BYTES_MAX;
+        let keeps_much = core.memory.holdings()[Consumer::SnapshotCopies] > KEPT_BYTES_MAX;
         target.set_spilling(shortage.is_some() || keeps_much || core.keyspace.is_snapshot_awaited());
     }
 }
@@ -515,7 +522,8 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     let unwritten_bytes = machine(host).unwritten_bytes();
     let windows_bytes = windows_bytes(host);
     let core = host.core_mut();
-    let ahead_bytes = unwritten_bytes.saturating_sub(windows_bytes) + core.memory.ledger().held_bytes();
+    let ahead_bytes =
+        unwritten_bytes.saturating_sub(windows_bytes) + core.memory.ledger().posted(Posted::SnapshotHeldBytes);
     if ahead_bytes == 0 {
         return 0;
     }

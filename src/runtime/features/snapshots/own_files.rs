@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{SnapshotsDriver, state, state_mut};
 use crate::base::leadership::Files;
+use crate::engine::memory::Posted;
 use crate::persistence::ancestry::{Ancestry, Observation, Point, Tracker};
 use crate::persistence::copies::{Reason, SetAsideCopy};
 use crate::replication::history::HistoryFacts;
@@ -101,7 +102,7 @@ pub fn forget_ancestry(host: &mut impl FirstHost) {
 
 /// The node has loaded data of this ancestry in place of its own.
 pub(super) fn take_ancestry(host: &mut impl FirstHost, ancestry: Ancestry) {
-    let changes = host.core().memory.ledger().changes();
+    let changes = host.core().memory.ledger().posted(Posted::Changes);
     let tracker = &mut state_mut(host).own_files.tracker;
     *tracker = Tracker::new(ancestry, changes.max(tracker.changes()));
 }
@@ -110,7 +111,7 @@ pub(super) fn take_ancestry(host: &mut impl FirstHost, ancestry: Ancestry) {
 pub(super) fn tick(host: &mut impl FirstHost) {
     let (core, driver) = host.split::<SnapshotsDriver>();
     driver.own_files.snapshot.follow(&core.view.config);
-    let changes = core.memory.ledger().changes();
+    let changes = core.memory.ledger().posted(Posted::Changes);
     observe(host, changes);
     review_copies(host);
 }
@@ -130,7 +131,7 @@ pub(super) fn observe(host: &mut impl FirstHost, changes: u64) {
 
 /// Brings the ancestry up to date for the end of the node. With `may_have_written`, its last write is taken to be just now.
 pub fn observe_end(host: &mut impl FirstHost, may_have_written: bool) {
-    let changes = host.core().memory.ledger().changes().max(state(host).own_files.tracker.changes());
+    let changes = host.core().memory.ledger().posted(Posted::Changes).max(state(host).own_files.tracker.changes());
     observe(host, changes + u64::from(may_have_written));
 }
 

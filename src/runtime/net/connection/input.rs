@@ -12,14 +12,22 @@ const TRIMMED_BYTES_MIN: usize = 32 * 1024;
 /// A larger buffer grows only by half, because its free room counts against `maxmemory-work`.
 const DOUBLED_BYTES_MAX: usize = 512 * 1024;
 
+/// Whether more input has a place in the line for memory (`server::claims`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum InputRoom {
+    #[default]
+    Unclaimed,
+    Awaited,
+    Granted,
+}
+
 /// First come the requests in `parsed`, then the bytes in the buffer.
 #[derive(Default)]
 pub struct Input {
     pub parser: RequestParser,
     /// The request that had to wait, and those that were parsed ahead with it.
     pub parsed: VecDeque<ArgsBuf>,
-    /// The client's last wait was for room for the rest of its request.
-    pub awaits_room: bool,
+    pub room: InputRoom,
     buffer: Vec<u8>,
     /// The bytes of `buffer` before this have been used.
     start: usize,

@@ -14,6 +14,7 @@ use std::os::fd::{OwnedFd, RawFd};
 pub use encryption::Encryption;
 use held::{HeldOutput, Mark};
 use input::Input;
+pub use input::InputRoom;
 use lane::Lane;
 use pending::PendingReplies;
 use receive::ReceiveState;
@@ -101,7 +102,8 @@ pub struct ConnectionParts {
 impl ConnectionParts {
     /// Makes a connection of the parts on the new core.
     pub fn assemble(self) -> Connection {
-        let ConnectionParts { socket, encryption, input, output, mut held, sending, may_have_gone } = self;
+        let ConnectionParts { socket, encryption, mut input, output, mut held, sending, may_have_gone } = self;
+        input.room = InputRoom::Unclaimed;
         held.iter_mut().for_each(|held| held.is_listed = false);
         Connection { encryption, input, output, held, sending, may_have_gone, ..Connection::new(socket) }
     }
@@ -185,6 +187,11 @@ impl Connection {
     /// Sets TCP_NODELAY. Without effect on Unix sockets.
     pub fn set_nodelay(&self, nodelay: bool) {
         self.socket.set_nodelay(nodelay);
+    }
+
+    /// See [`Socket::bound_buffers`].
+    pub fn bound_buffers(&self, bytes: Option<usize>) {
+        self.socket.bound_buffers(bytes);
     }
 
     /// From now on, each turn sends as much output as the socket takes. The caller must limit what it adds in a turn.

@@ -7,7 +7,7 @@ use crate::runtime::features;
 use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES};
 use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::Verdict;
-use crate::runtime::server::limits;
+use crate::runtime::server::backstop;
 
 impl<B: Backend> Worker<B> {
     /// Handles a completion of the receive of connection `index`.
@@ -121,13 +121,13 @@ impl<B: Backend> Worker<B> {
         if self.server.connections.may_receive(&self.server.core, index)
             && !features::pauses_receiving(&self.server, index)
             && self.server.connections.get(index).is_some_and(|c| !c.is_shut && !c.receiving)
-            && !limits::brakes_upload(&mut self.server, index)
         {
             self.start_receive(index);
         }
     }
 
     fn start_receive(&mut self, index: u32) {
+        backstop::slow_down(&mut self.server, index);
         let max_bytes = self.stream_share.receive_bytes();
         let room = self.server.lend_room(index, max_bytes);
         let connection = self.server.connections.at(index);
@@ -145,9 +145,7 @@ impl<B: Backend> Worker<B> {
         while let Some((index, descriptor)) = self.server.connections.added.pop() {
             // It has counted as receiving so far, which has kept it from being removed.
             self.server.connections.at(index).receiving = false;
-            if !limits::brakes_upload(&mut self.server, index) {
-                self.start_receive(index);
-            }
+            self.start_receive(index);
             if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
                 self.backend.await_end(index, descriptor);
             }

@@ -113,8 +113,8 @@ fn large_reads_take_turns_if_the_container_has_less_room_than_the_budget() {
         let readers = cache.connect(40);
         cache.fill_up();
         cache.must("CONFIG SET maxmemory-work 200mb");
-        // 16 MiB of these are left to the kernel.
-        cache.node.set_system_bytes((cache.limit_bytes + 24 * MIB).unsigned_abs());
+        // 8 MiB of these are left to the kernel.
+        cache.node.set_system_bytes((cache.limit_bytes + 16 * MIB).unsigned_abs());
         cache.rest();
         for (number, reader) in readers.iter().enumerate() {
             cache.node.send(*reader, &format!("LRANGE list{} 0 -1", number % 8));
@@ -290,6 +290,42 @@ fn a_client_that_leaves_no_room_delays_only_large_requests_and_is_closed_for_the
         assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{}", cache.peak_bytes);
         assert_acted(Guard::WorkClose, &cache.guards());
     }
+}
+
+#[test]
+fn a_write_does_not_wait_behind_a_read_that_waits_for_a_slow_client() {
+    for mut cache in full_caches(&["set"]) {
+        let [writer, stuck, reader] = cache.connect(3)[..] else { unreachable!() };
+        cache.node.send(stuck, NEARLY_ALL);
+        cache.node.advance(Duration::from_millis(300));
+        cache.node.send(reader, "SMEMBERS set");
+        cache.node.advance(Duration::from_millis(100));
+        cache.node.send_bytes(writer, &encode(&["SISMEMBER", "set", &"x".repeat(1_000_000)]));
+        cache.node.advance(Duration::from_millis(100));
+        assert_eq!(cache.node.frames(writer), [":0"]);
+        assert!(cache.node.take_output(reader).is_empty());
+    }
+}
+
+#[test]
+fn a_pipeline_that_has_waited_for_its_turn_leaves_the_line_when_memory_is_ample_again() {
+    let mut cache = Cache::new(1, "maxmemory-work 40mb");
+    cache.create("set");
+    cache.fill_up();
+    let [first, second, writer] = cache.connect(3)[..] else { unreachable!() };
+    for client in [first, second] {
+        cache.node.send(client, "SRANDMEMBER set -64000\nPING");
+        cache.node.advance(Duration::from_millis(100));
+    }
+    for _ in 0..6 {
+        [first, second].into_iter().for_each(|client| cache.node.send(client, &"PING\n".repeat(4000)));
+        cache.node.advance(Duration::from_millis(100));
+    }
+    cache.node.break_connection(first);
+    cache.node.advance(Duration::from_secs(2));
+    cache.node.send_bytes(writer, &encode(&["SISMEMBER", "set", &"x".repeat(20 << 20)]));
+    assert_eq!(cache.read(&[writer], 1)[0].integer(), 0);
+    assert!(!cache.node.is_closed(second));
 }
 
 #[test]

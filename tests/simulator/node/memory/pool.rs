@@ -17,10 +17,12 @@ fn node_in(cores_count: usize, container_mib: u64) -> Cache {
 /// A cache with 40 MB of values that has reached `maxmemory`.
 fn full_cache_in(cores_count: usize, container_mib: u64) -> Cache {
     let mut cache = node_in(cores_count, container_mib);
+    cache.node.set_resident_waste_bytes(0);
     cache.must("DEBUG POPULATE 10000 old 4000");
     cache.rest();
     let limit_bytes = cache.info("used_memory");
     cache.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    cache.rest();
     (cache.limit_bytes, cache.peak_bytes) = (limit_bytes, 0);
     cache
 }
@@ -51,35 +53,55 @@ fn a_node_without_maxmemory_refuses_only_a_reply_that_its_container_cannot_hold(
 #[test]
 fn a_full_cache_stores_a_large_write_without_room_for_two_copies() {
     const COUNT: usize = 5000;
-    for cores_count in [1, 3] {
+    // With several cores, the request is copied once more.
+    for (cores_count, container_mib) in [(1, 78), (3, 88)] {
         for (request, replies_count) in [(mset(COUNT), 1), (transaction(COUNT), COUNT + 2)] {
-            let mut cache = full_cache_in(cores_count, 88);
+            let mut cache = full_cache_in(cores_count, container_mib);
             let client = cache.connect(1)[0];
             cache.node.send_bytes(client, &request);
             assert!(!cache.read(&[client], replies_count)[0].is_error());
             assert_eq!(cache.must("GET new4999").text(), format!("{:04000}", 4999));
-            // The request has 19 MiB, and its buffer grows by half.
-            let excess_bytes = cache.peak_bytes - cache.limit_bytes;
-            assert!(excess_bytes < 32 * MIB, "{cores_count} cores, {replies_count} replies: {excess_bytes}");
+            let peak_mib = cache.peak_bytes.unsigned_abs() >> 20;
+            assert!(peak_mib < container_mib, "{cores_count} cores, {replies_count} replies: {peak_mib}");
         }
     }
 }
 
 #[test]
-fn a_large_write_that_has_not_run_evicts_nothing_while_there_is_room() {
-    for (container_mib, evicts) in [(1024, false), (128, false), (88, true)] {
+fn a_large_write_evicts_more_than_it_stores_only_if_it_has_arrived_and_lacks_room() {
+    for (container_mib, evicts) in [(128, false), (78, true)] {
         let mut cache = full_cache_in(1, container_mib);
         let client = cache.connect(1)[0];
-        let request = mset(5000);
+        // Each value replaces the one before.
+        let pairs = (0..5000).flat_map(|number| ["same".to_owned(), format!("{number:04000}")]);
+        let request = encode(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>());
         cache.node.send_bytes(client, &request[..request.len() - 1]);
         cache.rest();
+        assert!(cache.info("evicted_keys") < 100, "{container_mib} MiB");
+        cache.node.send_bytes(client, b"\n");
+        assert_eq!(cache.read(&[client], 1)[0].to_string(), "+OK");
         assert_eq!(cache.info("evicted_keys") > 1000, evicts, "{container_mib} MiB");
-        cache.node.break_connection(client);
         cache.rest();
         let evicted_count = cache.info("evicted_keys");
-        cache.must("DEBUG POPULATE 10 later 4000");
+        cache.must("DEBUG POPULATE 1000 later 4000");
         cache.rest();
         assert!(!evicts || cache.info("evicted_keys") == evicted_count, "the room is free for other keys again");
+    }
+}
+
+#[test]
+fn no_key_is_evicted_for_a_length_that_is_announced_or_for_a_script_that_stores_little() {
+    let values = ["v".repeat(500_000)].into_iter().chain((1..200).map(|_| "v".to_owned()));
+    let words = ["EVAL", "return 1", "200"].map(String::from).into_iter();
+    let script = encode(&words.chain((0..200).map(|number| format!("new{number}"))).chain(values).collect::<Vec<_>>());
+    let announce =
+        |mib: i64| format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{}", mib * MIB, "v".repeat(200_000)).into_bytes();
+    for request in [announce(25), announce(400), script] {
+        let mut cache = full_cache_in(1, 64);
+        let client = cache.connect(1)[0];
+        cache.node.send_bytes(client, &request);
+        (0..40).for_each(|_| cache.node.advance(Duration::from_millis(100)));
+        assert!(cache.info("evicted_keys") < 100, "{} bytes", request.len());
     }
 }
 
@@ -115,7 +137,7 @@ fn core_0_judges_the_huge_write_of_a_client_that_cannot_see_the_keys() {
 
 #[test]
 fn huge_writes_of_several_cores_take_turns_only_if_their_copies_do_not_fit_together() {
-    for (container_mib, waits) in [(72, false), (54, true)] {
+    for (container_mib, waits) in [(72, false), (44, true)] {
         let mut cache = node_in(3, 1024);
         let clients = cache.connect(3);
         // Each request has 8 MiB, and its keys are on the next core.
@@ -140,7 +162,7 @@ fn huge_writes_of_several_cores_take_turns_only_if_their_copies_do_not_fit_toget
 }
 
 #[test]
-fn uploads_that_fit_only_one_at_a_time_do_not_all_wait_for_the_brake() {
+fn uploads_that_fit_only_one_at_a_time_do_not_all_wait_for_the_backstop() {
     let mut cache = node_in(1, 128);
     cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
     let (clients, request) = (cache.connect(16), mset(500));
@@ -156,7 +178,6 @@ fn uploads_that_fit_only_one_at_a_time_do_not_all_wait_for_the_brake() {
         (0..50).for_each(|_| cache.node.advance(Duration::from_millis(1)));
     }
     assert!(clients.iter().all(|client| cache.node.frames(*client) == ["+OK"]));
-    assert_acted(Guard::FullContainer, &cache.guards());
 }
 
 #[test]
@@ -175,7 +196,6 @@ fn clients_keep_their_input_buffers_only_while_memory_is_ample() {
 
 #[test]
 fn a_full_container_leaves_the_rest_of_many_uploads_in_their_sockets() {
-    // The first are minor uploads.
     for values_count in [50, 200] {
         let mut cache = node_in(1, 128);
         cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
@@ -201,27 +221,45 @@ fn a_full_container_leaves_the_rest_of_many_uploads_in_their_sockets() {
 }
 
 #[test]
-fn waiting_writers_go_on_one_by_one_only_in_a_nearly_full_container() {
-    for (waste_mib, is_gradual) in [(108, true), (0, false)] {
-        let mut cache = node_in(1, 128);
-        cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
-        let clients = cache.connect(10);
-        cache.node.set_resident_waste_bytes(120 << 20);
-        cache.node.advance(Duration::from_millis(50));
-        cache.must("PING");
-        clients.iter().for_each(|client| cache.node.send(*client, "SET key value"));
+fn a_full_container_leaves_short_writes_in_their_sockets_too() {
+    let mut cache = node_in(1, 128);
+    cache.must("CONFIG SET activedefrag yes maxmemory 64mb");
+    let (clients, request) = (cache.connect(60), mset(15));
+    cache.node.set_resident_waste_bytes(120 << 20);
+    cache.node.advance(Duration::from_millis(150));
+    for part in request.chunks(8000) {
+        clients.iter().for_each(|client| cache.node.send_bytes(*client, part));
         cache.run();
-        assert!(clients.iter().all(|client| cache.node.frames(*client).is_empty()));
-        cache.node.set_resident_waste_bytes(waste_mib << 20);
-        let mut most_count = 0;
-        let mut left = clients;
-        for _ in 0..100 {
-            cache.node.jump(Duration::from_millis(1));
-            cache.node.step(0);
-            let count = left.extract_if(.., |client| cache.node.try_frame(*client).is_some()).count();
-            most_count = most_count.max(count);
+    }
+    let received_bytes = cache.info("total_net_input_bytes") as usize / clients.len();
+    assert!(received_bytes < request.len() * 2 / 3, "{received_bytes} of {}", request.len());
+    cache.node.set_resident_waste_bytes(0);
+    assert!(cache.read(&clients, 1).iter().all(|reply| reply.to_string() == "+OK"));
+}
+
+#[test]
+fn a_cache_at_ninety_percent_of_its_container_is_ordinary() {
+    for cores_count in [1, 3] {
+        let mut cache = node_in(cores_count, 256);
+        cache.must("CONFIG SET maxmemory 230mb activedefrag yes");
+        cache.must("DEBUG POPULATE 1000 old 230000");
+        cache.node.set_resident_waste_bytes(4 << 20);
+        let clients = cache.connect(20);
+        for round in 0..20 {
+            for (number, client) in clients.iter().enumerate() {
+                let key = format!("new{round}:{number}");
+                cache.node.send_bytes(
+                    *client,
+                    &[encode(&["SET", &key, &"v".repeat(100_000)]), encode(&["GET", &key])].concat(),
+                );
+            }
+            assert!(cache.read(&clients, 2).iter().all(|reply| !reply.is_error()));
         }
-        assert!(left.is_empty() && (most_count == 1) == is_gradual, "{waste_mib} MiB: {most_count}");
+        assert!(cache.info("evicted_keys") > 0 && cache.info("used_memory_data") > 228 * MIB);
+        let guards = cache.guards();
+        for guard in [Guard::FullContainer, Guard::LargeUpload, Guard::WorkMemory, Guard::WorkRefusal] {
+            assert_silent(guard, &guards);
+        }
     }
 }
 
@@ -258,7 +296,7 @@ fn copies_of_large_arguments_and_of_short_ones_need_room_too() {
 
 #[test]
 fn a_huge_transaction_of_one_core_needs_room_for_its_record() {
-    for (container_mib, is_stored) in [(84, false), (128, true)] {
+    for (container_mib, is_stored) in [(78, false), (128, true)] {
         let mut cache = Cache::new(1, "maxmemory-work auto\nappendonly yes");
         cache.node.set_system_bytes(container_mib << 20);
         cache.must("DEBUG POPULATE 12000 new 4000");
@@ -269,6 +307,8 @@ fn a_huge_transaction_of_one_core_needs_room_for_its_record() {
         let frames = cache.node.frames(client);
         assert!(frames[..4001].iter().all(|frame| frame.starts_with('+')), "the queue fits");
         assert_eq!(!frames[4001].starts_with("-EXECABORT"), is_stored, "{container_mib}");
+        let check = if is_stored { assert_silent } else { assert_acted };
+        check(Guard::WorkRefusal, &cache.guards());
     }
 }
 
@@ -378,8 +418,8 @@ fn writers_that_have_waited_for_a_full_container_go_on_only_while_it_has_room() 
     }
     cache.node.advance(Duration::from_millis(10));
     assert_eq!(cache.must("DBSIZE").integer(), 10000);
-    // The brake begins at 118 MiB, so this leaves room for one or two of the writes.
-    let waste_bytes = 115 * MIB - cache.info("used_memory");
+    // The backstop begins at 120 MiB, so this leaves room for one or two of the writes.
+    let waste_bytes = 117 * MIB - cache.info("used_memory");
     cache.node.set_resident_waste_bytes(waste_bytes as usize);
     cache.node.advance(Duration::from_millis(10));
     let written_count = cache.must("DBSIZE").integer() - 10000;
@@ -425,7 +465,7 @@ fn a_cache_evicts_below_maxmemory_only_while_waste_keeps_its_container_full() {
 
 #[test]
 fn a_script_with_many_keys_evicts_ahead_only_if_the_container_lacks_room() {
-    for (container_mib, evicts) in [(64, true), (160, false)] {
+    for (container_mib, evicts) in [(54, true), (160, false)] {
         let mut cache = full_cache_in(2, container_mib);
         cache.node.set_resident_waste_bytes(1 << 20);
         let client = cache.connect(1)[0];

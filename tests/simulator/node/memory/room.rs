@@ -6,8 +6,9 @@ use super::{Cache, MIB};
 use crate::guards::{Guard, assert_acted, assert_silent};
 
 const AMPLE_BYTES: u64 = 1 << 30;
-/// Less than the node leaves to the kernel.
-const NO_ROOM_BYTES: u64 = 1 << 20;
+/// The node leaves so much to the kernel.
+const MARGIN_BYTES: u64 = 8 << 20;
+const LITTLE_BYTES: u64 = MARGIN_BYTES + (12 << 20);
 /// A list of 24 MB, which is half again of the smallest budget.
 const LONG_LIST: &str = "for i = 1, 2400 do r('RPUSH', string.rep('x', 10000)) end";
 
@@ -27,7 +28,7 @@ fn a_full_node_is_drained_if_there_is_room_for_the_reply() {
     let script = "local all = redis.call('LRANGE', KEYS[1], 0, -1) redis.call('DEL', KEYS[1]) return all";
     for request in ["MULTI\nLRANGE list 0 -1\nDEL list\nEXEC", &format!("EVAL \"{script}\" 1 list")] {
         for cores_count in [1, 3] {
-            let mut cache = default_cache(cores_count, NO_ROOM_BYTES, |cache| cache.run_code("list", LONG_LIST));
+            let mut cache = default_cache(cores_count, LITTLE_BYTES, |cache| cache.run_code("list", LONG_LIST));
             assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
             assert_acted(Guard::WorkRefusal, &cache.guards());
             // Another process has ended.
@@ -42,8 +43,8 @@ fn a_full_node_is_drained_if_there_is_room_for_the_reply() {
 
 #[test]
 fn one_reply_may_take_most_of_the_room() {
-    for (room_mib, is_served) in [(32, true), (22, false)] {
-        let mut cache = default_cache(1, (16 + room_mib) << 20, |cache| cache.run_code("list", LONG_LIST));
+    for (room_mib, is_served) in [(24, true), (16, false)] {
+        let mut cache = default_cache(1, MARGIN_BYTES + (room_mib << 20), |cache| cache.run_code("list", LONG_LIST));
         for request in ["LRANGE list 0 -1", "MULTI\nLRANGE list 0 -1\nLRANGE list 0 9\nEXEC"] {
             assert_eq!(cache.last_reply(request).contains("xxxx"), is_served, "{room_mib} MiB: {request}");
         }
@@ -54,7 +55,7 @@ fn one_reply_may_take_most_of_the_room() {
 fn unread_replies_together_stay_within_the_room() {
     const ROOM_BYTES: i64 = 62 * MIB;
     for cores_count in [1, 3] {
-        let available_bytes = (ROOM_BYTES + 16 * MIB).unsigned_abs();
+        let available_bytes = ROOM_BYTES.unsigned_abs() + MARGIN_BYTES;
         let mut cache = default_cache(cores_count, available_bytes, |cache| cache.run_code("list", LONG_LIST));
         let readers = cache.connect(3);
         for reader in &readers {
@@ -77,7 +78,7 @@ fn the_names_of_all_keys_take_their_memory_once() {
     for cores_count in [1, 3] {
         let fill =
             |cache: &mut Cache| cache.run_code("none", "each(function(i, m) redis.call('SET', m:rep(24), 1) end)");
-        let mut cache = default_cache(cores_count, NO_ROOM_BYTES, fill);
+        let mut cache = default_cache(cores_count, LITTLE_BYTES, fill);
         assert!(cache.last_reply("KEYS *").contains("xxxx"));
         assert!(cache.peak_bytes - cache.limit_bytes < 14 * MIB, "12 MB of names take {}", cache.peak_bytes);
     }
@@ -86,7 +87,7 @@ fn the_names_of_all_keys_take_their_memory_once() {
 #[test]
 fn the_names_that_all_cores_collect_stay_within_the_limit_together() {
     let fill = |cache: &mut Cache| cache.run_code("none", "each(function(i, m) redis.call('SET', m:rep(80), 1) end)");
-    let mut cache = default_cache(4, NO_ROOM_BYTES, fill);
+    let mut cache = default_cache(4, LITTLE_BYTES, fill);
     for request in ["KEYS *", "SCAN 0 COUNT 9999"] {
         assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
         assert!(cache.peak_bytes - cache.limit_bytes < 20 * MIB, "{request}: {}", cache.peak_bytes);
@@ -106,20 +107,18 @@ fn copies_and_long_reads_get_the_room_however_many_cores_are_active() {
 }
 
 #[test]
-fn work_leaves_the_room_that_data_may_still_take() {
+fn work_may_take_the_room_that_data_do_not_use_yet() {
     let mut cache = default_cache(1, 100 << 20, |cache| cache.create("list"));
     cache.must(&format!("SADD set {}", "x".repeat(10_000)));
-    let request = "SRANDMEMBER set -6200";
-    let reply = cache.last_reply(request);
-    assert!(reply.contains("xxxx"), "{reply}");
-    cache.must("CONFIG SET maxmemory 30mb");
-    assert!(cache.last_reply(request).contains("'maxmemory-work'"));
+    cache.must("CONFIG SET maxmemory 90mb");
+    assert!(cache.last_reply("SRANDMEMBER set -9000").contains("xxxx"));
+    assert!(cache.last_reply("SRANDMEMBER set -11000").contains("'maxmemory-work'"));
 }
 
 #[test]
 fn a_budget_that_the_user_has_set_ignores_the_room() {
     let mut cache = default_cache(1, AMPLE_BYTES, |cache| cache.run_code("list", LONG_LIST));
-    assert!(cache.info("maxmemory_work") > 400 * MIB && cache.info("available_memory") > 900 * MIB);
+    assert!(cache.info("maxmemory_work") > 900 * MIB && cache.info("available_memory") > 900 * MIB);
     for budget in ["15%", "16mb"] {
         cache.must(&format!("CONFIG SET maxmemory-work {budget}"));
         assert!(cache.last_reply("LRANGE list 0 -1").contains("(16777216 bytes)"), "{budget}");
@@ -127,10 +126,10 @@ fn a_budget_that_the_user_has_set_ignores_the_room() {
 }
 
 #[test]
-fn without_room_the_default_allows_what_fifteen_percent_do() {
-    let mut cache = default_cache(1, NO_ROOM_BYTES, |cache| cache.run_code("list", LONG_LIST));
-    assert_eq!(cache.info("maxmemory_work"), 16 * MIB);
-    assert!(cache.last_reply("LRANGE list 0 1499").contains("xxxx"));
+fn without_any_room_only_huge_replies_fail() {
+    let mut cache = default_cache(1, 1 << 20, |cache| cache.run_code("list", LONG_LIST));
+    assert!(cache.last_reply("LRANGE list 0 199").contains("xxxx"));
+    assert!(cache.last_reply("LRANGE list 0 299").contains("'maxmemory-work'"));
 }
 
 #[test]
@@ -150,7 +149,7 @@ fn large_reads_and_unread_pipelines_run_at_once_while_there_is_room() {
 #[test]
 fn tracked_keys_stay_while_there_is_room() {
     const COUNT: i64 = 80_000;
-    for (cores_count, available_bytes) in [(1, AMPLE_BYTES), (3, AMPLE_BYTES), (3, NO_ROOM_BYTES)] {
+    for (cores_count, available_bytes) in [(1, AMPLE_BYTES), (3, AMPLE_BYTES), (3, LITTLE_BYTES)] {
         let mut cache = default_cache(cores_count, available_bytes, |cache| cache.create("list"));
         let reader = cache.connect(1)[0];
         ["HELLO 3", "CLIENT TRACKING ON"].into_iter().for_each(|line| _ = cache.node.call(reader, line));
@@ -207,7 +206,7 @@ fn a_cursor_whose_job_updates_each_document_lasts_while_there_is_room() {
     let (guards, rows_count) = update_through_a_cursor(AMPLE_BYTES, schema);
     assert_eq!(rows_count, 2000);
     assert_silent(Guard::OldCursor, &guards);
-    let (guards, rows_count) = update_through_a_cursor(NO_ROOM_BYTES, schema);
+    let (guards, rows_count) = update_through_a_cursor(LITTLE_BYTES, schema);
     assert!(rows_count < 2000);
     assert_acted(Guard::OldCursor, &guards);
 }
@@ -215,7 +214,7 @@ fn a_cursor_whose_job_updates_each_document_lasts_while_there_is_room() {
 #[test]
 fn a_cursor_keeps_the_earlier_values_while_there_is_room() {
     assert_silent(Guard::OldValues, &update_through_a_cursor(AMPLE_BYTES, "state TAG").0);
-    assert_acted(Guard::OldValues, &update_through_a_cursor(NO_ROOM_BYTES, "state TAG").0);
+    assert_acted(Guard::OldValues, &update_through_a_cursor(LITTLE_BYTES, "state TAG").0);
 }
 
 #[test]

@@ -88,6 +88,24 @@ fn a_large_upload_does_not_wait_for_a_larger_slow_one_if_both_fit() {
 }
 
 #[test]
+fn a_read_does_not_wait_for_an_upload_that_keeps_others_waiting() {
+    for mut cache in full_caches() {
+        let [first, second, reader] = cache.connect(3)[..] else { unreachable!() };
+        let request = upload(12 * MIB);
+        cache.node.send_bytes(first, &request[..9 << 20]);
+        cache.run();
+        cache.node.send_bytes(second, &request);
+        cache.node.advance(Duration::from_millis(100));
+        assert_eq!(figure(Guard::LargeUpload, &cache.guards(), "active"), 1);
+        cache.node.send(reader, "LRANGE list 0 -1");
+        assert_eq!(cache.read(&[reader], 1)[0].items().len(), 2000);
+        assert_silent(Guard::WorkMemory, &cache.guards());
+        cache.node.send_bytes(first, &request[9 << 20..]);
+        cache.read(&[first, second], 1);
+    }
+}
+
+#[test]
 fn slow_uploads_that_do_not_fit_together_take_turns() {
     for mut cache in full_caches() {
         let clients = cache.connect(6);
@@ -116,7 +134,7 @@ fn an_upload_is_slowed_down_only_while_waste_fills_the_container() {
         assert_silent(Guard::FullContainer, &cache.guards());
         cache.node.set_resident_waste_bytes(121 << 20);
         cache.node.advance(Duration::from_millis(100));
-        cache.node.send_bytes(client, &upload(4 * MIB));
+        cache.node.send_bytes(client, &upload(MIB));
         assert_eq!(cache.read(&[client], 1)[0].integer(), 0);
         assert_acted(Guard::FullContainer, &cache.guards());
     }
@@ -128,7 +146,7 @@ fn no_stall_stays_when_the_limit_ends_while_an_upload_waits() {
     let [silent, waiting] = cache.connect(2)[..] else { unreachable!() };
     cache.node.send_bytes(silent, &upload(16 * MIB)[..15 << 20]);
     cache.node.advance(Duration::from_secs(1));
-    cache.node.send_bytes(waiting, &upload(12 * MIB)[..1000]);
+    cache.node.send_bytes(waiting, &upload(12 * MIB)[..20_000]);
     cache.node.advance(Duration::from_millis(100));
     assert!(cache.must("INFO clients").text().contains("write_stalls:work_memory"));
     cache.must("CONFIG SET maxmemory-work 0");

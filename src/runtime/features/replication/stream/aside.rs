@@ -6,7 +6,9 @@
 
 use super::dealing::deal;
 use super::{buffered, dealer, is_dealing};
-use crate::engine::memory::{Braked, LARGE_REQUEST_BYTES, SnapshotRoom};
+use crate::engine::holds::{Entry, Kind};
+use crate::engine::memory::{LARGE_REQUEST_BYTES, Need, Purpose, SnapshotRoom};
+use crate::engine::memory_limit;
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host, snapshots};
 
@@ -119,8 +121,9 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.key_users.is_borrowing() && core.view.cluster.enabled;
+    let is_held = core.stalls.admit(Entry::Stream, core.time.clock.unix(), |_| true).is_err();
     let is_paused =
-        (is_paused_by_client(host) || core.keyspace.is_snapshot_awaited()) && !is_wanted(host) || is_braked(host);
+        (is_held || core.keyspace.is_snapshot_awaited() || awaited_bytes(host).is_some()) && !is_wanted(host);
     !(core.view.disk.loading || core.is_under_script() || lacks_keys || is_paused) && snapshot_window_bytes(host) > 0
 }
 
@@ -141,32 +144,38 @@ pub(super) fn snapshot_window_bytes(host: &impl Host) -> u64 {
 #[inline]
 pub fn lacks_room(host: &impl Host) -> bool {
     let aside_bytes = state(host).dealer.aside_bytes;
-    (snapshots::lacks_room(host, aside_bytes) && !is_wanted(host) || is_braked(host))
+    (snapshots::lacks_room(host, aside_bytes) || lacks_memory(host))
+        && !is_wanted(host)
         && (may_apply(host) || aside_bytes >= ASIDE_BYTES_MIN)
 }
 
-/// The bytes that the node will apply, and copy, at one time: a large command or transaction, or much that was put aside. 0 if they
-/// are few.
+/// The memory for which a large command or transaction of the stream waits, or much that was put aside. It is applied, and copied,
+/// at one time. It waits only while the backstop can make room.
 #[inline]
-pub fn incoming_bytes(host: &impl Host) -> usize {
-    let dealer = &state(host).dealer;
-    let bytes = dealer.stream.pending_bytes();
-    // What the brake itself lets gather must not pass for a large write, which would wait longer.
-    let gathered_bytes = dealer.aside_bytes.min(3 * ASIDE_BYTES_MIN);
-    if bytes >= gathered_bytes + LARGE_REQUEST_BYTES { bytes } else { 0 }
-}
-
-/// Whether the stream waits until a full container has room again, as the writes of clients do (`engine::memory::brake`).
-#[inline]
-fn is_braked(host: &impl Host) -> bool {
-    match host.core().memory.braked() {
-        Braked::Nobody => false,
-        Braked::LargeWrites => incoming_bytes(host) > 0 && !is_wanted(host),
-        Braked::Writes => !is_wanted(host),
+pub fn awaited_bytes(host: &impl Host) -> Option<usize> {
+    let (core, dealer) = (host.core(), &state(host).dealer);
+    let pending_bytes = dealer.stream.pending_bytes();
+    // What the backstop itself lets gather must not pass for a large write, which would wait longer.
+    if pending_bytes < dealer.aside_bytes.min(3 * ASIDE_BYTES_MIN) + LARGE_REQUEST_BYTES {
+        return None;
     }
+    Some(pending_bytes * (1 + memory_limit::recorded_copies_count(core)))
+        .filter(|bytes| core.memory.awaits_backstop(Need::new(Purpose::Copies, *bytes)))
 }
 
-/// Whether a promotion waits for the bytes, which a pause, a snapshot or the brake must not hold then.
+/// Whether the stream must wait until a full container has room again, as the writes of clients do.
+#[inline]
+fn lacks_memory(host: &impl Host) -> bool {
+    let core = host.core();
+    core.stalls.holder(Entry::Stream, Kind::NoRoom, core.time.clock.unix()).is_some() || awaited_bytes(host).is_some()
+}
+
+/// Whether received writes wait for that now.
+pub fn awaits_memory(host: &impl Host) -> bool {
+    state(host).dealer.aside_bytes > 0 && lacks_memory(host) && !is_wanted(host)
+}
+
+/// Whether a promotion waits for the bytes, which a pause, a snapshot or the backstop must not hold then.
 pub(super) fn is_wanted(host: &impl Host) -> bool {
     state(host).dealer.overrides_pause || state(host).dealer.buffered.is_awaited(host.now_ms())
 }

@@ -15,8 +15,8 @@ mod dealing;
 
 use aside::may_apply;
 pub use aside::{
-    apply_before_leading, apply_held_units, apply_if_due, apply_now, incoming_bytes, outlasts_link, wants_barrier,
-    wants_loan,
+    apply_before_leading, apply_held_units, apply_if_due, apply_now, awaited_bytes, awaits_memory, outlasts_link,
+    wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, lacks_room, try_apply_before_leading};
 pub(super) use buffered::{begin_with, has_buffered_work, promotion_waits};

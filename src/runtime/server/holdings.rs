@@ -1,6 +1,6 @@
 //! Tells the pool what the consumers of one core hold, and takes their new allowances (`base::consumers`).
 //!
-//! Each consumer counts its own bytes, and this reads those counts, so no reservation can leak. Search, a snapshot, a load and a running
+//! Each consumer counts its own bytes, and this reads those counts, so nothing can leak. Search, a snapshot, a load and a running
 //! script call `CoreMemory::hold` themselves, because only they know their figures.
 
 use super::CoreServer;

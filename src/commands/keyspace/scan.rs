@@ -7,7 +7,7 @@ use crate::commands::data::collection_scan::{NamesOnly, parse_cursor};
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::memory::Use;
+use crate::engine::memory::{HUGE_BYTES, Use};
 use crate::engine::memory_limit;
 use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Part};
@@ -149,8 +149,7 @@ fn found_bytes_max(cx: &Context<'_>, pattern: Option<&[u8]>) -> usize {
         return usize::MAX;
     }
     let cores_count = if pattern.and_then(slot_of_pattern).is_some() { 1 } else { cx.core.view.owners.cores_count() };
-    // The limit for all work includes the names that other cores have found already.
-    work.limit_bytes(Use::Reply).min(work.limit_bytes(Use::All).max(cx.core.memory.room_bytes()) / cores_count)
+    work.limit_bytes(Use::Reply).min(work.limit_bytes(Use::Shares).max(HUGE_BYTES) / cores_count)
 }
 
 /// The walk goes on at the lowest of the positions where cores stopped. Slots have one owner each, so whatever

@@ -72,6 +72,8 @@ pub struct Backstop {
     /// The returnable bytes that a wait of writers has not returned, and those that a wait of the head has not.
     stuck: Finding,
     head_stuck: Finding,
+    /// When each of these two waits has begun, in monotonic milliseconds.
+    waits_begun_ms: [u64; 2],
     /// On core 0: the cut, and when it has last changed or has had no reason to.
     cut: Finding,
     is_helping: bool,
@@ -134,8 +136,7 @@ impl Backstop {
             self.head_stuck = Finding::default();
         }
         let has_waits = waits(self);
-        let has_wait_begun = has_waits.iter().zip(had_waits).any(|(has_wait, had_wait)| *has_wait && !had_wait);
-        let goes_on = last.lacking_bytes > 0 && self.is_on() && !(has_copies_ended || has_wait_begun);
+        let goes_on = last.lacking_bytes > 0 && self.is_on() && !has_copies_ended;
         // Only once in a wait, or a size that rises and falls by turns would never let it end.
         let restarts = !self.has_restarted && available_bytes + RETURNABLE_BYTES_MIN <= self.progress.bytes;
         self.has_restarted = goes_on && (self.has_restarted || restarts);
@@ -143,8 +144,11 @@ impl Backstop {
             self.progress = Finding { bytes: available_bytes, at_ms: now_ms };
         }
         let limits = [(&mut self.stuck, WRITERS_PATIENCE_MS), (&mut self.head_stuck, HEAD_PATIENCE_MS)];
-        for ((stuck, patience_ms), has_wait) in limits.into_iter().zip(has_waits) {
-            if has_wait && now_ms >= self.progress.at_ms + patience_ms {
+        for (kind, (stuck, patience_ms)) in limits.into_iter().enumerate() {
+            if !had_waits[kind] {
+                self.waits_begun_ms[kind] = now_ms;
+            }
+            if has_waits[kind] && now_ms >= self.progress.at_ms.max(self.waits_begun_ms[kind]) + patience_ms {
                 *stuck = Finding { bytes: returnable_bytes, at_ms: now_ms };
             } else if now_ms >= stuck.at_ms + STUCK_KEPT_MS {
                 stuck.bytes = stuck.bytes.min(returnable_bytes);
@@ -301,6 +305,17 @@ mod tests {
             (backstop.is_helping(), backstop.holds_writers())
         });
         assert_eq!(states, [(true, false), (true, false), (true, false), (false, false)]);
+    }
+
+    #[test]
+    fn buffers_that_fill_and_empty_by_turns_do_not_prolong_the_wait_of_the_head() {
+        let mut backstop = Backstop::default();
+        for now_ms in (0..=3000).step_by(100) {
+            assert!(now_ms == 0 || backstop.is_helping(), "{now_ms}");
+            let swing = if now_ms > 500 && now_ms % 200 == 0 { 3 } else { 0 };
+            backstop.follow(facts(now_ms, 15, 20 + swing, 10));
+        }
+        assert!(!backstop.is_helping());
     }
 
     /// The cut in MiB of a full cache, after each of these times and available MiB.

@@ -177,9 +177,10 @@ pub struct Head {
     pub ticket: u64,
     /// 0 for a job, and for the stream of a primary.
     pub client_id: u64,
-    /// The step that it waits for. 0 if it does not wait.
+    /// What it waits for, and the part of that for which the backstop must make room. 0 if it does not wait for that.
     pub wanted_bytes: usize,
-    /// It is an upload or a write. The backstop makes room for these, and for no read.
+    pub backstop_bytes: usize,
+    /// It is an upload or a write, and no read.
     pub is_write: bool,
 }
 
@@ -188,7 +189,7 @@ impl Head {
     pub const NONE: Head = Head::of_job(u64::MAX);
 
     const fn of_job(ticket: u64) -> Head {
-        Head { ticket, client_id: 0, wanted_bytes: 0, is_write: false }
+        Head { ticket, client_id: 0, wanted_bytes: 0, backstop_bytes: 0, is_write: false }
     }
 
     /// This, or the job with this ticket if that is older. The ticket 0 means none.
@@ -307,11 +308,13 @@ impl CoreMemory {
                 Purpose::Copies | Purpose::Job | Purpose::Pipeline => true,
             };
         let has_moving = moving_bytes >= LARGE_WORK_BYTES;
+        // The backstop makes room only for the head, and for the margin.
+        let has_backstop = head.ticket >= ticket || self.backstop.holds_writers();
         let must_wait = match need.purpose {
             // The head may wait for this very work, which its client has sent to another core.
             _ if is_behind && head.client_id == client_id && client_id != 0 => false,
             _ if is_behind => need.passing_bytes() > free_bytes.saturating_sub(kept_bytes),
-            Purpose::Upload | Purpose::Copies if self.awaits_backstop(need) => true,
+            Purpose::Upload | Purpose::Copies if has_backstop && self.awaits_backstop(need) => true,
             _ if need.bytes <= free_bytes => false,
             Purpose::Pipeline => self.backstop.holds_writers(),
             Purpose::Reply | Purpose::Job => has_moving && moving_bytes > free_bytes / 4 || line.is_blocked,
@@ -322,10 +325,10 @@ impl CoreMemory {
         if must_wait { Err(Short) } else { Ok(()) }
     }
 
-    /// What the write at the head of the line waits for, or 0.
+    /// What the head of the line wants of the backstop, or 0.
     pub(super) fn wanted_by_head_bytes(&self) -> usize {
         let head = (self.ledger.sum(Sum::Waiters) > 0).then(|| self.ledger.head());
-        head.filter(|head| head.is_write).map_or(0, |head| head.wanted_bytes)
+        head.map_or(0, |head| head.backstop_bytes)
     }
 
     /// Tells the other cores of this one's bytes in transit, and learns theirs.

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use super::ledger::Figure;
 use super::line::{JOB_POLL_MS_MAX, Line, OwnLine, Reservation, Transit};
 use super::measure::{LAST_RESORT_BYTES, MARGIN_BYTES, size};
 use super::snapshot_room::SnapshotRoom;
@@ -46,6 +47,8 @@ pub enum Use {
     Reply,
     /// One new reply or copy that needs as much again, such as the reply of a script.
     Copy,
+    /// The shares of one reply that all cores collect at the same time, with those that some have collected already.
+    Shares,
     /// What a query or a long read has grown to.
     Job,
     /// Work that cannot fail cleanly, because some of its writes have run, and the queues of all transactions. It is higher
@@ -90,6 +93,8 @@ struct Figures {
     base_bytes: usize,
     /// The room with its margin.
     available_bytes: usize,
+    /// What the node has freed since the last reading. A reply can use the memory of the one before it.
+    freed_bytes: usize,
     /// All reservations but that of the request which runs on this core.
     reserved_bytes: usize,
     /// What a read may take at first, while all cores may begin one.
@@ -159,6 +164,7 @@ impl WorkBudget {
             Use::All => of_all(),
             Use::Reply => by_budget.min(last_bytes().max(HUGE_BYTES)),
             Use::Copy => by_budget.min((last_bytes() / 2).max(HUGE_BYTES)),
+            Use::Shares => used_bytes + last_bytes(),
             Use::Job if available_bytes < MARGIN_BYTES => by_budget.min(LAST_RESORT_BYTES),
             Use::Job => by_budget,
             Use::Unfailing => unfailing(),
@@ -183,7 +189,7 @@ impl WorkBudget {
     /// The room with the part of the margin that is for work which would otherwise fail.
     #[inline]
     pub(super) fn last_bytes(&self) -> usize {
-        self.figures.available_bytes.saturating_sub(MARGIN_BYTES - LAST_RESORT_BYTES)
+        (self.figures.available_bytes + self.figures.freed_bytes).saturating_sub(MARGIN_BYTES - LAST_RESORT_BYTES)
     }
 
     /// Whether not even that is left. The kernel is about to kill the node.
@@ -371,6 +377,7 @@ impl CoreMemory {
         let transit = self.exchange_transit();
         let allocated_bytes = self.ledger.settle(self.allocated_bytes());
         let available_bytes = self.available_bytes();
+        let freed_bytes = (self.ledger.figure(Figure::NodeBytes) as usize).saturating_sub(self.node_bytes());
         let script_bytes = self.script_bytes(now_us / 1000);
         let work = &mut self.work;
         let running_bytes = work.line.running.as_ref().map_or(0, Reservation::bytes);
@@ -378,6 +385,7 @@ impl CoreMemory {
             used_bytes: size(allocated_bytes - counted_bytes - transit.unfilled_bytes),
             base_bytes: work.budget_bytes.saturating_add(work.data_limit_bytes.saturating_sub(size(counted_bytes))),
             available_bytes,
+            freed_bytes,
             reserved_bytes: (self.ledger.reserved().get() as usize).saturating_sub(running_bytes),
             ..Figures::default()
         };
@@ -399,7 +407,7 @@ impl CoreMemory {
         stalls.set(Guard::WorkMemory, work.has_waiters());
         let is_busy = work.is_short() || work.screens_requests || work.has_waiters() || oldest_read != 0;
         work.calm_at_bytes = (!is_busy).then_some(allocated_bytes);
-        if available_bytes < MARGIN_BYTES || work.line.own.head.wanted_bytes > 0 {
+        if available_bytes < MARGIN_BYTES || work.line.own.head.backstop_bytes > 0 {
             self.backstop.hurry();
         }
     }

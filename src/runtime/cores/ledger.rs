@@ -67,6 +67,7 @@ struct LinePart {
     inverted_ticket: AtomicU64,
     client_id: AtomicU64,
     wanted_bytes: AtomicU64,
+    backstop_bytes: AtomicU64,
     is_write: AtomicBool,
     /// In monotonic milliseconds. 0 if none of it waits.
     waits_since_ms: AtomicU64,
@@ -240,6 +241,7 @@ impl Ledger for CoreLedger {
         own.waits_since_ms.store(since_ms, Ordering::Relaxed);
         own.client_id.store(head.client_id, Ordering::Relaxed);
         own.wanted_bytes.store(head.wanted_bytes as u64, Ordering::Relaxed);
+        own.backstop_bytes.store(head.backstop_bytes as u64, Ordering::Relaxed);
         own.is_write.store(head.is_write, Ordering::Relaxed);
         // Of two cores that enter a ticket and then look for the head, at least one sees the other's.
         own.inverted_ticket.store(!head.ticket, Ordering::SeqCst);
@@ -253,6 +255,7 @@ impl Ledger for CoreLedger {
             ticket,
             client_id: part.client_id.load(Ordering::Relaxed),
             wanted_bytes: part.wanted_bytes.load(Ordering::Relaxed) as usize,
+            backstop_bytes: part.backstop_bytes.load(Ordering::Relaxed) as usize,
             is_write: part.is_write.load(Ordering::Relaxed),
         })
     }

@@ -203,16 +203,21 @@ impl Claims {
     }
 
     /// This core's part of the line.
-    pub fn line(&self) -> OwnLine {
+    pub fn line(&self, core: &Core) -> OwnLine {
         if let Some((wanted_bytes, since_ms)) = self.stream_wait {
-            let head = Head { ticket: 0, client_id: 0, wanted_bytes, is_write: true };
+            let head = Head { ticket: 0, client_id: 0, wanted_bytes, backstop_bytes: wanted_bytes, is_write: true };
             return OwnLine { head, wait: Some((since_ms, 0)), waiters_count: 1 };
         }
-        let head_of = |claim: &Claim| Head {
-            ticket: claim.ticket,
-            client_id: claim.client.id,
-            wanted_bytes: if claim.holds_client() { claim.need.step_bytes() } else { 0 },
-            is_write: claim.need.purpose != Purpose::Reply,
+        let head_of = |claim: &Claim| {
+            let is_write = claim.need.purpose != Purpose::Reply;
+            let awaits_backstop = claim.holds_client() && is_write && core.memory.awaits_backstop(claim.need);
+            Head {
+                ticket: claim.ticket,
+                client_id: claim.client.id,
+                wanted_bytes: if claim.holds_client() { claim.need.bytes } else { 0 },
+                backstop_bytes: if awaits_backstop { claim.need.step_bytes() } else { 0 },
+                is_write,
+            }
         };
         let waits =
             self.claims.iter().filter(|claim| claim.holds_client()).map(|claim| (claim.since_ms, claim.client.id));
@@ -263,7 +268,7 @@ pub fn ask(server: &mut CoreServer, client: ClientRef, request: u64, need: Need)
 
 /// Tells the other cores of this one's claims, and brings its budget up to date.
 pub fn publish(server: &mut CoreServer) {
-    server.core.memory.work.set_own_line(server.limits.claims.line());
+    server.core.memory.work.set_own_line(server.limits.claims.line(&server.core));
     memory_limit::update_budget(&mut server.core);
 }
 

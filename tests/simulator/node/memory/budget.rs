@@ -164,6 +164,27 @@ fn a_query_and_a_long_read_end_beside_endless_large_reads() {
 }
 
 #[test]
+fn an_upload_that_needs_most_of_the_budget_ends_beside_endless_large_reads() {
+    for mut cache in full_caches(&["list"]) {
+        let readers = cache.connect(20);
+        readers.iter().for_each(|reader| cache.node.send(*reader, "LRANGE list 0 -1"));
+        cache.run();
+        cache.node.send_bytes(cache.control, &encode(&["SISMEMBER", "set", &"x".repeat(4 << 20)]));
+        let reply = (0..400).find_map(|_| {
+            cache.node.jump(Duration::from_millis(1));
+            for reader in &readers {
+                if cache.node.try_frame(*reader).is_some() {
+                    cache.node.send(*reader, "LRANGE list 0 -1");
+                }
+            }
+            cache.run();
+            cache.node.try_frame(cache.control)
+        });
+        assert_eq!(reply.map(|reply| reply.integer()), Some(0));
+    }
+}
+
+#[test]
 fn long_reads_on_different_cores_take_turns() {
     let mut cache = Cache::new(4, "");
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];

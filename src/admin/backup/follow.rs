@@ -23,6 +23,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 const WRITING_FACTOR: u32 = 10;
 /// How long the end waits for the source's nodes to answer, and to agree after a failover.
 const AGREEMENT_LIMIT: Duration = Duration::from_secs(2);
+/// How long the end applies the writes that have arrived, if the source does not answer.
+const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// The least time between two lines that say that the lag is zero.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
@@ -98,7 +100,7 @@ pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -
         }
         import.loader.settle()?;
         let (writes, begun) = (import.applier.writes, Instant::now());
-        import.loader.check_history()?;
+        import.confirm_writes()?;
         match probe.read(import)?.map(|infos| lag_bytes(import, &infos)) {
             Ok(0) if announced.is_some_and(|(then, at)| then == writes || at.elapsed() < ANNOUNCE_INTERVAL) => {}
             Ok(0) => {
@@ -169,17 +171,20 @@ fn catch_up(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Resu
     while sources.as_ref().is_ok_and(|infos| lag_bytes(import, infos) > 0) {
         import.step(output)?;
     }
+    while sources.is_err() && begun.elapsed() < DRAIN_LIMIT && import.step(output)? {}
     import.loader.settle()?;
-    sources.map_err(|why| Failure::line(format!("the target may lack the last writes: {why}")))
+    sources.map_err(|why| import.blame_source(Failure::line(format!("the target may lack the last writes: {why}"))))
 }
 
 /// Checks that the source's slots have stayed in their shards, and that none is about to leave.
-fn check_slots(import: &Import) -> Result<(), Failure> {
+fn check_slots(import: &mut Import) -> Result<(), Failure> {
     let Some(feed) = import.feeds.first().filter(|_| import.source.is_cluster) else { return Ok(()) };
-    match Layout::read_at_rest(&feed.node, &import.credentials)?.has_same_slots(&import.source) {
-        true => Ok(()),
-        false => Err(Failure::line(SLOTS_HAVE_MOVED)),
-    }
+    let failure = match Layout::read_at_rest(&feed.node, &import.credentials) {
+        Ok(layout) if layout.has_same_slots(&import.source) => return Ok(()),
+        Ok(_) => Failure::line(SLOTS_HAVE_MOVED),
+        Err(failure) => failure,
+    };
+    Err(import.blame_source(failure))
 }
 
 /// Hands the writes of one shard to the main thread, until that ends. A broken link continues where it broke.
@@ -200,7 +205,8 @@ pub fn read_writes(reader: &Reader, mut link: Link, reconnect_limit: Duration) -
             Err(trouble) => {
                 reader.send(Event::Interrupted(trouble.to_string()))?;
                 link = reconnect(reader, &position, reconnect_limit)?;
-                reader.send(Event::Resumed(link.node.clone()))?;
+                let replication_id = link.position().replication_id;
+                reader.send(Event::Resumed { node: link.node.clone(), replication_id })?;
             }
         }
     }
@@ -223,7 +229,7 @@ fn read_commands(link: &mut Link) -> Result<Vec<Vec<Vec<u8>>>, Trouble> {
 /// Finds the node of the shard that continues the stream at `position`. After a failover, that is a former replica.
 fn reconnect(reader: &Reader, position: &Position, limit: Duration) -> Result<Link, Failure> {
     let (shard, begun) = (&reader.shard, Instant::now());
-    let lost = |why: String| Failure::line(format!("{why}; empty the target and repeat the import"));
+    let lost = |why: String| Failure::line(format!("the source is lost: {why}"));
     loop {
         let mut last_trouble = None;
         for node in [&shard.primary].into_iter().chain(&shard.replicas) {
@@ -232,7 +238,7 @@ fn reconnect(reader: &Reader, position: &Position, limit: Duration) -> Result<Li
             {
                 Ok(Some(Some(link))) => return Ok(link),
                 Ok(Some(None)) => {
-                    return Err(lost(format!(
+                    return Err(Failure::line(format!(
                         "{node} no longer has the missed writes, so its repl-backlog-size may be too small"
                     )));
                 }

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use ratatui::termion::input::TermRead;
 
+use super::completeness::{Completeness, KEEP_ADVICE};
 use super::follow::{self, Interrupt};
 use super::indexes::Indexes;
 use super::layout::{Layout, Shard};
 use super::loader::{Loader, count_keys};
 use super::pipeline::Pipeline;
 use super::series::Rules;
-use super::source::{ACK_INTERVAL, Link, request_snapshot};
+use super::source::{ACK_INTERVAL, Link, Position, request_snapshot};
 use super::splitter::{Item, Splitter};
 use super::writes::{Applier, Origin};
 use super::{expiries, keys};
@@ -24,6 +25,7 @@ use crate::admin::arguments::copy::{LoadOptions, SourceOptions, TlsSide};
 use crate::admin::client::{Client, Credentials, HostPort};
 use crate::admin::output::{Output, count};
 use crate::admin::{Failure, threads};
+use crate::base::clock::Clock;
 use crate::base::slot::key_slot;
 use crate::persistence::rdb::series::has_unknown_rules;
 
@@ -35,10 +37,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(20);
 /// What the thread of a shard reports.
 pub enum Event {
     Snapshot(Vec<u8>),
-    /// The snapshot is complete, and the writes begin at this offset.
-    SnapshotEnd {
-        offset: u64,
-    },
+    /// The snapshot is complete, and the writes begin at this position.
+    SnapshotEnd(Position),
     /// Whole commands and transactions, and the offset after them.
     Commands {
         commands: Vec<Vec<Vec<u8>>>,
@@ -47,7 +47,10 @@ pub enum Event {
     /// The link has broken.
     Interrupted(String),
     /// The link continues with this node.
-    Resumed(HostPort),
+    Resumed {
+        node: HostPort,
+        replication_id: String,
+    },
     Failed(Failure),
 }
 
@@ -57,6 +60,8 @@ pub struct Feed {
     pub node: HostPort,
     /// The offset up to which commands are queued for the target.
     pub offset: u64,
+    /// The stream in which `offset` counts.
+    pub replication_id: String,
     /// False while the link is broken.
     pub is_linked: bool,
     origin: Origin,
@@ -73,6 +78,9 @@ pub struct Import {
     pub feeds: Vec<Feed>,
     pub source: Layout,
     pub credentials: Credentials,
+    pub completeness: Completeness,
+    /// Whether the import ends because of the source, and not because of the target or a write.
+    has_source_failed: bool,
     events: Receiver<(usize, Event)>,
 }
 
@@ -124,6 +132,7 @@ pub fn import(
     };
     let result = import.copy(Some(&interrupt), output).and_then(|()| import.open_gates());
     let result = result.and_then(|()| follow::follow(&mut import, &interrupt, output));
+    let result = result.map_err(|failure| import.explain(failure));
     // Closing the channel ends the threads, so that the source buffers nothing more for them.
     let Import { mut loader, events, .. } = import;
     drop(events);
@@ -138,9 +147,11 @@ pub fn import(
             output.line(&verdict);
             Ok(())
         }
-        (result, resumed) => {
-            Err(Failure::Failed(result.err().map(Failure::text).into_iter().chain(resumed.err()).collect()))
+        (Err(lines), Ok(())) => {
+            output.line("The expiries are restored.");
+            Err(Failure::Failed(lines))
         }
+        (result, Err(line)) => Err(Failure::Failed(result.err().into_iter().flatten().chain([line]).collect())),
     }
 }
 
@@ -208,12 +219,14 @@ impl Import {
         reconnect_limit: Option<Duration>,
     ) -> Result<Import, Failure> {
         let (sender, events) = sync_channel(EVENTS_MAX);
+        let completeness = Completeness::new(Clock::read().unix());
         let mut feeds = Vec::new();
         for (index, shard) in source.shards.iter().cloned().enumerate() {
             let (gate, opened) = channel();
             feeds.push(Feed {
                 node: shard.primary.clone(),
                 offset: 0,
+                replication_id: String::new(),
                 is_linked: true,
                 origin: Origin { slots: shard.slots.clone(), db: 0 },
                 splitter: Some(
@@ -233,12 +246,55 @@ impl Import {
             };
             threads::spawn("import", work).map_err(|error| Failure::line(format!("cannot start a thread: {error}")))?;
         }
-        Ok(Import { loader, applier: Applier::default(), feeds, source, credentials, events })
+        Ok(Import {
+            loader,
+            applier: Applier::default(),
+            feeds,
+            source,
+            credentials,
+            completeness,
+            has_source_failed: false,
+            events,
+        })
+    }
+
+    /// Notes that `failure` is the source's, and returns it.
+    pub fn blame_source(&mut self, failure: Failure) -> Failure {
+        self.has_source_failed = true;
+        failure
+    }
+
+    /// Waits until the target has all writes that were queued, and checks that it has lost none.
+    ///
+    /// # Errors
+    /// Those of [`Loader::check_history`].
+    pub fn confirm_writes(&mut self) -> Result<(), Failure> {
+        self.loader.check_history()?;
+        self.completeness.confirm(&self.feeds.iter().map(|feed| feed.offset).collect::<Vec<_>>());
+        Ok(())
+    }
+
+    /// The lines with which `--follow` fails. If the source has failed, the target gets the writes that are queued, and
+    /// the lines say what it has then.
+    fn explain(&mut self, failure: Failure) -> Vec<String> {
+        if !self.has_source_failed {
+            return vec![failure.text()];
+        }
+        let state = match self.confirm_writes() {
+            Err(failure) => failure.text(),
+            Ok(()) if self.is_copying() => "the copy was not complete, so the target lacks keys".to_owned(),
+            Ok(()) => self.completeness.statement(),
+        };
+        vec![failure.text(), state, KEEP_ADVICE.to_owned()]
+    }
+
+    fn is_copying(&self) -> bool {
+        self.feeds.iter().any(|feed| feed.splitter.is_some())
     }
 
     /// Loads all snapshots.
     fn copy(&mut self, interrupt: Option<&Interrupt>, output: &mut Output) -> Result<(), Failure> {
-        while self.feeds.iter().any(|feed| feed.splitter.is_some()) {
+        while self.is_copying() {
             let stepped = match interrupt.and_then(Interrupt::take) {
                 Some(_) => Err(Failure::line("stopped before the copy was complete")),
                 None => self.step(output).and_then(|_| self.loader.watch()),
@@ -269,8 +325,8 @@ impl Import {
         // Into an empty target, writes have flowed already.
         if self.loader.keys_before() > 0 && foreign_keys > 0 {
             return Err(Failure::line(format!(
-                "the target has {} that the source does not have, and that its writes could change; empty the \
-                 target, or import without --follow",
+                "the target has {} that the source does not have, and that its writes could change; unless \
+                 the source has lost them, import into an empty target, or without --follow",
                 keys(foreign_keys)
             )));
         }
@@ -299,10 +355,11 @@ impl Import {
         let (feed, loader) = (&mut self.feeds[index], &mut self.loader);
         match event {
             Event::Snapshot(bytes) => feed.load(&bytes, &self.credentials, loader)?,
-            Event::SnapshotEnd { offset } => {
+            Event::SnapshotEnd(Position { replication_id, offset }) => {
                 let splitter = feed.splitter.take().expect("a snapshot ends once");
                 splitter.finish().and_then(|()| splitter.verify_count())?;
                 (feed.offset, feed.origin.db) = (offset, splitter.stream_db());
+                feed.replication_id = replication_id;
                 feed.rules.warning().iter().for_each(|line| output.warning(line));
                 // A key that must be sent again has to arrive before the writes to it.
                 loader.settle()?;
@@ -320,11 +377,12 @@ impl Import {
                 output.warning(&format!("{line}; trying to continue"));
                 feed.is_linked = false;
             }
-            Event::Resumed(node) => {
+            Event::Resumed { node, replication_id } => {
                 output.line(&format!("Continuing with {node}, without a new copy."));
                 (feed.node, feed.is_linked) = (node, true);
+                feed.replication_id = replication_id;
             }
-            Event::Failed(failure) => return Err(failure),
+            Event::Failed(failure) => return Err(self.blame_source(failure)),
         }
         self.refresh_indexes()?;
         self.loader.poll().map(|()| true)
@@ -354,9 +412,11 @@ impl Reader {
             None => request_snapshot(&self.shard, &self.credentials)?,
         };
         link.read_snapshot(|bytes| self.send(Event::Snapshot(bytes.to_vec())))?;
-        let Some(reconnect_limit) = reconnect_limit else { return self.send(Event::SnapshotEnd { offset: 0 }) };
+        let Some(reconnect_limit) = reconnect_limit else {
+            return self.send(Event::SnapshotEnd(Position { replication_id: String::new(), offset: 0 }));
+        };
         link.begin_writes();
-        self.send(Event::SnapshotEnd { offset: link.offset() })?;
+        self.send(Event::SnapshotEnd(link.position()))?;
         while gate.recv_timeout(ACK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             link.acknowledge();
         }

@@ -27,8 +27,10 @@
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
 //! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
+//! | `completeness` | for `--follow`: up to when the target has all writes |
 
 mod batch;
+mod completeness;
 mod early_writes;
 mod expiries;
 mod fields;

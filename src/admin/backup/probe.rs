@@ -11,13 +11,13 @@ use crate::admin::Failure;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::monitor::Info;
 use crate::admin::topology::{KnownNode, View};
+use crate::base::clock::Clock;
 
 /// The longest that one node may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Two streams have no common order, and a new shard has no link. So the keys of a slot that moves could be lost.
-pub const SLOTS_HAVE_MOVED: &str =
-    "slots have moved between shards of the source; empty the target and repeat the import";
+pub const SLOTS_HAVE_MOVED: &str = "slots have moved between shards of the source";
 
 /// The INFO of each feed's node, or why the lag is unknown for now.
 pub type Sources = Result<Vec<Info>, String>;
@@ -29,25 +29,33 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Reads the state of the source.
+    /// Reads the state of the source, and notes its offsets in `import.completeness`.
     ///
     /// # Errors
     /// A slot of the source has left its shard, or its keys are leaving.
-    pub fn read(&mut self, import: &Import) -> Result<Sources, Failure> {
+    pub fn read(&mut self, import: &mut Import) -> Result<Sources, Failure> {
+        let time = Clock::read().unix();
         let (infos, views) = match self.ask(import) {
             Ok(answers) => answers,
             Err(trouble) => return Ok(Err(trouble.to_string())),
         };
         if import.source.shards.iter().zip(&views).any(|(shard, view)| have_slots_moved(shard, view)) {
-            return Err(Failure::line(SLOTS_HAVE_MOVED));
+            return Err(import.blame_source(Failure::line(SLOTS_HAVE_MOVED)));
         }
         // After a failover, the link may still be with the former primary, which need not know that it was replaced.
         let is_linked = |node: &KnownNode| views.iter().any(|view| view.myself().id == node.id);
         let mut owners = views.iter().flat_map(View::settled).filter(|node| !node.slots.is_empty());
-        Ok(match owners.find(|owner| !is_linked(owner)) {
-            Some(owner) => Err(format!("{}:{} serves slots, and the import has no link to it", owner.ip, owner.port)),
-            None => Ok(infos),
-        })
+        if let Some(owner) = owners.find(|owner| !is_linked(owner)) {
+            return Ok(Err(format!("{}:{} serves slots, and the import has no link to it", owner.ip, owner.port)));
+        }
+        // A node that has restarted without its data reports a low offset, of another stream.
+        let offset = |(feed, info): (&Feed, &Info)| {
+            info.number("master_repl_offset").filter(|_| info.text("master_replid") == feed.replication_id)
+        };
+        if let Some(offsets) = import.feeds.iter().zip(&infos).map(offset).collect() {
+            import.completeness.note(time, offsets);
+        }
+        Ok(Ok(infos))
     }
 
     /// Returns the INFO of each feed's node, and in a cluster its view, which is read later. After an error, the next

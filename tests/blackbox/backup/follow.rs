@@ -270,6 +270,48 @@ fn slots_that_leave_for_a_new_shard_stop_the_import() {
     }
 }
 
+/// The second up to which a failed import says that the target is complete.
+fn complete_until(ended: &Ended) -> i64 {
+    let time = ended.out.split_once("complete up to ").and_then(|(_, rest)| rest.split(',').next());
+    time.and_then(|time| time.parse::<jiff::Timestamp>().ok()).expect("a time").as_second()
+}
+
+#[test]
+fn a_lost_source_leaves_a_target_with_its_expiries_and_a_time_up_to_which_it_is_complete() {
+    for (wait, sequel) in [("3", "stays away"), ("600", "is given up"), ("600", "returns empty")] {
+        let (mut source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+        let now = || target.connect().must("TIME").items()[0].text().parse::<i64>().expect("seconds");
+        source.connect().must("SET session 1 EX 5000");
+        let follower = Follower::start_with("--", &target, &source.address(), &["--cluster-wait", wait]);
+        follower.wait_for("The lag is zero");
+        let copied = now();
+        wait_for("a later second begins", || now() > copied);
+        // The reading behind the first of these lines counts by the time of the second.
+        for writes in 1..=2 {
+            source.connect().must("INCR orders");
+            follower.wait_for(&format!("after {writes} writes"));
+        }
+        let expected = contents(from_ref(&source));
+        source.signal(Signal::SIGKILL);
+        source.wait_for_exit();
+        let lost = now();
+        follower.wait_for("trying to continue");
+        match sequel {
+            "is given up" => follower.signal(Signal::SIGINT),
+            "returns empty" => source.restart(),
+            _ => {}
+        }
+        let ended = follower.ended().must(1, &["The expiries are restored", "keep the target"]);
+        assert!((copied + 1..=lost).contains(&complete_until(&ended)), "{sequel}: {copied} {lost} {}", ended.out);
+        assert!(!ended.out.contains("empty the target"), "{sequel}: {}", ended.out);
+        assert_eq!(contents(from_ref(&target)), expected, "{sequel}");
+        if sequel == "returns empty" {
+            Follower::start(&target, &source).ended().must(1, &["unless the source has lost them"]);
+            assert_eq!(contents(from_ref(&target)), expected);
+        }
+    }
+}
+
 #[test]
 fn an_eviction_in_the_target_stops_the_import() {
     let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Redis, &[]));

@@ -328,10 +328,12 @@ impl Loader {
         self.update_history()?;
         if let Some(node) = self.history.doubted() {
             // Without `--follow`, a repetition adds what is missing.
-            let advice = if self.suspends_expiries { "empty the target and repeat" } else { "repeat" };
+            let advice = match self.suspends_expiries {
+                true => "if the source still has its data, repeat the import into an empty target",
+                false => "repeat the command",
+            };
             return Err(Failure::line(format!(
-                "the target's primary {node} has restarted or was replaced, and may have lost writes; {advice} the \
-                 command"
+                "the target's primary {node} has restarted or was replaced, and may have lost writes; {advice}"
             )));
         }
         match self.history.evicted() {

@@ -290,9 +290,7 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
         }
         "set-timeout" => Command::SetTimeout { node: node(), timeout_ms: one(given, "milliseconds") },
         "backup" => Command::Copy(Job::Backup { node: node(), folder: one(given, "folder") }),
-        "restore" => {
-            Command::Copy(Job::Restore { node: node(), paths: many(given, "paths"), load: copy::load_options(given) })
-        }
+        "restore" => Command::Copy(Job::restore(node(), given)),
         "import" => Command::Copy(Job::import(about(given)?, given)?),
         _ => unreachable!("the grammar has no subcommand {name}"),
     })

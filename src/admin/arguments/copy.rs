@@ -6,22 +6,32 @@ use std::path::PathBuf;
 
 use clap::ArgMatches;
 
-use super::one;
+use super::{many, one};
 use crate::admin::Failure;
 use crate::admin::client::HostPort;
+use crate::base::glob;
 
 #[derive(Debug, PartialEq)]
 pub enum Job {
     Backup { node: HostPort, folder: PathBuf },
-    Restore { node: HostPort, paths: Vec<PathBuf>, load: LoadOptions },
+    Restore { node: HostPort, paths: Vec<PathBuf>, options: RestoreOptions },
     Import { node: HostPort, from: SourceOptions, load: LoadOptions, follow: bool },
+}
+
+/// What happens to a key, a library or a search index that the target has with other contents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Existing {
+    #[default]
+    Refuse,
+    /// Only `restore` offers this.
+    Keep,
+    Replace,
 }
 
 /// How keys are written to the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadOptions {
-    /// Overwrite keys, libraries and search indexes that the target has with other contents.
-    pub replace: bool,
+    pub existing: Existing,
     /// Copy only this database, into database 0.
     pub only_db: Option<u64>,
     /// Leave the search indexes out.
@@ -35,6 +45,29 @@ impl LoadOptions {
             None => Some(source_db),
             Some(only) => (only == source_db).then_some(0),
         }
+    }
+}
+
+/// Which keys `restore` takes, and what it does with them.
+#[derive(Debug, PartialEq)]
+pub struct RestoreOptions {
+    pub load: LoadOptions,
+    /// As those of SCAN. Without any, everything is restored.
+    pub patterns: Vec<Vec<u8>>,
+    pub is_dry_run: bool,
+}
+
+impl RestoreOptions {
+    /// Whether the key is to be restored, as far as its name tells.
+    pub fn chooses(&self, key: &[u8]) -> bool {
+        // As in SCAN, a lone star also takes the empty name.
+        let matches = |pattern: &Vec<u8>| pattern == b"*" || glob::matches(pattern, key, false);
+        self.patterns.is_empty() || self.patterns.iter().any(matches)
+    }
+
+    /// Whether libraries and search indexes are left out, because patterns choose the keys.
+    pub fn is_for_keys_only(&self) -> bool {
+        !self.patterns.is_empty()
     }
 }
 
@@ -58,6 +91,17 @@ pub enum TlsSide {
 }
 
 impl Job {
+    /// Reads the arguments of the subcommand `restore`, whose target is `node`.
+    pub fn restore(node: HostPort, given: &ArgMatches) -> Job {
+        let mut load = load_options(given);
+        if given.get_flag("keep-existing") {
+            load.existing = Existing::Keep;
+        }
+        let patterns = many::<OsString>(given, "match").into_iter().map(OsString::into_vec).collect();
+        let options = RestoreOptions { load, patterns, is_dry_run: given.get_flag("dry-run") };
+        Job::Restore { node, paths: many(given, "paths"), options }
+    }
+
     /// Reads the arguments of the subcommand `import`, whose target is `node`.
     ///
     /// # Errors
@@ -83,9 +127,9 @@ impl Job {
     }
 }
 
-pub(super) fn load_options(given: &ArgMatches) -> LoadOptions {
+fn load_options(given: &ArgMatches) -> LoadOptions {
     LoadOptions {
-        replace: given.get_flag("replace"),
+        existing: if given.get_flag("replace") { Existing::Replace } else { Existing::Refuse },
         only_db: given.get_one("db").copied(),
         skips_indexes: given.get_flag("no-indexes"),
     }

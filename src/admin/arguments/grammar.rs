@@ -85,16 +85,7 @@ pub fn cluster() -> Command {
         subcommand("backup", "Save a snapshot of each shard to a new folder, with a manifest")
             .arg(nodes("node", 1).help("Any node of the cluster, or a standalone server"))
             .arg(Arg::new("folder").required(true).value_parser(value_parser!(PathBuf))),
-        loading(subcommand("restore", "Load a backup, or RDB files, into a cluster of any shape"))
-            .arg(nodes("node", 1).help("Any node of the cluster, or a standalone server"))
-            .arg(
-                Arg::new("paths")
-                    .value_name("folder|file")
-                    .help("A backup, a copy that a node has set aside, append-only files, or RDB files")
-                    .num_args(1..)
-                    .required(true)
-                    .value_parser(value_parser!(PathBuf)),
-            ),
+        restore(),
         import(),
     ];
     program("cluster", "Form a cluster, look at it and change its nodes, as redis-cli --cluster does")
@@ -106,6 +97,33 @@ pub fn cluster() -> Command {
              --replicas 1, --yes. host:port is any node of the cluster.\n\
              Exit code: 0 done, 1 failed or something was found, 2 a wrong command line.",
         )
+}
+
+fn restore() -> Command {
+    loading(subcommand("restore", "Load a backup, or chosen keys of it, into a cluster of any shape"))
+        .arg(nodes("node", 1).help("Any node of the cluster, or a standalone server"))
+        .arg(
+            Arg::new("paths")
+                .value_name("folder|file")
+                .help("A backup, a copy that a node has set aside, append-only files, or RDB files")
+                .num_args(1..)
+                .required(true)
+                .value_parser(value_parser!(PathBuf)),
+        )
+        .arg(
+            option(
+                "cluster-match",
+                "pattern",
+                "Only keys that match, as in SCAN, and no libraries or indexes; repeatable",
+            )
+            .action(ArgAction::Append)
+            .value_parser(value_parser!(OsString)),
+        )
+        .arg(
+            flag("cluster-keep-existing", "Add only what the target lacks, to undo deletions")
+                .conflicts_with("replace"),
+        )
+        .arg(flag("cluster-dry-run", "Print what would be added, changed and left, and write nothing"))
 }
 
 fn import() -> Command {

@@ -126,6 +126,8 @@ fn wrong_command_lines_say_what_is_wrong() {
         ("", "requires a subcommand"),
         ("import h:7", "--cluster-from <host:port>"),
         ("import h:7 --from s:1 --from-user u", "--cluster-from-user needs --cluster-from-pass"),
+        ("restore h:7 folder --keep-existing --replace", "cannot be used with"),
+        ("import h:7 --from s:1 --dry-run", "unexpected argument"),
         ("reshard h:7 --slots 0", "invalid value '0' for '--cluster-slots <count>': 0 is not in 1..=16384"),
         ("reshard h:7 --weight a=1", "unexpected argument '--weight'"),
         ("rebalance h:7 --weight a=x", "'x' is no number from 0 on"),

@@ -13,7 +13,7 @@ use super::completeness::{Completeness, KEEP_ADVICE};
 use super::follow::{self, Interrupt};
 use super::indexes::Indexes;
 use super::layout::{Layout, Shard};
-use super::loader::{Loader, count_keys};
+use super::loader::{Loader, Mode, count_keys};
 use super::pipeline::Pipeline;
 use super::series::Rules;
 use super::source::{ACK_INTERVAL, Link, Position, request_snapshot};
@@ -109,7 +109,8 @@ pub fn import(
         Failure::line(format!("the source: {text}"))
     })?;
     let pipeline = Pipeline::open(entry, &target_credentials, settings.wait)?;
-    let mut loader = Loader::new(pipeline, options, Indexes::new(options, source.is_cluster), follows)?;
+    let mode = if follows { Mode::Follow } else { Mode::Import };
+    let mut loader = Loader::new(pipeline, options, Indexes::new(options, source.is_cluster), mode)?;
     check_source(&source, &credentials, &mut loader)?;
     let primaries: Vec<HostPort> = source.shards.iter().map(|shard| shard.primary.clone()).collect();
     loader.shared.indexes.read_peers(&primaries, &credentials)?;

@@ -111,12 +111,12 @@ impl Libraries {
     }
 }
 
-fn first_line(code: &[u8]) -> &[u8] {
+pub fn first_line(code: &[u8]) -> &[u8] {
     code.split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
 
 /// The name in a first line such as `#!lua name=tools`. Empty if it has none, and the target then refuses the code.
-fn name_of(code: &[u8]) -> Vec<u8> {
+pub fn name_of(code: &[u8]) -> Vec<u8> {
     const PREFIX: &[u8] = b"name=";
     let words = split_words(first_line(code)).unwrap_or_default();
     let mut options = words.iter().filter_map(|word| word.split_at_checked(PREFIX.len()));

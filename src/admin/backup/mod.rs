@@ -12,7 +12,8 @@
 //! | `splitter` | RDB bytes into keys, libraries and search indexes |
 //! | `streams` | replicated XADD and XTRIM as a client must send them |
 //! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
-//! | `loader` | keys into the target: conflicts, the count |
+//! | `loader` | keys into the target: conflicts, the preview, the verification |
+//! | `sample` | a count with the first few names |
 //! | `target` | the target's limits and time |
 //! | `large`, `pieces` | large values, element by element: out of the snapshot, and into the target |
 //! | `libraries` | libraries of functions into the target |
@@ -24,6 +25,7 @@
 //! | `trial` | whether a node can load a server's snapshot |
 //! | `manifest`, `json` | the files of a backup folder, and the reader of those in JSON |
 //! | `origins`, `replay` | for `restore`: the files that a path stands for, and append-only files as a snapshot |
+//! | `inputs`, `definitions` | for `restore`: the check of the files, and their libraries and indexes beside the target's |
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
 //! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
@@ -31,6 +33,7 @@
 
 mod batch;
 mod completeness;
+mod definitions;
 mod early_writes;
 mod expiries;
 mod fields;
@@ -39,6 +42,7 @@ mod history;
 mod import;
 mod index_copies;
 mod indexes;
+mod inputs;
 mod json;
 mod key_positions;
 mod large;
@@ -52,6 +56,7 @@ mod pipeline;
 mod probe;
 mod replay;
 mod restore;
+mod sample;
 mod save;
 mod series;
 mod source;
@@ -82,7 +87,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub fn run(job: &Job, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     match job {
         Job::Backup { node, folder } => save::backup(node, folder, settings, output),
-        Job::Restore { node, paths, load } => restore::restore(node, paths, *load, settings, output),
+        Job::Restore { node, paths, options } => restore::restore(node, paths, options, settings, output),
         Job::Import { node, from, load, follow } => import::import(node, from, *load, *follow, settings, output),
     }
 }

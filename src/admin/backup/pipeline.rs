@@ -11,7 +11,7 @@ pub use super::batch::Purpose;
 use super::batch::{Batch, BatchSize, Label, Request};
 use super::layout::{Layout, redirect_target};
 use crate::admin::Failure;
-use crate::admin::client::{Client, Credentials, HostPort, Trouble};
+use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
 use crate::admin::monitor::Info;
 use crate::admin::names::Names;
 use crate::admin::reply::{Reply, read_reply};
@@ -26,6 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The errors after which a request has not run, and may succeed later or elsewhere.
 const TEMPORARY_ERRORS: [&str; 8] =
     ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "BUSY ", "NOREPLICAS "];
+/// Stands for the reply to a query if `read_reply` refuses that, as it does a string above 512 MiB.
+const UNREADABLE: &[u8] = b"its reply is too long, or damaged";
 
 /// A request that got an error reply for good.
 pub struct Refusal {
@@ -159,13 +161,34 @@ impl Pipeline {
     /// # Errors
     /// Those of `push`, or an error reply.
     pub fn query<'k>(&mut self, command: &str, keys: impl Iterator<Item = &'k [u8]>) -> Result<Vec<Reply>, Failure> {
+        self.query_allowing(command, keys, None)
+    }
+
+    /// As `query` for DUMP. A value that is too long to be read gets an error reply, and does not fail the call.
+    ///
+    /// # Errors
+    /// Those of `query`.
+    pub fn dump<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<Vec<Reply>, Failure> {
+        self.query_allowing("DUMP", keys, Some(UNREADABLE))
+    }
+
+    fn query_allowing<'k>(
+        &mut self,
+        command: &str,
+        keys: impl Iterator<Item = &'k [u8]>,
+        allowed_error: Option<&[u8]>,
+    ) -> Result<Vec<Reply>, Failure> {
         self.answers.clear();
         for (index, key) in keys.enumerate() {
             self.answers.push(Reply::Nil);
             self.push(key_slot(key), Purpose::Query(index), &[command.as_bytes(), key])?;
         }
         self.drain()?;
-        match self.answers.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+        match self
+            .answers
+            .iter()
+            .find(|reply| matches!(reply, Reply::Error(text) if Some(text.as_slice()) != allowed_error))
+        {
             Some(error) => Err(Failure::line(format!("the target refuses {command}: {}", error.text()))),
             None => Ok(std::mem::take(&mut self.answers)),
         }
@@ -414,7 +437,10 @@ impl Pipeline {
                     Err(trouble) => {
                         self.nodes[node].client = None;
                         check_repeatable(request, &trouble.to_string())?;
-                        Err(trouble)
+                        match (&trouble.kind, request.label.purpose) {
+                            (TroubleKind::NotRedis, Purpose::Query(_)) => Ok(Reply::Error(UNREADABLE.to_vec())),
+                            _ => Err(trouble),
+                        }
                     }
                 },
             };

@@ -1,71 +1,38 @@
-//! `slotcore cluster restore`: reads all files once to check them, and a second time to load them.
+//! `slotcore cluster restore`. It reads all files up to three times: to check them, to look for conflicts, and to load them.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Seek};
 use std::path::PathBuf;
 
-use sha2::{Digest, Sha256};
-
+use super::definitions::{Differences, Wanted};
 use super::indexes::Indexes;
-use super::loader::Loader;
-use super::manifest::ShardFile;
-use super::origins::{self, Origin};
+use super::inputs::{Contents, Input};
+use super::loader::{CONFLICT_ADVICE, Loader, Mode, count_keys, label_of_differing};
 use super::pipeline::Pipeline;
-use super::splitter::{Item, Splitter};
-use super::{CHUNK_BYTES, file_failure, keys, megabytes, replay};
+use super::splitter::Item;
+use super::{keys, megabytes, origins};
 use crate::admin::Failure;
 use crate::admin::arguments::Settings;
-use crate::admin::arguments::copy::LoadOptions;
+use crate::admin::arguments::copy::{Existing, RestoreOptions};
 use crate::admin::client::HostPort;
-use crate::admin::output::{Output, count, hex_text};
-use crate::base::slot::{SlotSet, key_slot};
-use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
+use crate::admin::output::{Output, count};
 
-/// One RDB file to load.
-struct Input {
-    path: PathBuf,
-    /// If `path` stands for append-only files: the snapshot of their data.
-    replayed: Option<File>,
-    bytes: u64,
-    /// Keys of other slots are skipped.
-    slots: SlotSet,
-    /// What the manifest says, for a file of a backup.
-    listed: Option<ShardFile>,
-}
-
-/// What the check has found in the files.
-#[derive(Default)]
-struct Contents {
-    databases: BTreeSet<u64>,
-    /// The different updates with search indexes.
-    updates: BTreeSet<Vec<u8>>,
-    /// A file that has the search indexes of Redis or Valkey.
-    with_peer_indexes: Option<PathBuf>,
-}
-
-impl Contents {
-    /// The latest version of each index. The shards of a backup may have had different ones.
-    fn indexes(&self, options: LoadOptions) -> Result<Indexes, Failure> {
-        if let Some(path) = self.with_peer_indexes.as_ref().filter(|_| !options.skips_indexes) {
-            let path = path.display();
-            return Err(Failure::line(format!(
-                "{path}: {INDEXES_ADVICE}; --cluster-no-indexes restores only the keys"
-            )));
-        }
-        let mut indexes = Indexes::new(options, true);
-        self.updates.iter().try_for_each(|update| indexes.merge(update)).map(|()| indexes)
-    }
+/// A restore whose files are checked.
+struct Restore<'a> {
+    entry: &'a HostPort,
+    options: &'a RestoreOptions,
+    inputs: Vec<Input>,
+    contents: Contents,
+    wanted: Wanted,
+    differences: Differences,
 }
 
 /// Loads what `paths` stand for ([`origins::find`]) into the cluster or server behind `entry`.
 ///
 /// # Errors
-/// A file is missing or damaged, in which case nothing was written, or those of the loader.
+/// A file is missing or damaged, no key matches, or there are conflicts: then nothing was written. Or those of the loader.
 pub fn restore(
     entry: &HostPort,
     paths: &[PathBuf],
-    options: LoadOptions,
+    options: &RestoreOptions,
     settings: &Settings,
     output: &mut Output,
 ) -> Result<(), Failure> {
@@ -74,126 +41,144 @@ pub fn restore(
         found.extend(origins::find(path, output)?);
     }
     let inputs = found.into_iter().map(|origin| Input::of(origin, output)).collect::<Result<Vec<_>, _>>()?;
-    let pipeline = Pipeline::open(entry, &settings.credentials, settings.wait)?;
-    let total_bytes = inputs.iter().map(|input| input.bytes).sum::<u64>().max(1);
+    let mut pipeline = Pipeline::open(entry, &settings.credentials, settings.wait)?;
+    let contents = check_files(&inputs, options, output)?;
+    let mut wanted = contents.definitions(options, output)?;
+    let differences = wanted.compare(options, &mut pipeline)?;
+    let restore = Restore { entry, options, inputs, contents, wanted, differences };
 
+    if options.is_dry_run || options.load.existing == Existing::Refuse {
+        pipeline = restore.preview(pipeline, output)?;
+    }
+    if options.is_dry_run {
+        output.line("[OK] This was a dry run, and nothing was written.");
+        return Ok(());
+    }
+    restore.write(pipeline, output)
+}
+
+fn check_files(inputs: &[Input], options: &RestoreOptions, output: &mut Output) -> Result<Contents, Failure> {
+    let total_bytes = total_bytes(inputs);
     output.begin(&format!("Checking {}, {}", count(inputs.len(), "file"), megabytes(total_bytes)));
     let mut contents = Contents::default();
     let mut done_bytes = 0;
-    for input in &inputs {
-        input.check(&mut contents, |bytes| {
+    for input in inputs {
+        input.check(options, &mut contents, |bytes| {
             done_bytes += bytes;
             output.bar(done_bytes as f64 / total_bytes as f64, &format!("{} checked", megabytes(done_bytes)));
         })?;
     }
-    let mut loader = Loader::new(pipeline, options, contents.indexes(options)?, false)?;
-    loader.check_databases(contents.databases.iter().copied())?;
-
-    output.begin(&format!("Restoring into {entry}"));
-    load(&inputs, total_bytes, &mut loader, output)?;
-    if let Some(node) = loader.history.doubted() {
-        // A second pass compares every key that the target has, and adds the others.
-        output.warning(&format!("{node} has restarted or was replaced, and may have lost keys; going over all again"));
-        loader = Loader::new(loader.pipeline, options, contents.indexes(options)?, false)?;
-        load(&inputs, total_bytes, &mut loader, output)?;
+    if options.is_for_keys_only() {
+        let others = keys(contents.unchosen_count);
+        if contents.chosen_count == 0 {
+            return Err(Failure::line(format!("--cluster-match chooses no key, and leaves out {others}")));
+        }
+        output.line(&format!("--cluster-match chooses {}, and leaves out {others}.", keys(contents.chosen_count)));
     }
-    let found = loader.verify_count()?;
-    output.line(&format!("[OK] The count is verified: the target has {}.", keys(found)));
-    Ok(())
+    Ok(contents)
 }
 
-/// Sends all items of the files to the target, and reports what became of them.
-fn load(inputs: &[Input], total_bytes: u64, loader: &mut Loader, output: &mut Output) -> Result<(), Failure> {
-    loader.copy_indexes()?;
-    let mut done_bytes = 0;
-    for input in inputs {
-        let mut splitter = input.splitter().for_loader();
-        input
-            .read(|chunk| {
-                splitter.take(chunk, |item| loader.load(&item, &input.slots))?;
-                done_bytes += chunk.len() as u64;
-                output.bar(done_bytes as f64 / total_bytes as f64, &loader.progress());
-                loader.poll()?;
-                loader.watch()
-            })
-            .inspect_err(|_| loader.remove_partial_values())?;
-        splitter.finish()?;
-        loader.end_file()?;
-    }
-    loader.report(output)?;
-    loader.update_history()
+fn total_bytes(inputs: &[Input]) -> u64 {
+    inputs.iter().map(|input| input.bytes).sum::<u64>().max(1)
 }
 
-impl Input {
-    fn of(origin: Origin, output: &mut Output) -> Result<Input, Failure> {
-        let (path, replayed, listed) = match origin {
-            Origin::Snapshot(path, listed) => (path, None, listed),
-            Origin::AppendOnly(files) => (files.path().to_owned(), Some(replay::to_snapshot(&files, output)?), None),
-        };
-        let metadata = replayed.as_ref().map_or_else(|| fs::metadata(&path), File::metadata);
-        let metadata = metadata.map_err(|error| file_failure(&path, &error))?;
-        if !metadata.is_file() {
-            return Err(Failure::line(format!("{} is not a regular file, and cannot be read twice", path.display())));
+impl Restore<'_> {
+    /// Compares the chosen keys with the target's, and writes nothing. A dry run prints the result.
+    ///
+    /// # Errors
+    /// There are conflicts, or those of the loader.
+    fn preview(&self, pipeline: Pipeline, output: &mut Output) -> Result<Pipeline, Failure> {
+        let mut loader = self.loader(pipeline, Mode::Preview)?;
+        let existing = self.options.load.existing;
+        if self.options.is_dry_run || loader.keys_before() > 0 {
+            output.begin(&format!("Comparing with {}", self.entry));
+            self.load_keys(&mut loader, output)?;
         }
-        let slots = listed.as_ref().map_or_else(SlotSet::full, ShardFile::slot_set);
-        Ok(Input { path, replayed, bytes: metadata.len(), slots, listed })
-    }
-
-    fn open(&self) -> io::Result<File> {
-        let Some(mut file) = self.replayed.as_ref() else { return File::open(&self.path) };
-        file.rewind()?;
-        file.try_clone()
-    }
-
-    fn splitter(&self) -> Splitter {
-        Splitter::new(self.path.display().to_string(), Some(self.bytes))
-    }
-
-    fn read(&self, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
-        let failure = |error| file_failure(&self.path, &error);
-        let mut reader = BufReader::with_capacity(CHUNK_BYTES, self.open().map_err(failure)?);
-        loop {
-            let chunk = reader.fill_buf().map_err(failure)?;
-            if chunk.is_empty() {
-                return Ok(());
-            }
-            take(chunk)?;
-            let length = chunk.len();
-            reader.consume(length);
+        if self.options.is_dry_run {
+            loader.tally.print(Mode::Preview, existing, output);
+            self.print_differences(output);
         }
+        let differing = &loader.tally.differing;
+        let mut conflicts = Vec::from_iter((!differing.is_empty()).then(|| differing.described(["key", "keys"])));
+        if !self.options.is_for_keys_only() {
+            conflicts.extend(self.differences.conflicts());
+        }
+        if conflicts.is_empty() || existing != Existing::Refuse {
+            return Ok(loader.pipeline);
+        }
+        let lines = conflicts.iter().map(|things| format!("the target has {things} with other contents"));
+        Err(Failure::Failed(lines.chain([format!("nothing was written; {CONFLICT_ADVICE}")]).collect()))
     }
 
-    /// Checks the file's structure and checksum, and compares it with the manifest. Adds what it has to `contents`.
-    fn check(&self, contents: &mut Contents, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
-        let differs =
-            |what| Failure::line(format!("{} is damaged: its {what} is not the manifest's", self.path.display()));
-        if self.listed.as_ref().is_some_and(|listed| listed.bytes != self.bytes) {
-            return Err(differs("size"));
+    /// Writes all that was chosen, and verifies that.
+    fn write(&self, pipeline: Pipeline, output: &mut Output) -> Result<(), Failure> {
+        output.begin(&format!("Restoring into {}", self.entry));
+        let mut loader = self.write_once(pipeline, output)?;
+        if let Some(node) = loader.history.doubted() {
+            // A second pass compares every key that the target has, and adds the others.
+            output.warning(&format!(
+                "{node} has restarted or was replaced, and may have lost keys; going over all again"
+            ));
+            loader = self.write_once(loader.pipeline, output)?;
         }
-        let (mut splitter, mut hash, mut own_keys) = (self.splitter().in_portions(), Sha256::new(), 0);
-        self.read(|chunk| {
-            if self.listed.is_some() {
-                hash.update(chunk);
-            }
-            progress(chunk.len() as u64);
-            splitter.take(chunk, |item| {
-                match item {
-                    Item::Key(record, _) if record.portion.is_last() && self.slots.contains(key_slot(&record.key)) => {
-                        own_keys += 1;
-                        contents.databases.insert(record.db);
-                    }
-                    Item::Indexes(update) => _ = contents.updates.insert(update.to_vec()),
-                    Item::PeerIndexes(_) => contents.with_peer_indexes = Some(self.path.clone()),
-                    Item::Key(..) | Item::Library(_) => {}
-                }
-                Ok(())
-            })
-        })?;
-        splitter.finish()?;
-        match &self.listed {
-            Some(listed) if listed.sha256 != hex_text(&hash.finalize()) => Err(differs("SHA-256")),
-            Some(listed) if listed.keys.is_some_and(|keys| keys != own_keys) => Err(differs("number of keys")),
-            _ => Ok(()),
+        self.print_differences(output);
+        loader.verify_writes()?;
+        let found = count_keys(&mut loader.pipeline)?.total;
+        output.line(&format!("[OK] The writes are verified. The target has {}.", keys(found)));
+        Ok(())
+    }
+
+    fn write_once(&self, pipeline: Pipeline, output: &mut Output) -> Result<Loader, Failure> {
+        let mut loader = self.loader(pipeline, Mode::Restore)?;
+        loader.load_definitions(&self.wanted)?;
+        self.load_keys(&mut loader, output)?;
+        loader.report(output)?;
+        loader.update_history()?;
+        Ok(loader)
+    }
+
+    /// A loader for a target that has the databases of the chosen keys.
+    fn loader(&self, pipeline: Pipeline, mode: Mode) -> Result<Loader, Failure> {
+        let mut loader = Loader::new(pipeline, self.options.load, Indexes::default(), mode)?;
+        loader.check_databases(self.contents.databases.iter().copied())?;
+        Ok(loader)
+    }
+
+    /// Hands the chosen keys of all files to the loader.
+    fn load_keys(&self, loader: &mut Loader, output: &mut Output) -> Result<(), Failure> {
+        let total_bytes = total_bytes(&self.inputs);
+        let mut done_bytes = 0;
+        for input in &self.inputs {
+            let mut splitter = input.splitter().for_loader();
+            input
+                .read(|chunk| {
+                    splitter.take(chunk, |item| match item {
+                        Item::Key(record, _) if self.options.chooses(&record.key) => loader.load(&item, &input.slots),
+                        _ => Ok(()),
+                    })?;
+                    done_bytes += chunk.len() as u64;
+                    output.bar(done_bytes as f64 / total_bytes as f64, &loader.progress());
+                    loader.poll()?;
+                    loader.watch()
+                })
+                .inspect_err(|_| loader.remove_partial_values())?;
+            splitter.finish()?;
+            // If the next file has the same key, it then finds that in the target.
+            loader.settle()?;
+        }
+        Ok(())
+    }
+
+    /// Says what becomes of the libraries, indexes and aliases in which the target differs.
+    fn print_differences(&self, output: &mut Output) {
+        let RestoreOptions { is_dry_run, load, .. } = *self.options;
+        if self.options.is_for_keys_only() {
+            let lacking = "Not restored with --cluster-match, and missing in the target";
+            let differing = "Not restored with --cluster-match, and different in the target";
+            self.differences.print(Some(lacking), differing, output);
+        } else {
+            let differing = label_of_differing(is_dry_run, load.existing);
+            self.differences.print(is_dry_run.then_some("Would be added"), differing, output);
         }
     }
 }

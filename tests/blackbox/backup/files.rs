@@ -80,7 +80,7 @@ fn both_kinds_of_transfer_work_with_tls_and_passwords() {
 }
 
 /// A cluster of three slotcore nodes wrote this backup.
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-1");
+pub const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-1");
 
 #[test]
 fn a_backup_of_format_1_restores_whole() {

@@ -92,7 +92,7 @@ fn a_restore_brings_indexes_and_aliases_back_also_after_they_were_dropped() {
     restore(&[]).must(1, &["the target has the alias 'current' with other contents"]);
 
     let without_search = standalone(Kind::Redis, &[]);
-    cluster(&["restore", &without_search.address(), &backup]).must(1, &["refuses FT.CREATE 'all'"]);
+    cluster(&["restore", &without_search.address(), &backup]).must(1, &["refuses FT.INFO 'all'"]);
     cluster(&["restore", &without_search.address(), &backup, "--cluster-no-indexes"]).must(0, &["has 3 keys"]);
 }
 

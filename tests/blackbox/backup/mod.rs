@@ -1,5 +1,6 @@
 //! `slotcore cluster backup`, `restore` and `import`, with slotcore and redis-server on either side.
 
+mod chosen_keys;
 mod files;
 mod folders;
 mod follow;

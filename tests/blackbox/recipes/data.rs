@@ -67,6 +67,12 @@ fn the_shipped_users_back_up_and_restore() {
 
     site.run("restore", &Section::of("guides/backups.md", "Restore").commands().join("\n"));
     assert_filled(&mut site.connect(TARGET, "application"));
+
+    let mut application = site.connect(source, "application");
+    application.pipeline(&["DEL app:hash", "RPUSH app:list b"]);
+    let undo = Section::of("guides/backups.md", "Bring back deleted or overwritten keys").commands().join("\n");
+    site.run("restore", &undo.replace("price:", "app:")).must(0, &["Would be added: 1 key", "Copied 1 key "]);
+    check(&mut application, &[("HLEN app:hash", ":1"), ("LLEN app:list", ":2")]);
     site.assert_nothing_was_refused();
 }
 

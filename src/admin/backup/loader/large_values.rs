@@ -1,11 +1,12 @@
 //! The course of a large value: it is built under a temporary name and then renamed, or compared with the target's.
 
-use super::{CLOCK_MARGIN_S, Loader, conflict, describe_key};
+use super::existing::Found;
+use super::refusals::describe_key;
+use super::{Loader, Mode};
 use crate::admin::Failure;
-use crate::admin::backup::expiries;
+use crate::admin::arguments::copy::Existing;
 use crate::admin::backup::large::{LargeValue, Sink};
 use crate::admin::backup::pieces::Partial;
-use crate::admin::backup::pipeline::Purpose;
 use crate::admin::backup::target::PAYLOAD_BYTES_MAX;
 use crate::admin::backup::values::Fingerprint;
 use crate::admin::monitor::text::printable;
@@ -35,14 +36,24 @@ impl Loader {
         let length = string_length(record.kind, &record.value).unwrap_or(0);
         let exists = self.exists(&record.key)?;
         let sink = match self.limits.string_bytes_max {
-            _ if exists && !self.options.replace => Sink::Comparison(Box::new(Fingerprint::new(plain_type))),
+            _ if exists && self.options.existing != Existing::Replace => {
+                Sink::Comparison(Box::new(Fingerprint::new(plain_type)))
+            }
             Some(limit) if length > limit => {
                 return Err(Failure::line(format!(
                     "the target refuses {name}: it has {length} bytes, and proto-max-bulk-len is {limit}; raise that"
                 )));
             }
             _ => {
-                self.tally.replaced += u64::from(exists);
+                // The elements pass only once, so a value that may be replaced is not compared first.
+                if exists {
+                    self.tally.differing.add_key(self.pipeline.db(), &record.key);
+                } else if self.mode == Mode::Preview {
+                    self.tally.lacking.add_key(self.pipeline.db(), &record.key);
+                }
+                if self.mode == Mode::Preview {
+                    return Ok(());
+                }
                 Sink::Target(Partial::new(&record.key, plain_type, length))
             }
         };
@@ -72,7 +83,7 @@ impl Loader {
                 self.rename_partial(&partial, is_intact, &record.key, expiry_ms, &name)?;
             }
             // No reply can be so long.
-            Sink::Comparison(_) if value.stored_bytes > PAYLOAD_BYTES_MAX => return Err(conflict("key", &record.key)),
+            Sink::Comparison(_) if value.stored_bytes > PAYLOAD_BYTES_MAX => self.leave_different(&record.key)?,
             Sink::Comparison(print) => {
                 let print = Fingerprint::clone(print);
                 self.compare_large_value(print, &record.key, expiry_ms)?;
@@ -99,11 +110,12 @@ impl Loader {
             self.check_history()?;
             return Err(Failure::line(format!("the target has not taken all of {name}; repeat the command")));
         }
-        let reply = partial.rename(key, expiry_ms, self.options.replace, &mut self.pipeline)?;
+        let replaces = self.options.existing == Existing::Replace;
+        let reply = partial.rename(key, expiry_ms, replaces, &mut self.pipeline)?;
         self.settle()?;
         match reply {
             // Another client has created the key meanwhile.
-            Reply::Integer(0) => Err(conflict("key", key)),
+            Reply::Integer(0) => partial.remove(&mut self.pipeline).and_then(|()| self.leave_different(key)),
             // The value has expired, or the request was repeated after its reply was lost.
             Reply::Error(_)
                 if reply.text() == "ERR no such key" && (self.has_expired(expiry_ms) || self.exists(key)?) =>
@@ -115,28 +127,26 @@ impl Loader {
         }
     }
 
-    /// Whether a key with this expiry, or 0 for none, may have expired in the target.
-    fn has_expired(&self, expiry_ms: i64) -> bool {
-        (1..=self.clock.now_ms() + CLOCK_MARGIN_S * 1000).contains(&expiry_ms)
-    }
-
-    /// Checks that the target has this key with these elements and this expiry.
+    /// Compares the target's key with these elements and this expiry.
     fn compare_large_value(&mut self, print: Fingerprint, key: &[u8], expiry_ms: i64) -> Result<(), Failure> {
-        let dump = self.pipeline.query("DUMP", [key].into_iter())?;
-        match (&dump[..], &self.pipeline.query("PEXPIRETIME", [key].into_iter())?[..]) {
-            ([Reply::Bulk(payload)], &[Reply::Integer(at_ms @ -1..)]) => {
-                if expiries::resumed(at_ms.max(0)) != expiries::resumed(expiry_ms) || !print.matches(payload) {
-                    return Err(conflict("key", key));
-                }
-                if at_ms.max(0) != expiry_ms {
-                    let expiry = expiry_ms.to_string();
-                    self.pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, expiry.as_bytes()])?;
-                }
-                self.tally.equal += 1;
+        let mut found = Found::by_expiry(&self.pipeline.query("PEXPIRETIME", [key].into_iter())?[0], expiry_ms);
+        if let Found::Equal { .. } = found {
+            found = found.and_by_value(&self.pipeline.dump([key].into_iter())?[0], |payload| print.matches(payload));
+        }
+        self.clock.update();
+        match found {
+            Found::Equal { expiry_ms: found_ms } => self.leave_equal(key, found_ms, expiry_ms),
+            Found::Different => self.leave_different(key),
+            Found::Nothing if self.has_expired(expiry_ms) => Ok(()),
+            Found::Nothing if self.mode == Mode::Preview => {
+                self.tally.lacking.add_key(self.pipeline.db(), key);
                 Ok(())
             }
-            _ if self.has_expired(expiry_ms) => Ok(()),
-            _ => Err(Failure::line(format!("the target has lost the key '{}'; repeat the command", printable(key)))),
+            // The key was there when its turn came, and a client has deleted it since.
+            Found::Nothing if self.options.existing == Existing::Keep => self.leave_different(key),
+            Found::Nothing => {
+                Err(Failure::line(format!("the target has lost the key '{}'; repeat the command", printable(key))))
+            }
         }
     }
 }

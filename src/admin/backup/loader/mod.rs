@@ -1,75 +1,76 @@
-//! Writes the keys, libraries and search indexes of snapshots to the target, and verifies its count at the end.
+//! Writes the keys, libraries and search indexes of snapshots to the target, and verifies the result.
 //!
-//! A key is first sent without REPLACE. If the target has it already, it is replaced where the user allows that.
-//! Otherwise it must have the same contents and expiry, as it has after an interrupted run.
+//! A key is first sent without REPLACE, so that the target decides atomically whether it is new.
+//!
+//! | file | has |
+//! |---|---|
+//! | `existing` | keys that the target has already, and the preview |
+//! | `large_values` | values that go in pieces |
+//! | `count`, `written` | the verification of an import, and of a restore |
+//! | `tally`, `refusals` | what the user is told |
 
+mod count;
+mod existing;
 mod large_values;
+mod refusals;
+mod tally;
+mod written;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use super::definitions::Wanted;
 use super::history::History;
 use super::index_copies::IndexCopies;
 use super::indexes::Indexes;
 use super::large::{LARGE_BYTES_MIN, LargeValue};
 use super::libraries::Libraries;
+use super::pieces::Words;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
 use super::target::{Limits, PAYLOAD_BYTES_MAX, TargetClock};
 use super::values::Decoder;
 use super::{expiries, fields, keys, reserve};
 use crate::admin::Failure;
-use crate::admin::arguments::copy::LoadOptions;
+use crate::admin::arguments::copy::{Existing, LoadOptions};
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
-use crate::base::number::parse_i64;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet, key_slot};
-use crate::persistence::rdb::{Format, KeyRecord, PlainType, Portion, form_name, payload};
+use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::persistence::rdb::{Format, KeyRecord, PlainType, Portion, payload};
+use count::ExpectedCount;
+pub use count::count_keys;
+pub use existing::CONFLICT_ADVICE;
+use existing::Stored;
+use refusals::{OOM_ADVICE, describe, describe_key, refused};
+pub use refusals::{conflict, show_command};
+use tally::Tally;
+pub use tally::label_of_differing;
+use written::WrittenKeys;
 
-/// A run is taken to end before expiries that are further ahead. This bounds the table of expiries.
-const EXPIRY_HORIZON_S: i64 = 86_400;
 /// How far the clocks of the target's nodes may be apart.
 const CLOCK_MARGIN_S: i64 = 2;
-/// A count that is too low is taken again, since a slot may just have been between two nodes.
-const COUNT_ATTEMPTS: usize = 5;
-const COUNT_INTERVAL: Duration = Duration::from_millis(200);
 /// Between two looks at the target's primaries during a copy. A primary that comes and goes within it is not seen.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// What a payload has besides its value: the type, the version and the checksum.
 const FRAME_BYTES: usize = 11;
-const OOM_ADVICE: &str = "; raise maxmemory there or add shards, and repeat the command";
 
-/// What became of the keys of the snapshots.
-#[derive(Default)]
-pub struct Tally {
-    /// Sent to the target. This includes the next two.
-    pub sent: u64,
-    pub equal: u64,
-    pub replaced: u64,
-    pub expired: u64,
-    /// In a database that `--cluster-db` leaves out.
-    pub other_db: u64,
-    /// In a slot that their shard did not serve. Clients of the source could not see them.
-    pub stray: u64,
+/// What the loader works for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Import,
+    /// `import --follow`, for which expiries are suspended.
+    Follow,
+    /// Clients may work in the target meanwhile.
+    Restore,
+    /// Counts what `Restore` would do with each key, and writes nothing.
+    Preview,
 }
 
-/// The keys of all primaries of the target.
-#[derive(Clone, Default)]
-pub struct KeyCount {
-    pub total: u64,
-    /// At least the keys that may go by themselves: those with an expiry, and hashes whose fields expire.
-    pub with_expiry: u64,
-    pub has_expiring_fields: bool,
-    /// The databases that have keys.
-    pub databases: BTreeSet<u64>,
-}
-
-/// The sent keys of one slot. Two files may have the same keys, so only the larger number is certain to be there.
-#[derive(Clone, Copy, Default)]
-struct SlotKeys {
-    in_this_file: u64,
-    most_in_a_file: u64,
+impl Mode {
+    fn is_import(self) -> bool {
+        matches!(self, Mode::Import | Mode::Follow)
+    }
 }
 
 /// What is no key, and goes to all primaries.
@@ -85,15 +86,13 @@ pub struct Loader {
     pub tally: Tally,
     pub shared: Shared,
     pub history: History,
-    /// For each slot.
-    slot_keys: Vec<SlotKeys>,
-    /// Whether expiries are suspended, as `import --follow` needs it.
-    suspends_expiries: bool,
-    before: KeyCount,
+    mode: Mode,
+    expected: ExpectedCount,
+    written: WrittenKeys,
+    /// The key, expiry and payload of each key that a preview has yet to compare.
+    previewed: Words,
     begun: Instant,
     clock: TargetClock,
-    /// For each second, how many of the sent keys expire in it.
-    expiring: BTreeMap<i64, u64>,
     limits: Limits,
     /// The values whose last portion has not come. Each shard of the source has at most one, and its own slots.
     large_values: BTreeMap<Slot, LargeValue>,
@@ -107,38 +106,25 @@ impl Loader {
     ///
     /// # Errors
     /// A primary is gone or refuses.
-    pub fn new(
-        mut pipeline: Pipeline,
-        options: LoadOptions,
-        indexes: Indexes,
-        suspends_expiries: bool,
-    ) -> Result<Loader, Failure> {
+    pub fn new(mut pipeline: Pipeline, options: LoadOptions, indexes: Indexes, mode: Mode) -> Result<Loader, Failure> {
+        let replaces = options.existing == Existing::Replace;
         Ok(Loader {
             limits: Limits::read(&mut pipeline)?,
             clock: TargetClock::read(&mut pipeline)?,
-            before: count_keys(&mut pipeline)?,
+            expected: ExpectedCount::begin(&mut pipeline)?,
             history: History::begin(&mut pipeline)?,
             pipeline,
             options,
-            shared: Shared {
-                libraries: Libraries::new(options.replace),
-                indexes,
-                index_copies: IndexCopies::new(options.replace),
-            },
-            slot_keys: vec![SlotKeys::default(); SLOTS_COUNT],
+            shared: Shared { libraries: Libraries::new(replaces), indexes, index_copies: IndexCopies::new(replaces) },
             tally: Tally::default(),
-            suspends_expiries,
+            mode,
+            written: WrittenKeys::default(),
+            previewed: Words::default(),
             begun: Instant::now(),
-            expiring: BTreeMap::new(),
             large_values: BTreeMap::new(),
             has_unsettled_keys: false,
             decoder: Decoder::new(),
         })
-    }
-
-    /// How many keys the target had at the start.
-    pub fn keys_before(&self) -> u64 {
-        self.before.total
     }
 
     /// The target's time in milliseconds since the unix epoch, as of the last `poll`.
@@ -196,13 +182,14 @@ impl Loader {
         self.shared.index_copies.follow(&wanted, &mut self.pipeline)
     }
 
-    /// Settles at the end of a file. If the next one has the same key, it then finds that in the target.
+    /// Gives the target the libraries and search indexes of a restore.
     ///
     /// # Errors
-    /// Those of `settle`.
-    pub fn end_file(&mut self) -> Result<(), Failure> {
-        self.slot_keys.iter_mut().for_each(|slot| slot.in_this_file = 0);
-        self.settle()
+    /// The target refuses one, or has got another of that name since it was compared.
+    pub fn load_definitions(&mut self, wanted: &Wanted) -> Result<(), Failure> {
+        self.select(0)?;
+        self.shared.index_copies.follow(&wanted.indexes, &mut self.pipeline)?;
+        wanted.libraries.iter().try_for_each(|code| self.shared.libraries.load(code, &mut self.pipeline))
     }
 
     /// Handles the error replies that have arrived.
@@ -226,6 +213,9 @@ impl Loader {
     /// # Errors
     /// The target has a key with other contents, refuses a request, or is gone.
     pub fn settle(&mut self) -> Result<(), Failure> {
+        if self.mode == Mode::Preview {
+            self.compare_previewed()?;
+        }
         self.pipeline.drain()?;
         self.has_unsettled_keys = false;
         self.poll()
@@ -247,60 +237,20 @@ impl Loader {
     pub fn report(&mut self, output: &mut Output) -> Result<(), Failure> {
         self.settle()?;
         let seconds = self.begun.elapsed().as_secs_f64();
-        let Tally { sent, equal, replaced, expired, other_db, stray } = self.tally;
+        let copied = if self.mode.is_import() { self.tally.sent } else { self.tally.written(self.options.existing) };
         let count = self.shared.libraries.count();
         let libraries = format!("{count} {}", if count == 1 { "library" } else { "libraries" });
-        let rate = sent as f64 / seconds;
+        let rate = self.tally.sent as f64 / seconds;
         output.line(&format!(
             "Copied {} and {libraries} in {}, {rate:.0} keys a second.",
-            keys(sent),
+            keys(copied),
             duration(seconds)
         ));
         if let Some(summary) = self.shared.index_copies.summary() {
             output.line(&format!("Copied {summary}."));
         }
-        for (number, what) in [
-            (equal, "Already there with the same contents"),
-            (replaced, "Replaced"),
-            (expired, "Skipped as expired"),
-            (other_db, "Skipped in other databases"),
-            (stray, "Skipped in slots that their shard did not serve"),
-        ] {
-            if number > 0 {
-                output.line(&format!("{what}: {}.", keys(number)));
-            }
-        }
+        self.tally.print(self.mode, self.options.existing, output);
         Ok(())
-    }
-
-    /// Returns how many keys the target has. Keys that had an expiry at the start, and sent keys that have expired, may
-    /// be gone. All others must be there.
-    ///
-    /// # Errors
-    /// Those of `settle`, or keys are or may be missing.
-    pub fn verify_count(&mut self) -> Result<u64, Failure> {
-        let mut attempts = 1..COUNT_ATTEMPTS;
-        loop {
-            let found = count_keys(&mut self.pipeline)?;
-            self.poll()?;
-            let may_be_gone: u64 =
-                self.expiring.range(..=self.clock.now_ms() / 1000 + CLOCK_MARGIN_S).map(|(_, keys)| keys).sum();
-            let created = self.tally.sent - self.tally.equal - self.tally.replaced;
-            let kept = self.before.total.saturating_sub(self.before.with_expiry);
-            let distinct: u64 = self.slot_keys.iter().map(|slot| slot.most_in_a_file).sum();
-            let least = kept.saturating_add(created).max(distinct).saturating_sub(may_be_gone);
-            if found.total >= least {
-                return self.check_history().map(|()| found.total);
-            }
-            if attempts.next().is_none() {
-                return Err(Failure::line(format!(
-                    "the target has {}, but should have at least {least}: it has evicted keys, lost them in a \
-                     failover, or a client has deleted them; repeat the command",
-                    keys(found.total)
-                )));
-            }
-            std::thread::sleep(COUNT_INTERVAL);
-        }
     }
 
     /// Updates the history if that is due. Call it often during a copy.
@@ -328,7 +278,7 @@ impl Loader {
         self.update_history()?;
         if let Some(node) = self.history.doubted() {
             // Without `--follow`, a repetition adds what is missing.
-            let advice = match self.suspends_expiries {
+            let advice = match self.mode == Mode::Follow {
                 true => "if the source still has its data, repeat the import into an empty target",
                 false => "repeat the command",
             };
@@ -365,38 +315,48 @@ impl Loader {
             payload::seal(record.kind, &record.value, format, &mut payload);
         }
         let mut expiry_ms = record.expiry.map(|expiry| expiry.get());
-        if self.suspends_expiries {
+        let mut end_ms = None;
+        if self.mode == Mode::Follow {
             expiry_ms = expiry_ms.map(expiries::suspended);
             fields::suspend_in_payload(&mut payload, &self.decoder).map_err(|why| {
                 Failure::line(format!("the key '{}' cannot be copied: {why}", printable(&record.key)))
             })?;
-        } else if let Some(end_ms) = expiry_ms.into_iter().chain(fields::end_ms(&payload, &self.decoder)).min() {
+        } else {
+            end_ms = expiry_ms.into_iter().chain(fields::end_ms(&payload, &self.decoder)).min();
+        }
+        if let Some(end_ms) = end_ms {
             if end_ms <= self.clock.now_ms() {
-                self.tally.expired += 1;
+                self.tally.expired.add_key(db, &record.key);
                 return Ok(());
             }
-            if end_ms / 1000 - self.clock.now_ms() / 1000 < EXPIRY_HORIZON_S {
-                *self.expiring.entry(end_ms / 1000).or_default() += 1;
-            }
+            self.expected.note_expiry(end_ms, self.clock.now_ms());
         }
         let expiry_ms = expiry_ms.unwrap_or(0);
         let is_too_large = !fits(payload.len());
         self.select(db)?;
+        self.note_written(&record.key, end_ms.unwrap_or(0))?;
         self.tally.sent += 1;
-        let counts = &mut self.slot_keys[slot.index()];
-        counts.in_this_file += 1;
-        counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
         if let Some(plain_type) = plain_type {
             return self.begin_large_value(record, plain_type, expiry_ms);
         }
         self.has_unsettled_keys = true;
         let mut digits = itoa::Buffer::new();
-        let expiry = digits.format(expiry_ms).as_bytes();
-        if !is_too_large {
-            return self.restore(&record.key, expiry, &payload, false);
+        let stored = Stored { key: &record.key, expiry: digits.format(expiry_ms).as_bytes(), payload: &payload };
+        match self.mode {
+            _ if is_too_large => self.handle_oversized(stored, record),
+            Mode::Preview => self.preview(stored),
+            _ => self.restore(stored, false),
         }
-        if self.exists(&record.key)? && !self.options.replace && payload.len() <= PAYLOAD_BYTES_MAX {
-            return self.compare(&[(&record.key, expiry, &payload)]);
+    }
+
+    /// Handles a key that no request can carry. That does no harm if the target has it, and it need not be replaced.
+    fn handle_oversized(&mut self, stored: Stored<'_>, record: &KeyRecord<'_>) -> Result<(), Failure> {
+        if self.options.existing != Existing::Replace && self.exists(stored.key)? {
+            self.has_unsettled_keys = true;
+            return match stored.payload.len() <= PAYLOAD_BYTES_MAX {
+                true => self.handle_existing(&[stored]),
+                false => self.leave_different(stored.key),
+            };
         }
         Err(Failure::line(format!(
             "{} is too large for one request, with {} bytes, and cannot be sent in pieces; raise proto-max-bulk-len and \
@@ -412,12 +372,17 @@ impl Loader {
         Ok(self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)])
     }
 
+    /// Whether a key with this expiry, or 0 for none, may have expired in the target.
+    fn has_expired(&self, expiry_ms: i64) -> bool {
+        (1..=self.clock.now_ms() + CLOCK_MARGIN_S * 1000).contains(&expiry_ms)
+    }
+
     fn handle_refusals(&mut self, refusals: &[Refusal]) -> Result<(), Failure> {
         let mut existing = Vec::new();
         for refusal in refusals {
             match (refusal.purpose, refusal.words.as_slice()) {
                 (Purpose::Repeatable, [_, key, expiry, payload, _]) if refusal.error.starts_with("BUSYKEY") => {
-                    existing.push((key.as_slice(), expiry.as_slice(), payload.as_slice()));
+                    existing.push(Stored { key, expiry, payload });
                 }
                 // The entry has arrived. It is trimmed already, or the target remembers an older use of its id.
                 (_, [name, ..])
@@ -433,103 +398,11 @@ impl Loader {
                 }
             }
         }
-        if !self.options.replace {
-            return self.compare(&existing);
-        }
-        self.tally.replaced += existing.len() as u64;
-        existing.into_iter().try_for_each(|(key, expiry, payload)| self.restore(key, expiry, payload, true))
+        self.handle_existing(&existing)
     }
 
-    fn restore(&mut self, key: &[u8], expiry: &[u8], payload: &[u8], replaces: bool) -> Result<(), Failure> {
+    fn restore(&mut self, Stored { key, expiry, payload }: Stored<'_>, replaces: bool) -> Result<(), Failure> {
         let words: [&[u8]; 6] = [b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"];
         self.pipeline.push(key_slot(key), Purpose::Repeatable, if replaces { &words } else { &words[..5] })
     }
-
-    /// Checks that the target has these keys with this expiry and payload.
-    fn compare(&mut self, existing: &[(&[u8], &[u8], &[u8])]) -> Result<(), Failure> {
-        let dumps = self.pipeline.query("DUMP", existing.iter().map(|(key, ..)| *key))?;
-        let times = self.pipeline.query("PEXPIRETIME", existing.iter().map(|(key, ..)| *key))?;
-        for ((&(key, expiry, payload), dump), time) in existing.iter().zip(dumps).zip(times) {
-            let wanted_ms = parse_i64(expiry).unwrap_or(0);
-            let found_ms = match (&dump, time) {
-                (Reply::Bulk(_), Reply::Integer(at_ms @ -1..)) => at_ms.max(0),
-                // The key has expired or was deleted meanwhile.
-                _ => {
-                    self.restore(key, expiry, payload, false)?;
-                    continue;
-                }
-            };
-            let has_expiring_fields = payload::is_hash_with_expiries(payload);
-            let is_equal = match has_expiring_fields || payload::is_hash_with_expiries(dump.bytes()) {
-                true => fields::are_equal(
-                    [payload, dump.bytes()],
-                    self.clock.now_ms() + CLOCK_MARGIN_S * 1000,
-                    &self.decoder,
-                ),
-                false => self.decoder.are_equal(payload, dump.bytes()),
-            };
-            if expiries::resumed(found_ms) != expiries::resumed(wanted_ms) || !is_equal {
-                return Err(conflict("key", key));
-            }
-            if has_expiring_fields {
-                // Only one side may have its fields suspended.
-                self.restore(key, expiry, payload, true)?;
-            } else if found_ms != wanted_ms {
-                self.pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, expiry])?;
-            }
-            self.tally.equal += 1;
-        }
-        Ok(())
-    }
-}
-
-/// Counts the keys of all primaries, after all earlier requests.
-///
-/// # Errors
-/// A primary is gone or refuses.
-pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
-    let mut count = KeyCount::default();
-    for (_, info) in pipeline.read_infos()? {
-        let hashes = info.hashes_with_expiries();
-        count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry()).saturating_add(hashes);
-        count.has_expiring_fields |= hashes > 0;
-        for (db, keys) in info.databases() {
-            count.total = count.total.saturating_add(keys);
-            count.databases.insert(db);
-        }
-    }
-    Ok(count)
-}
-
-/// The error for a key, a library or an index that the target has with other contents.
-pub fn conflict(noun: &str, name: &[u8]) -> Failure {
-    let name = printable(name);
-    Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))
-}
-
-/// A key with the name and the number of its RDB type, for errors.
-fn describe_key(key: &[u8], kind: u8) -> String {
-    format!("the key '{}' ({}, RDB type {kind})", printable(key), form_name(kind))
-}
-
-/// The error for a request that the target has refused.
-pub fn describe(refusal: &Refusal) -> Failure {
-    let request = match (refusal.purpose, refusal.words.as_slice()) {
-        (Purpose::Repeatable, [name, key, _, payload, ..]) if name == b"RESTORE" => {
-            describe_key(key, payload.first().copied().unwrap_or_default())
-        }
-        (_, words) => format!("'{}'", show_command(words)),
-    };
-    refused(refusal, &request)
-}
-
-/// The same, where the request is described already.
-fn refused(Refusal { node, error, .. }: &Refusal, request: &str) -> Failure {
-    let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
-    Failure::line(format!("{node} refuses {request}: {error}{advice}"))
-}
-
-/// The name and the first argument of a command, which is usually its key.
-pub fn show_command(words: &[impl AsRef<[u8]>]) -> String {
-    words.iter().take(2).map(|word| printable(word.as_ref())).collect::<Vec<_>>().join(" ")
 }

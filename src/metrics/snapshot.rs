@@ -76,7 +76,7 @@ impl Collector {
         common.count_slots(core);
         let (now_ms, offset) = (core.time.clock.monotonic_us() / 1000, node.replication.log.end());
         // A client of SYNC, such as `redis-cli --replica`, acknowledges nothing, so it has no lag to show.
-        let replicas = node.replication.replicas.list.iter().filter(|replica| !replica.is_old);
+        let replicas = node.replication.replicas.without_readers().filter(|replica| !replica.is_old);
         let moving_slots = |end| {
             let own_jobs = node.migrations.open(end).filter(|job| !job.is_only_known());
             own_jobs.map(|job| job.slots.count()).sum()

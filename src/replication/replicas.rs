@@ -29,13 +29,24 @@ pub enum PeerLogin {
     Other,
 }
 
+/// What a client that asks for the stream is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerRole {
+    /// It has said neither of the others, like `redis-cli --replica`.
+    #[default]
+    Unknown,
+    /// It has named its port, as every server does, also one without TCP.
+    Server,
+    /// A tool that copies the data (`REPLCONF capa only-reads`). It never counts as a replica, and nothing waits for it.
+    Reader,
+}
+
 /// What a client has said of itself with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerFacts {
     /// The port that it serves clients on; 0 when it has not said.
     pub port: u16,
-    /// It has named its port, as every server does, also one without TCP. Tools that read the stream do not.
-    pub is_server: bool,
+    pub role: PeerRole,
     pub login: PeerLogin,
     /// Where it can be reached, if not where it comes from.
     pub address: Vec<u8>,
@@ -62,6 +73,22 @@ pub struct PeerFacts {
 }
 
 impl PeerFacts {
+    /// Notes the port on which it serves clients. A reader stays one.
+    pub fn name_port(&mut self, port: u16) {
+        self.port = port;
+        if !self.only_reads() {
+            self.role = PeerRole::Server;
+        }
+    }
+
+    pub fn is_server(&self) -> bool {
+        self.role == PeerRole::Server
+    }
+
+    pub fn only_reads(&self) -> bool {
+        self.role == PeerRole::Reader
+    }
+
     /// The dialect of its snapshot. A replica without one can load any, as long as no field expires.
     pub fn snapshot_dialect(&self) -> Dialect {
         self.dialect.unwrap_or_default()
@@ -215,9 +242,14 @@ impl Replica {
         }
     }
 
-    /// Whether it has applied everything up to `place`. Any replica that is online has everything up to `None`.
+    /// Whether its acknowledgements count: it is online, and no tool that only reads.
+    pub fn is_counted(&self) -> bool {
+        self.state.is_online() && !self.facts.only_reads()
+    }
+
+    /// Whether it counts, and has applied everything up to `place`. Each one that counts has everything up to `None`.
     pub fn has(&self, place: Option<u64>) -> bool {
-        self.state.is_online() && place <= self.acked
+        self.is_counted() && place <= self.acked
     }
 
     /// Whether only the hard output limit applies to it, because what waits is expected to shrink again.
@@ -228,7 +260,7 @@ impl Replica {
 
     /// Whether it counts for `min-replicas-to-write`.
     fn is_good(&self, config: &Config, now: MonotonicMillis) -> bool {
-        self.state.is_online() && self.lag_s(now) <= i64::from(config.min_replicas_max_lag)
+        self.is_counted() && self.lag_s(now) <= i64::from(config.min_replicas_max_lag)
     }
 }
 
@@ -324,6 +356,16 @@ impl Replicas {
         self.list.iter_mut().find(|replica| replica.snapshot_client().id == client_id)
     }
 
+    /// All but the tools that only read.
+    pub fn without_readers(&self) -> impl Iterator<Item = &Replica> {
+        self.list.iter().filter(|replica| !replica.facts.only_reads())
+    }
+
+    /// Whether there is one that is not a tool that only reads.
+    pub fn has_any(&self) -> bool {
+        self.without_readers().next().is_some()
+    }
+
     pub fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = &Replica> {
         self.list.iter().filter(move |replica| replica.state == state)
     }
@@ -372,7 +414,7 @@ impl Replicas {
 
     /// Those that do not have all up to `place`. Some may still wait for their first copy.
     pub fn behind(&self, place: u64) -> impl Iterator<Item = &Replica> {
-        self.list.iter().filter(move |replica| !replica.has(Some(place)))
+        self.without_readers().filter(move |replica| !replica.has(Some(place)))
     }
 
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
@@ -459,6 +501,18 @@ mod tests {
         assert_eq!(replicas.behind(0).count(), 1);
         replicas.acked(1, 0, None, NOW);
         assert_eq!((replicas.count_having(Some(0)), replicas.list[0].acked_durable), (1, None));
+    }
+
+    #[test]
+    fn a_tool_that_only_reads_neither_counts_nor_is_awaited() {
+        let mut replicas = Replicas::default();
+        let mut reader = replica(1, ReplicaState::Online);
+        reader.facts.role = PeerRole::Reader;
+        replicas.add(reader);
+        replicas.acked(1, 100, None, NOW);
+        assert_eq!([None, Some(100)].map(|place| replicas.count_having(place)), [0, 0]);
+        assert_eq!((replicas.good_count(&Config::default(), NOW), replicas.behind(200).count()), (0, 0));
+        assert!(!replicas.has_any() && replicas.least_place().is_some(), "the log is kept for it");
     }
 
     #[test]

@@ -182,7 +182,7 @@ impl Replication {
             role: self.role(),
             has_synced: self.upstream.as_ref().is_some_and(|upstream| upstream.has_synced && upstream.resumes),
             feeds: self.feeds_log(),
-            has_replicas: self.upstream.is_none() && !self.replicas.list.is_empty(),
+            has_replicas: self.upstream.is_none() && self.replicas.has_any(),
             holds_writes: self.are_writes_held(),
             ends_moves: self.holds.iter().any(Option::is_some),
             is_failing_over: self.failover.is_some(),

@@ -16,7 +16,7 @@ use super::layout::{Layout, Shard};
 use super::loader::{Loader, Mode, count_keys};
 use super::pipeline::Pipeline;
 use super::series::Rules;
-use super::source::{ACK_INTERVAL, Link, Position, request_snapshot};
+use super::source::{ACK_INTERVAL, Link, Position, minimum_warnings, request_snapshot};
 use super::splitter::{Item, Splitter};
 use super::writes::{Applier, Origin};
 use super::{expiries, keys};
@@ -113,6 +113,9 @@ pub fn import(
     let mut loader = Loader::new(pipeline, options, Indexes::new(options, source.is_cluster), mode)?;
     check_source(&source, &credentials, &mut loader)?;
     let primaries: Vec<HostPort> = source.shards.iter().map(|shard| shard.primary.clone()).collect();
+    if follows {
+        minimum_warnings(&primaries, &credentials)?.iter().for_each(|line| output.warning(line));
+    }
     loader.shared.indexes.read_peers(&primaries, &credentials)?;
     loader.copy_indexes()?;
     if !follows {

@@ -1,7 +1,7 @@
 //! A replication link to one shard: its snapshot, and then its writes.
 //!
-//! The link announces no port and always acknowledges offset 0. That keeps it open, but WAIT does not count it as
-//! having a write, and no failover can choose it.
+//! The link announces that it only reads, so slotcore never counts it as a replica, and never waits for it. Other servers
+//! ignore that. For them it announces no port and always acknowledges offset 0. That keeps it open, and no failover can choose it.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use super::early_writes::EarlyWrites;
 use super::layout::Shard;
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
+use crate::admin::monitor::Info;
 use crate::admin::names::Names;
 use crate::admin::reply::read_reply;
 use crate::admin::stream::Stream;
@@ -28,6 +29,10 @@ const LINE_BYTES_MAX: u64 = 1024;
 /// Options of REPLCONF: for a snapshot alone, and for one that may come beside the writes (`replication::second_channel`).
 const RDB_ONLY: &str = "rdb-only 1";
 const TAKES_SECOND: &str = "capa rdb-channel-repl";
+/// Options of REPLCONF for every link. Servers ignore the capabilities that they do not know.
+const CAPABILITIES: &str = "capa eof capa psync2 capa field-expiry capa only-reads";
+/// The first release of slotcore that knows `capa only-reads`.
+const KNOWS_READERS_SINCE: [u64; 2] = [0, 17];
 
 /// A place in a primary's stream of writes.
 #[derive(Clone, Debug)]
@@ -105,10 +110,9 @@ impl Link {
     ) -> Result<(Link, String), Trouble> {
         let mut client = Client::connect(node, credentials)?;
         // Old servers refuse options that they do not know, and PSYNC works without them.
-        if !options.is_empty() {
+        for options in [options, CAPABILITIES].into_iter().filter(|options| !options.is_empty()) {
             client.raw(&Vec::from_iter(["REPLCONF"].into_iter().chain(options.split(' ')).map(str::as_bytes)))?;
         }
-        client.raw(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"field-expiry"])?;
         // Valkey 9 otherwise uses an older format, and breaks the transfer off at a value that does not fit it.
         client.raw(&[b"REPLCONF", b"version", b"9.0.0"])?;
         client.send_words(&[b"PSYNC", id.as_bytes(), offset.as_bytes()])?;
@@ -311,6 +315,29 @@ pub fn request_snapshot(shard: &Shard, credentials: &Credentials) -> Result<Link
     }
 }
 
+/// Returns a warning for each primary that counts a link which follows it for its `min-replicas-to-write`.
+///
+/// # Errors
+/// A primary is gone or refuses.
+pub fn minimum_warnings(primaries: &[HostPort], credentials: &Credentials) -> Result<Vec<String>, Trouble> {
+    let mut warnings = Vec::new();
+    for primary in primaries {
+        if counts_link(&Client::connect(primary, credentials)?.info(&[])?) {
+            warnings.push(format!(
+                "{primary} counts this tool as a replica for min-replicas-to-write; raise that by one while the tool runs"
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Whether the node with this INFO has a `min-replicas-to-write`, and counts a link that only reads.
+fn counts_link(info: &Info) -> bool {
+    let version = info.text("slotcore_version").split('.').map_while(|number| number.parse::<u64>().ok());
+    // INFO has this field only while the minimum applies. CONFIG GET would need another right.
+    info.number("min_slaves_good_slaves").is_some() && version.lt(KNOWS_READERS_SINCE)
+}
+
 /// Whether `replica` has, or soon gets, every write that its primary has now.
 fn is_in_step(replica: &HostPort, shard: &Shard, credentials: &Credentials) -> Result<bool, Trouble> {
     let primary = Client::connect(&shard.primary, credentials)?.info(&[])?;
@@ -326,4 +353,23 @@ fn is_in_step(replica: &HostPort, shard: &Shard, credentials: &Credentials) -> R
         std::thread::sleep(CATCH_UP_INTERVAL);
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_other_servers_and_older_releases_with_a_minimum_count_the_link() {
+        for (version, counts) in [
+            ("redis_version:8.0.2", true),
+            ("slotcore_version:0.9.0", true),
+            ("slotcore_version:0.16.3", true),
+            ("slotcore_version:0.17.0", false),
+            ("slotcore_version:1.0.0", false),
+        ] {
+            let with = |more: &str| counts_link(&Info::parse(format!("{version}\r\n{more}").as_bytes()));
+            assert_eq!((with("min_slaves_good_slaves:0\r\n"), with("")), (counts, false), "{version}");
+        }
+    }
 }

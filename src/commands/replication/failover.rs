@@ -82,7 +82,7 @@ fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if replication.upstream.is_some() {
         return Err(CommandError::text_static("ERR FAILOVER is not valid when server is a replica."));
     }
-    if replication.replicas.list.is_empty() {
+    if !replication.replicas.has_any() {
         return Err(CommandError::text_static("ERR FAILOVER requires connected replicas."));
     }
     if force && (timeout_ms.is_none() || target.is_none()) {
@@ -94,7 +94,8 @@ fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         None => None,
         Some((host, port)) => {
             let host = String::from_utf8_lossy(&host).into_owned();
-            let replica = replication.replicas.list.iter().find(|r| r.host == host && i64::from(r.facts.port) == port);
+            let replica =
+                replication.replicas.without_readers().find(|r| r.host == host && i64::from(r.facts.port) == port);
             let not_one = CommandError::text_static("ERR FAILOVER target HOST and PORT is not a replica.");
             let replica = replica.ok_or(not_one)?;
             if !replica.state.is_online() {

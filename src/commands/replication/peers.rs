@@ -15,7 +15,7 @@ use crate::engine::row::{CommandRow, Run};
 use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
-use crate::replication::replicas::{PeerLogin, SnapshotFilter, SyncRequest};
+use crate::replication::replicas::{PeerLogin, PeerRole, SnapshotFilter, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::resp::Args;
 
@@ -155,7 +155,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         let (Some(option), Some(value)) = (args.get(at), args.get(at + 1)) else { break Ok(true) };
         match option.to_ascii_lowercase().as_slice() {
             b"listening-port" => match parse_i64(value).map(u16::try_from) {
-                Some(Ok(port)) => (facts.port, facts.is_server) = (port, true),
+                Some(Ok(port)) => facts.name_port(port),
                 _ => break Err(CommandError::NotAnInteger),
             },
             b"ip-address" if value.len() < ADDRESS_BYTES_MAX => facts.address = value.to_vec(),
@@ -166,6 +166,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             }
             b"capa" if is_word(value, "EOF") => facts.eof = true,
             b"capa" if is_word(value, "PSYNC2") => facts.psync2 = true,
+            b"capa" if is_word(value, "ONLY-READS") => facts.role = PeerRole::Reader,
             b"capa" if is_word(value, "SLOT-STATES") => facts.slot_states = true,
             // Only Redis 8 has the first of these, and only slotcore the second.
             b"capa" if is_word(value, "RDB-CHANNEL-REPL") => {

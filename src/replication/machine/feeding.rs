@@ -2,7 +2,7 @@
 //!
 //! A connection holds only a window of the log, which grows with what the turn has written. So a replica gets the writes
 //! of a turn of core 0 before their clients get the replies, unless its socket is full.
-//! If it stays behind, writers are slowed down (`throttle`, `sync_throttle`).
+//! If it stays behind, writers are slowed down (`throttle`, `sync_throttle`), but not for a tool that only reads.
 
 use super::serving::say;
 use crate::base::client_ref::ClientRef;
@@ -100,7 +100,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
         if replica.reads_log() {
             let (begin, kind) = (replica.place, replica.facts.kind);
             let until = log.end().min(begin + window_bytes.saturating_sub(unsent_bytes as u64));
-            if throttles && !replica.is_synchronising() {
+            if throttles && !replica.is_synchronising() && !replica.facts.only_reads() {
                 // The socket has not been offered the new bytes yet.
                 let sent_offset = begin.saturating_sub(unsent_bytes as u64);
                 let reading = Reading {
@@ -200,7 +200,7 @@ fn send_screened(
 mod tests {
     use super::*;
     use crate::base::random::Random;
-    use crate::replication::replicas::PeerFacts;
+    use crate::replication::replicas::{PeerFacts, PeerRole};
     use crate::replication::screen::ReplicaKind;
 
     /// A connection whose socket takes everything after each turn.
@@ -245,6 +245,21 @@ mod tests {
         [5000, 5001].into_iter().for_each(|now| _ = feed(books, config, MonotonicMillis(now), &mut Sent::default()));
         let limits = books.replicas.write_limit.current;
         assert!(limits.full_sync.is_some() && limits.full_sync < limits.lag, "{limits:?}");
+    }
+
+    #[test]
+    fn a_tool_that_only_reads_slows_no_writer() {
+        for role in [PeerRole::Server, PeerRole::Reader] {
+            let (books, config) = (&mut Replication::new(&mut Random::new(1), 1), &Config::default());
+            books.log.keep();
+            let kind = ReplicaKind::Complete;
+            let facts = PeerFacts { role, kind, modules: PeerModules::ALL, ..PeerFacts::default() };
+            let replica = Replica::waiting(facts, String::new(), ClientRef::default(), MonotonicMillis(0));
+            books.replicas.add(Replica { state: ReplicaState::Online, acked: Some(0), ..replica });
+            books.log.append(&vec![0; 160 << 20]);
+            [0, 1].into_iter().for_each(|now| _ = feed(books, config, MonotonicMillis(now), &mut Sent::default()));
+            assert_eq!(books.replicas.write_limit.current == Limits::default(), role == PeerRole::Reader);
+        }
     }
 
     #[test]

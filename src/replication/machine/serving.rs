@@ -120,7 +120,7 @@ impl Serving {
                 overflow.count
             );
         }
-        replica.sync.throttle = overflow.map(|_| SyncThrottle::default());
+        replica.sync.throttle = overflow.filter(|_| !replica.facts.only_reads()).map(|_| SyncThrottle::default());
         let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
         replicas.syncs.partial_refused += u64::from(is_refused);
         channels::offer(cx, &replica).unwrap_or_else(|| self.begin_full_sync(cx, replica))

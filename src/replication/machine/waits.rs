@@ -92,9 +92,8 @@ impl Waits {
         // An earlier question stands before these batches.
         books.replicas.must_be_asked |= books.replicas.awaited_batch.is_some();
         self.placed = self.arrived;
-        let replicas = &books.replicas.list;
-        self.are_receipts_stale |= replicas.iter().any(|replica| replica.acked >= Some(offset));
-        if replicas.is_empty() {
+        self.are_receipts_stale |= books.replicas.without_readers().any(|replica| replica.acked >= Some(offset));
+        if !books.replicas.has_any() {
             self.forget_before(offset);
         }
     }
@@ -112,7 +111,7 @@ impl Waits {
     /// Returns the receipts of the online replicas, if they have changed. All cores must be told.
     pub fn new_receipts(&mut self, books: &Replication) -> Option<Vec<Receipt>> {
         self.are_receipts_stale = false;
-        let online = || books.replicas.list.iter().filter(|replica| replica.state.is_online());
+        let online = || books.replicas.list.iter().filter(|replica| replica.is_counted());
         let receipts: Vec<Receipt> = online().map(|replica| self.receipt_of(replica)).collect();
         let least_of = |replica: &Replica| {
             replica.acked_durable.or(replica.acked).into_iter().chain(replica.safe.map(|(_, offset)| offset)).min()

@@ -77,6 +77,43 @@ impl Drop for Follower {
 }
 
 #[test]
+fn the_import_is_no_replica_of_slotcore_and_warns_where_it_counts_as_one() {
+    const WARNING: &str = "counts this tool as a replica for min-replicas-to-write";
+    let target = standalone(Kind::Slotcore, &[]);
+    let redis = standalone(Kind::Redis, &["--min-replicas-to-write", "1"]);
+    Follower::start(&target, &redis).wait_for(WARNING);
+
+    let target = standalone(Kind::Slotcore, &[]);
+    let mut source = standalone(Kind::Slotcore, &["--shutdown-timeout", "3600"]);
+    let client = &mut source.connect();
+    check(client, &[("SET key 1", "+OK"), ("CONFIG SET min-replicas-to-write 1", "+OK")]);
+    let follower = Follower::in_step(&target, &source);
+    let is_ignored = |client: &mut crate::support::Client| {
+        assert_eq!(client.info_number("connected_slaves"), 1);
+        assert_eq!(client.info_number("min_slaves_good_slaves"), 0);
+        check(
+            client,
+            &[
+                ("SET key 2", "-NOREPLICAS Not enough good replicas to write."),
+                ("WAIT 1 1", ":0"),
+                ("FAILOVER", "-ERR FAILOVER requires connected replicas."),
+            ],
+        );
+    };
+    is_ignored(client);
+    // A link that continues has the offset that it asks for, whatever it acknowledges.
+    client.must("CLIENT KILL TYPE replica");
+    follower.wait_for("without a new copy");
+    is_ignored(client);
+    assert!(!follower.log().contains(WARNING), "{}", follower.log());
+
+    check(client, &[("CONFIG SET min-replicas-to-write 0", "+OK"), ("SET key 3", "+OK")]);
+    client.send(b"SHUTDOWN\r\n");
+    assert!(source.wait_for_exit().success());
+    assert!(!source.log().contains("Waiting for replicas"), "{}", source.log());
+}
+
+#[test]
 fn the_writes_of_a_standalone_server_reach_a_cluster() {
     let target = three_shards(Kind::Slotcore, 0, &[]);
     for kind in [Kind::Redis, Kind::Slotcore] {

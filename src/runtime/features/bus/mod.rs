@@ -425,7 +425,7 @@ fn has_replicas(host: &impl FirstHost) -> bool {
     let node = host.node();
     // One whose connection has just broken may be elected all the same, and one that has just come is not known to the cluster yet.
     let is_known = |cluster: &Membership| cluster.state().replicas_of(NodeIndex::MYSELF).next().is_some();
-    !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known)
+    node.replication.replicas.has_any() || node.cluster.as_deref().is_some_and(is_known)
 }
 
 /// Falls silent while a core is stuck and a replica can take over, or while a claim is stuck. The machine takes that for a

@@ -66,7 +66,7 @@ fn acknowledgement(replica: &Replica) -> Option<Acknowledgement<'_>> {
         node: replica.facts.node_id,
         host: &replica.host,
         port: replica.facts.port,
-        offset: replica.acked.filter(|_| replica.state.is_online())?,
+        offset: replica.acked.filter(|_| replica.is_counted())?,
         at_ms: replica.heard.0.try_into().ok()?,
     })
 }

@@ -309,7 +309,7 @@ impl Safeguard {
     }
 
     fn limit_ms(&self, node: &Node) -> u64 {
-        let is_synchronising = || node.replication.replicas.list.iter().any(|replica| replica.acked.is_none());
+        let is_synchronising = || node.replication.replicas.without_readers().any(|replica| replica.acked.is_none());
         match self.purpose {
             Purpose::Keys { limit_ms, .. } => limit_ms,
             Purpose::Job(Word::Paused) => PAUSED_LIMIT_MS,

@@ -94,7 +94,7 @@ pub fn begin_for_cluster(host: &mut impl FirstHost, for_ms: u64) {
 pub fn stop_writes(host: &mut impl FirstHost, hold: Hold) {
     let does_replica_wait = is_failing_over(host);
     // What other cores have acknowledged may still be on its way to the log, so a replica's offset says nothing yet.
-    let has_replicas = !host.node().replication.replicas.list.is_empty();
+    let has_replicas = host.node().replication.replicas.has_any();
     match hold {
         _ if !state_mut(host).machines.holds.is_awaited(hold) => {}
         Hold::Leaving if !has_replicas => emit_on_first(host, NodeEvent::NoReplicasToAwait),

@@ -85,7 +85,7 @@ pub(super) fn asks(
     replica.facts.lacks_databases =
         core.view.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
     replica.facts.modules = match modules.unwrap_or(replica.facts.modules) {
-        _ if is_tool || !replica.facts.is_server => PeerModules::ALL,
+        _ if is_tool || !replica.facts.is_server() => PeerModules::ALL,
         PeerModules::Unknown => PeerModules::configured(core.view.config.replica_modules),
         known => known,
     };

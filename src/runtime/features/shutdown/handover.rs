@@ -176,7 +176,7 @@ fn candidates<'a>(node: &'a Node, machine: &'a Machine) -> impl Iterator<Item = 
         let facts = &replica.facts;
         facts.node_id.is_some() || !facts.slot_states && !facts.rdb_only && facts.port != 0
     };
-    let replicas = node.replication.replicas.list.iter().filter(can_be_asked);
+    let replicas = node.replication.replicas.without_readers().filter(can_be_asked);
     replicas.filter_map(|replica| Some((replica, machine.failover().heir(replica.facts.node_id)?)))
 }
 

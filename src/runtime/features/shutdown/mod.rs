@@ -394,7 +394,7 @@ pub fn leave_if_replicas_follow(host: &mut impl FirstHost) {
     };
     let (is_late, options) = (now_ms >= leaving.deadline_ms, leaving.options);
     let books = &host.node().replication;
-    let count = books.replicas.list.len();
+    let count = books.replicas.without_readers().count();
     let are_moves_late = is_late || count > 0 && now_ms >= leaving.moves_end_ms;
     if leaving.place.is_none() && are_moves_late && books.hold(Hold::Leaving) == Some(HoldStage::EndsMoves) {
         return replication::holds::stop_writes(host, Hold::Leaving);

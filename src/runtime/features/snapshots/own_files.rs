@@ -226,7 +226,8 @@ fn new_origin(host: &mut impl FirstHost) -> Point {
 
 fn observation(host: &impl FirstHost, changes: u64) -> Observation {
     let replication = &host.node().replication;
-    let servers = replication.replicas.list.iter().filter(|replica| replica.facts.is_server && replica.acked.is_some());
+    let servers =
+        replication.replicas.list.iter().filter(|replica| replica.facts.is_server() && replica.acked.is_some());
     Observation {
         now_ms: host.now_ms(),
         changes,

@@ -99,6 +99,44 @@ fn a_cluster_node_goes_back_to_before_a_flush() {
 }
 
 #[test]
+fn the_records_of_a_flush_start_no_rewrite() {
+    const KEYS_COUNT: usize = 200;
+    let slot_flush = format!("CLUSTER FLUSHSLOT {}", slotcore::base::slot::key_slot(b"tag"));
+    for (flush, tag) in [("FLUSHDB", ""), ("EVAL \"return redis.call('FLUSHDB')\" 0", ""), (&slot_flush, "{tag}")] {
+        let args = "--cluster-enabled yes --cluster-databases 2 --aof-timestamp-enabled yes --hz 100 \
+                    --auto-aof-rewrite-percentage 50 --auto-aof-rewrite-min-size 300000";
+        let mut server = server("everysec", &Vec::from_iter(args.split(' ')));
+        let client = &mut server.connect();
+        own_all_slots(client);
+        // The names take two thirds of the least size for a rewrite, and the flush records them again.
+        let fill = Vec::from_iter((0..KEYS_COUNT).map(|key| format!("SET {tag}{key:01000} v")));
+        client.pipeline(&fill);
+        let good_s = now_s();
+        assert!(holds_within(LONG, || now_s() > good_s));
+        client.must(flush);
+        assert!(holds_within(LONG, || client.info_number("aof_current_size") > 400_000));
+        // The cores report their sizes with each tick.
+        let flushed_s = now_s();
+        assert!(holds_within(LONG, || now_s() > flushed_s + 1));
+        assert_eq!(client.info_number("aof_rewrites"), 0, "{flush}");
+        server.stop();
+        assert_eq!(rewind(&server.dir.join("appendonlydir"), good_s), Ok(()));
+        server.restart();
+        let client = &mut server.connect();
+        assert!(holds_within(LONG, || !client.line("GET key").is_error()));
+        assert_eq!(client.must("DBSIZE").integer(), KEYS_COUNT as i64, "{flush}");
+
+        // Other writes still start one, also the next time.
+        for rewrites_count in 1..=2 {
+            client.must(flush);
+            (0..rewrites_count).for_each(|_| drop(client.pipeline(&fill)));
+            assert!(holds_within(LONG, || client.info_number("aof_rewrites") >= rewrites_count), "{flush}");
+            assert!(holds_within(LONG, || !client.has_rewrite()));
+        }
+    }
+}
+
+#[test]
 fn a_file_of_a_core_needs_a_timestamp_behind_commands_that_have_none() {
     let mut server = server("everysec", &["--cluster-enabled", "yes", "--cores", "2"]);
     let folder = server.dir.join("appendonlydir");

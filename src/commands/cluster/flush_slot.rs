@@ -3,16 +3,18 @@
 
 use super::needs_cluster;
 use super::slots::slot as parse_slot;
+use crate::base::slot::Slot;
 use crate::commands::data::arguments::unknown_form;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
 use crate::engine::flush::RECORDED_KEYS_MAX;
 use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
+use crate::engine::write_log::note_flush_records;
 use crate::keyspace::{Disposal, Key};
-use crate::resp::Args;
+use crate::resp::{Args, wire_bytes};
 
 /// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]: removes the keys of a slot from all databases, with a `del` event for each.
 pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
@@ -34,8 +36,16 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if checks_slot && cx.core.view.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
         return Err(CommandError::formatted(format!("ERR the slot {slot} is being migrated to this node")));
     }
+    let recorded_bytes = remove_keys(&mut cx.data(), slot, in_background);
+    note_flush_records(&mut cx.core.log, recorded_bytes);
+    cx.reply.ok();
+    Ok(())
+}
+
+/// Removes the keys of a slot from all databases. Returns the bytes of the records.
+fn remove_keys(cx: &mut DataContext<'_>, slot: Slot, in_background: bool) -> usize {
     let (disposal, command) = if in_background { (Disposal::Background, "UNLINK") } else { (Disposal::Now, "DEL") };
-    let mut cx = cx.data();
+    let mut recorded_bytes = 0;
     cx.journal_nothing();
     for db in cx.keyspace.used_databases() {
         let mut keys = cx.keyspace.slot_keys(db, slot);
@@ -45,11 +55,11 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         if cx.journals() {
             for some in keys.chunks(RECORDED_KEYS_MAX) {
-                let words = [command.as_bytes()].into_iter().chain(some.iter().map(|key| &key[..]));
-                cx.journal_in(db, &words.collect::<Vec<_>>());
+                let words = Vec::from_iter([command.as_bytes()].into_iter().chain(some.iter().map(|key| &key[..])));
+                cx.journal_in(db, &words);
+                recorded_bytes += wire_bytes(words.len(), words.iter().map(|word| word.len()));
             }
         }
     }
-    cx.reply.ok();
-    Ok(())
+    recorded_bytes
 }

@@ -15,8 +15,9 @@ use crate::engine::search;
 use crate::engine::spec::{Arity, Flags, Group, Keys, Part, Trait};
 use crate::engine::tracking;
 use crate::engine::write_log::journal::JournalReader;
+use crate::engine::write_log::note_flush_records;
 use crate::keyspace::Disposal;
-use crate::resp::{Args, write_request};
+use crate::resp::{Args, wire_bytes, write_request};
 
 /// FLUSHDB [ASYNC | SYNC].
 fn flushdb_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
@@ -87,6 +88,8 @@ fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
         core.keyspace.flush_slot(db, slot, disposal);
         attention::settle_background(core);
         tell_removals(core, db, &keys, is_recorded.then_some(command));
+        let record_bytes = keys.iter().map(|key| wire_bytes(2, [command.len(), key.len()].into_iter()));
+        note_flush_records(&mut core.log, record_bytes.sum());
     }
     if disposal == Disposal::Now {
         core.effects.push(Effect::PurgeMemory);
@@ -131,6 +134,7 @@ fn record_keys_for_file(core: &mut Core, db: u16) {
     }
     if !commands.is_empty() {
         core.log.journal.record_for_file(db, &commands);
+        note_flush_records(&mut core.log, commands.len());
     }
 }
 

@@ -17,7 +17,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::view::SyncRole;
 use crate::config::{AppendFsync, Config};
 use crate::engine::view::NodeView;
-use crate::persistence::aof::books::{AppendFigures, TailStatus};
+use crate::persistence::aof::books::{AppendFigures, FileSize, TailStatus};
 use crate::persistence::aof::budget::{Budget, transit_bytes_max};
 use crate::persistence::aof::orders::{
     AppendFile, Asker, Boundary, Durability, FileOrder, FileReport, Succession, SwitchKind,
@@ -162,6 +162,13 @@ pub(super) struct Demand {
     pub waits_count: u64,
     /// On a replica's core 0: the last file LSN of any core that an acknowledgement waits for.
     pub acknowledged: u64,
+}
+
+/// Notes that a flush has recorded its keys by name, in so many bytes. These start no rewrite.
+pub fn note_flush_records(log: &mut WriteLog, bytes: usize) {
+    if log.journal.is_for(JournalReader::File) {
+        log.file.writer.add_flush_bytes(bytes as u64);
+    }
 }
 
 impl WriteLog {
@@ -379,6 +386,12 @@ impl FileState {
     /// The state of the writes and fsyncs.
     pub fn writer(&self) -> &Writer<File> {
         &self.writer
+    }
+
+    /// What core 0 needs to decide about a rewrite.
+    pub fn size(&self) -> FileSize {
+        let AppendFigures { size_bytes, base_bytes, .. } = self.stats;
+        FileSize { size_bytes, base_bytes, flush_bytes: self.writer.flush_bytes() }
     }
 
     /// The statistics of the file, as of the last published positions.

@@ -46,6 +46,7 @@ mod tests;
 
 pub use self::client_writes::{ClientLsn, ClientWrites, NewOutput};
 pub use self::dependencies::{Dependencies, KeyScope, ReplyScope, keys_of};
+pub use self::file::note_flush_records;
 pub use self::file::{Action, Event, FileState, Inputs, Ready};
 pub use self::positions::{Positions, SharedPositions};
 

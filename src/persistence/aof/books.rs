@@ -89,6 +89,16 @@ impl AppendFigures {
     }
 }
 
+/// What decides about an automatic rewrite, for the files of one core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileSize {
+    pub size_bytes: u64,
+    /// As of the start or the last rewrite.
+    pub base_bytes: u64,
+    /// The records in which this core's flushes have named their keys since then. They may be in the files of other cores.
+    pub flush_bytes: u64,
+}
+
 /// What is known of the append-only files; core 0's.
 #[derive(Default)]
 pub struct AppendOnly {
@@ -118,8 +128,8 @@ pub struct AppendOnly {
     repairs: bool,
     /// When the next rewrite for that may begin.
     repair_s: i64,
-    /// Of each core's file, or of all: bytes now, and at the start or the last rewrite.
-    sizes: Vec<(u64, u64)>,
+    /// Of each core's file, or of all.
+    sizes: Vec<FileSize>,
     /// Why the folder cannot be worked on.
     folder_failure: Option<String>,
     /// The cores whose file cannot be written, with the system's reasons.
@@ -276,8 +286,9 @@ impl AppendOnly {
         if self.has_doubts && !(self.failed_s..self.repair_s).contains(&now_s) {
             return true;
         }
-        let size_bytes = self.size_bytes();
-        let base_bytes: u64 = self.sizes.iter().map(|(_, base)| base).sum::<u64>().max(1);
+        // A flush may be a mistake, and a rewrite would erase the way back. So its records are no growth.
+        let size_bytes = self.size_bytes().saturating_sub(self.sizes.iter().map(|size| size.flush_bytes).sum());
+        let base_bytes = self.sizes.iter().map(|size| size.base_bytes).sum::<u64>().max(1);
         let percentage = u64::from(config.auto_aof_rewrite_percentage);
         if percentage == 0
             || is_importing
@@ -296,13 +307,13 @@ impl AppendOnly {
 
     /// The size of all files, as far as the cores have told it.
     pub fn size_bytes(&self) -> u64 {
-        self.sizes.iter().map(|(size, _)| size).sum()
+        self.sizes.iter().map(|size| size.size_bytes).sum()
     }
 
     /// A core tells how large its file is.
-    pub fn core_size(&mut self, core: CoreId, size_bytes: u64, base_bytes: u64) {
-        self.sizes.resize(self.sizes.len().max(core.index() + 1), (0, 0));
-        self.sizes[core.index()] = (size_bytes, base_bytes);
+    pub fn core_size(&mut self, core: CoreId, size: FileSize) {
+        self.sizes.resize(self.sizes.len().max(core.index() + 1), FileSize::default());
+        self.sizes[core.index()] = size;
     }
 
     /// The folder cannot be worked on, or can be again.

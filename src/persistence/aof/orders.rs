@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use super::books::FileSize;
 use super::format::FileEnd;
 use crate::base::core_id::CoreId;
 
@@ -130,7 +131,7 @@ pub enum FileReport {
     /// Its disk has made no progress for too long, or makes progress again.
     IsHung(bool),
     /// The size of its file, now and at the last rewrite.
-    Size { size_bytes: u64, base_bytes: u64 },
+    Size(FileSize),
     /// Its file may have lost bytes that it cannot write again.
     HasDoubts,
     /// It records nothing any more, and has done what it could.

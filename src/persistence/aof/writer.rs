@@ -156,6 +156,9 @@ pub struct Writer<F> {
     now_ms: u64,
     before_bytes: u64,
     base_bytes: u64,
+    /// See `FileSize::flush_bytes`. The second is the part from before the last switch, which the next base replaces.
+    flush_bytes: u64,
+    earlier_flush_bytes: u64,
     syncs_delayed: u64,
 }
 
@@ -184,6 +187,8 @@ impl<F> Default for Writer<F> {
             now_ms: 0,
             before_bytes: 0,
             base_bytes: 0,
+            flush_bytes: 0,
+            earlier_flush_bytes: 0,
             syncs_delayed: 0,
         }
     }
@@ -266,6 +271,7 @@ impl<F> Writer<F> {
         self.sync_until(position);
         if let Boundary::Switch(_) = boundary {
             self.timestamps.begin_file();
+            self.earlier_flush_bytes = self.flush_bytes;
             self.before_bytes += self.backlog.end_offset();
             self.backlog.begin_part();
         }
@@ -277,6 +283,17 @@ impl<F> Writer<F> {
         self.doubt.take_if(|doubt| doubt.sequence < first);
         self.before_bytes = base_bytes;
         self.base_bytes = base_bytes + self.backlog.end_offset();
+        self.flush_bytes -= std::mem::take(&mut self.earlier_flush_bytes);
+    }
+
+    /// A flush has recorded so many bytes with the names of its keys.
+    pub fn add_flush_bytes(&mut self, bytes: u64) {
+        self.flush_bytes += bytes;
+    }
+
+    /// See `FileSize::flush_bytes`.
+    pub fn flush_bytes(&self) -> u64 {
+        self.flush_bytes
     }
 
     /// Nothing more is recorded: what has a file is brought to the disk.

@@ -11,6 +11,8 @@ use crate::persistence::aof::orders::{AppendFile, FileOrder, Succession, SwitchK
 const SPARE_FILES_COUNT: usize = 4;
 /// With `aof-timestamp-enabled` it may have so many times that: after a rewrite, nobody can go back to an earlier time.
 const TIMESTAMPS_FILES_FACTOR: usize = 8;
+/// After a flush, the limit is again so many times higher.
+const FLUSHES_FILES_FACTOR: usize = 2;
 /// A stop line that could not be written is tried again so much later. The node works without tails meanwhile.
 const STOP_LINE_RETRY_MS: u64 = 60_000;
 
@@ -112,7 +114,10 @@ impl Files {
             (FolderJob::AddFlush { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
                 self.hand_out(cx, &cores, made.files, &Succession::Follows);
-                self.limit_files(cx, folder);
+                // A rewrite would erase the way back to before this flush. So only a long series of flushes starts one.
+                if folder.increments_count > FLUSHES_FILES_FACTOR * increments_count_max(cx) {
+                    self.limit_files(cx, folder);
+                }
             }
             (FolderJob::Replace { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
@@ -134,8 +139,7 @@ impl Files {
 
     /// Schedules a rewrite if relocations, flushes and restarts have left many files, unless automatic rewrites are off.
     pub(super) fn limit_files<F>(&self, cx: &mut Context<'_, F>, folder: FolderFacts) {
-        let factor = if cx.config.aof_timestamp_enabled { TIMESTAMPS_FILES_FACTOR } else { 1 };
-        let is_over_limit = folder.increments_count > factor * (SPARE_FILES_COUNT + 2 * cx.facts.writers_count);
+        let is_over_limit = folder.increments_count > increments_count_max(cx);
         if is_over_limit && self.rewrite.is_none() && cx.config.auto_aof_rewrite_percentage > 0 {
             tracing::info!("Starting automatic rewriting of AOF on {} incremental files", folder.increments_count);
             cx.books.schedule();
@@ -247,4 +251,10 @@ impl Files {
             self.order(cx, *core, FileOrder::File { file: Box::new(file), succession: how.clone() });
         }
     }
+}
+
+/// How many incremental files a folder may have before they are rewritten.
+fn increments_count_max<F>(cx: &Context<'_, F>) -> usize {
+    let factor = if cx.config.aof_timestamp_enabled { TIMESTAMPS_FILES_FACTOR } else { 1 };
+    factor * (SPARE_FILES_COUNT + 2 * cx.facts.writers_count)
 }

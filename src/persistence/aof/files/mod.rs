@@ -291,7 +291,7 @@ impl Files {
                 cx.actions.push(Action::PublishRefusal);
             }
             FileReport::IsFull(is_full) => cx.books.note_full_buffer(core, is_full),
-            FileReport::Size { size_bytes, base_bytes } => cx.books.core_size(core, size_bytes, base_bytes),
+            FileReport::Size(size) => cx.books.core_size(core, size),
             FileReport::HasDoubts => cx.books.doubt(),
             FileReport::Closed => unreachable!("a core that was not told to end goes on"),
         }

@@ -1,5 +1,6 @@
 use super::*;
 use crate::base::core_id::CoreSet;
+use crate::persistence::aof::books::FileSize;
 use crate::persistence::aof::orders::{AppendFile, Boundary};
 
 fn cores() -> [CoreId; 2] {
@@ -75,7 +76,7 @@ fn job_of(actions: Vec<Action<()>>) -> Option<FolderJob> {
 fn files_that_grow_by_an_import_are_rewritten_after_it() {
     let mut bench = Bench::after_loading();
     cores().into_iter().for_each(|core| _ = bench.report(core, FileReport::Opened));
-    bench.books.core_size(CoreId::FIRST, 1 << 30, 1);
+    bench.books.core_size(CoreId::FIRST, FileSize { size_bytes: 1 << 30, base_bytes: 1, flush_bytes: 0 });
     for is_importing in [true, false] {
         bench.facts.is_importing = is_importing;
         bench.step(|files, cx| assert_eq!(files.begin_due_rewrite(cx), !is_importing));
@@ -127,6 +128,24 @@ fn a_taker_gets_its_file_when_the_givers_are_safe() {
     let file = AppendFile { sequence: 3, ..AppendFile::<()>::default() };
     bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Ok(Made { files: vec![file], base_bytes: 0 })));
     assert!(!bench.files.does_taker_wait());
+}
+
+#[test]
+fn only_a_long_series_of_flushes_leaves_enough_files_for_a_rewrite() {
+    for (increments_count, is_scheduled) in [(65, false), (128, false), (129, true)] {
+        let mut bench = Bench::new();
+        bench.config.aof_timestamp_enabled = true;
+        bench.files.keep_flushed_base(b"base".to_vec());
+        for core in cores() {
+            bench.report(core, FileReport::Switched { kind: SwitchKind::Flush, number: 1 });
+        }
+        for core in cores() {
+            bench.report(core, FileReport::IsDurable(Boundary::Switch(1)));
+        }
+        let folder = FolderFacts { increments_count, ..FolderFacts::default() };
+        bench.step(|files, cx| files.job_ended(cx, folder, Ok(Made { files: Vec::new(), base_bytes: 0 })));
+        assert_eq!(bench.books.is_scheduled() || bench.books.is_rewriting(), is_scheduled, "{increments_count}");
+    }
 }
 
 #[test]

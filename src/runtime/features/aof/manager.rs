@@ -71,8 +71,8 @@ impl Feature for ManagerDriver {
             }
             return;
         }
-        let figures = *host.core().log.file().stats();
-        report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
+        let size = host.core().log.file().size();
+        report(host, FileReport::Size(size));
         if retired::have_all_ended(host) {
             let needless = std::mem::take(&mut state_mut(host).needless);
             disk::remove(host, needless);

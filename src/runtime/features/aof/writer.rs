@@ -12,6 +12,7 @@ use crate::engine::blocking;
 use crate::engine::write_log::journal::JournalReader;
 use crate::engine::write_log::{Action, Event as FileEvent};
 use crate::persistence::aof::batching::{Batching, Due, Facts};
+use crate::persistence::aof::books::FileSize;
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::format::FileEnd;
 use crate::persistence::aof::hang::HangDetector;
@@ -41,7 +42,7 @@ pub struct WriterDriver {
     /// Faults that the disk must have from the end of this loop iteration on.
     faults: Vec<DiskFault>,
     /// What core 0 was last told of the size of this core's file.
-    told_bytes: (u64, u64),
+    told_size: FileSize,
     hang: HangDetector,
     waits: DurableWaits,
     /// This core's answers to itself: the ticket, and whether there are files.
@@ -86,12 +87,11 @@ impl Feature for WriterDriver {
             tail.remove_if_written();
         }
         host.first().iter_mut().for_each(offset_marks::tick);
-        let stats = *host.core().log.file().stats();
-        let (size_bytes, base_bytes) = (stats.size_bytes, stats.base_bytes);
-        let has_changed = stats.is_open && state(host).told_bytes != (size_bytes, base_bytes);
+        let size = host.core().log.file().size();
+        let has_changed = host.core().log.file().stats().is_open && state(host).told_size != size;
         if has_changed && host.core().view.id != CoreId::FIRST {
-            state_mut(host).told_bytes = (size_bytes, base_bytes);
-            emit(host, Event::FileChanged(FileReport::Size { size_bytes, base_bytes }));
+            state_mut(host).told_size = size;
+            emit(host, Event::FileChanged(FileReport::Size(size)));
         }
     }
 

@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut, Range};
 
 use slab::Slab;
 
+use super::audit::{Departed, Identity};
 use super::caching::Caching;
 use super::client::Client;
 use super::client_figures::{ClientFigures, MANY_CLIENTS, RoundSums};
@@ -28,6 +29,7 @@ pub struct Clients {
     /// The channels to which the clients of all cores have subscribed.
     pub subscriptions: Subscriptions,
     pub caching: Caching,
+    departed: Departed,
 }
 
 impl Deref for Clients {
@@ -91,6 +93,17 @@ impl Clients {
         let mut figures = ClientFigures::default();
         self.table.iter().for_each(|(_, client)| figures.count_in(client));
         figures
+    }
+
+    /// Keeps the address and the name of a client that has gone while a request of it runs.
+    pub fn remember(&mut self, departed: &Client) {
+        self.departed.add(departed);
+    }
+
+    /// The address and the name of a client of this core, which may have gone.
+    pub fn identity_of(&self, client: ClientRef) -> Identity {
+        let own = self.table.get(client.index as usize).filter(|own| own.id == client.id);
+        own.map(Identity::of).or_else(|| self.departed.find(client.id)).unwrap_or_default()
     }
 
     /// The clients of any core in MONITOR mode.

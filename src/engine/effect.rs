@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::audit::AuditEntry;
 use super::caching::Redirect;
 use super::delivery::Delivery;
 use super::scripts::{LibraryChange, ScriptMessage, ScriptUse};
@@ -105,6 +106,8 @@ pub enum Effect {
         client: ClientRef,
         refusal: Box<Refusal>,
     },
+    /// Say in the log who has run a command. The core that holds the client names it, and core 0 writes the line.
+    Audit(Box<AuditEntry>),
     /// A pause has changed, so the waiting clients must be checked again.
     PauseChanged,
     /// End the process, after a snapshot if one is required (core 0 only).

@@ -2,6 +2,7 @@
 //! statistics: calls, time, errors, the command logs and the latency monitor.
 
 use super::attention;
+use super::audit::AuditEntry;
 use super::call::{Call, Caller, ClientPort, PartialResult};
 use super::command_log::{LogEntry, LogKind};
 use super::context::{Context, DataContext};
@@ -17,7 +18,7 @@ use super::long_reads::EndedRead;
 use super::memory_limit;
 use super::origin::{Check, Origin};
 use super::routing;
-use super::row::{Handler, Run, handler_of};
+use super::row::{FirstHandler, Handler, Run, handler_of};
 use super::running;
 use super::slot_usage::SlotCost;
 use super::spec::{CommandResult, Flags, Group, Part, Trait};
@@ -105,7 +106,7 @@ fn handle_other(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, rema
             handle_as_owner(cx, call, handler)
         }
         Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) => handler(cx, &call.args),
-        Run::OnFirstCore(handler) => cx.on_first(|cx| handler(cx, &call.args)),
+        Run::OnFirstCore(handler) => handle_on_first(cx, call, handler),
         Run::OnKeys(_) | Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
             unreachable!("these are called elsewhere")
         }
@@ -125,6 +126,28 @@ fn with_context(
     let outcome = handler(&mut cx);
     *remarks = Remarks { is_recorded: cx.is_recorded, is_error_counted: cx.is_error_counted };
     outcome
+}
+
+/// Calls the handler of a command of core 0.
+#[inline(never)]
+fn handle_on_first(cx: &mut Context<'_>, call: &Call<'_>, handler: FirstHandler) -> CommandResult {
+    audited(cx, call, |cx| cx.on_first(|cx| handler(cx, &call.args)))
+}
+
+/// Calls `handler`. If that succeeds and the row asks for it, the log says who has sent the command.
+fn audited(
+    cx: &mut Context<'_>,
+    call: &Call<'_>,
+    handler: impl FnOnce(&mut Context<'_>) -> CommandResult,
+) -> CommandResult {
+    let entry = audit_entry(cx.core, call);
+    handler(cx)?;
+    cx.core.effects.extend(entry.map(Effect::Audit));
+    Ok(())
+}
+
+fn audit_entry(core: &Core, call: &Call<'_>) -> Option<Box<AuditEntry>> {
+    AuditEntry::of(call.command.spec(), &call.caller, &call.args, &core.view.accounts)
 }
 
 /// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
@@ -282,8 +305,16 @@ pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<PartialResult>, outpu
         _ => unreachable!("only rows that say so have parts"),
     };
     timed(core, call, slowest_ns, output, true, |core, call, output, remarks| {
-        with_context(core, call, output, remarks, merge)
+        with_context(core, call, output, remarks, |cx| audited(cx, call, merge))
     });
+}
+
+/// Takes the place of [`merge`] if the client has gone. The shares have run all the same, so the log must name it.
+pub fn drop_shares(core: &mut Core, call: &Call<'_>, shares: &[PartialResult]) {
+    if shares.iter().all(|share| share.part.is_ok()) {
+        let entry = audit_entry(core, call);
+        core.effects.extend(entry.map(Effect::Audit));
+    }
 }
 
 /// Runs a command of every core without the other cores: in a script or a transaction, or with their keys on loan. If

@@ -13,6 +13,7 @@ pub mod access;
 pub mod accounts;
 pub mod arguments;
 pub mod attention;
+pub mod audit;
 pub mod blocking;
 pub mod caching;
 pub mod call;

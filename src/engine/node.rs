@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::accounts::log::RefusalLog;
+use super::audit::AuditLog;
 use super::disk_waits::DiskWaits;
 use super::error::CommandError;
 use super::host::Host;
@@ -31,6 +32,7 @@ pub struct Node {
     pub disk_waits: DiskWaits,
     /// ACL LOG.
     pub refusals: RefusalLog,
+    pub audit: AuditLog,
     /// With `cluster-enabled yes`, or in a failover group.
     pub cluster: Option<Box<Membership>>,
     /// Slots whose keys are being counted, because they are to be another node's.

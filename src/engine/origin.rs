@@ -59,6 +59,8 @@ pub enum Check {
     ReplicaWait,
     /// The reply waits for the append-only file. A script waits as a whole.
     FileWait,
+    /// The log says who has sent an administrative command.
+    Audit,
 }
 
 const ORIGINS_COUNT: usize = Origin::Migration as usize + 1;
@@ -70,7 +72,7 @@ const NO: bool = false;
 /// The primary and a file skip every check, because their commands have run before and must have the same effect here.
 /// An unknown command or a wrong number of arguments is an error for every origin.
 #[rustfmt::skip]
-const TABLE: [(Check, [bool; ORIGINS_COUNT]); 16] = [
+const TABLE: [(Check, [bool; ORIGINS_COUNT]); 17] = [
     //                        client       primary      file         migration
     //                        own  script  own  script  own  script  own
     (Check::Authentication,  [YES, NO,     NO,  NO,     NO,  NO,     NO ]),
@@ -89,6 +91,7 @@ const TABLE: [(Check, [bool; ORIGINS_COUNT]); 16] = [
     (Check::Consequences,    [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
     (Check::ReplicaWait,     [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
     (Check::FileWait,        [YES, NO,     NO,  NO,     NO,  NO,     YES]),
+    (Check::Audit,           [YES, YES,    NO,  NO,     NO,  NO,     NO ]),
 ];
 
 /// The checks that come before the handler, at the entry of an origin, are the first rows of the table.

@@ -1,6 +1,6 @@
-//! Secrets in requests: what MONITOR and the slow log must not show.
+//! Secrets in requests: what MONITOR, the slow log and the log must not show.
 //!
-//! Called by `monitor` and `execute` with a request that they are about to show; it changes nothing else.
+//! Called by `monitor`, `audit` and `execute` with a request that they are about to show; it changes nothing else.
 
 use super::spec::{CommandSpec, Trait};
 use crate::config::{self, Config};

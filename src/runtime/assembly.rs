@@ -278,6 +278,7 @@ fn new_node(
         replication: new_replication(&setup.config, random, setup.facts.cores_count),
         host: Box::new(host::Process::new(setup.census.clone(), acceptor)),
         refusals: Default::default(),
+        audit: Default::default(),
         links: HashMap::default(),
         lifeline: None,
         readiness: Default::default(),

@@ -13,8 +13,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "parts of a core",
-        "caching client client_figures clients command_log defragmentation delivery disk_waits durations effect holds host \
-         hot_key_session key_locks key_users latency long_reads memory node node_search observed own_expiries readiness \
+        "audit caching client client_figures clients command_log defragmentation delivery disk_waits durations effect holds \
+         host hot_key_session key_locks key_users latency long_reads memory node node_search observed own_expiries readiness \
          running scheduler scripts series_task slot_usage stall_watch stalls stats subscriptions view waiters watch write_log",
     ),
     ("the core", "core"),

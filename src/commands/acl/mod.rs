@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "acl|deluser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
-        traits: &[Trait::SecretArguments],
+        traits: &[Trait::SecretArguments, Trait::Audited],
         summary: "Deletes users and closes their connections.",
         complexity: "O(N) where N is the number of clients",
         syntax: "username [username ...]",
@@ -98,6 +98,7 @@ pub const COMMANDS: &[CommandRow] = &[
     CommandRow {
         name: "acl|load",
         flags: ADMIN,
+        traits: &[Trait::Audited],
         summary: "Replaces all users with those of the ACL file.",
         run: Run::OnFirstCore(users::load),
         ..OF_ALL_USERS
@@ -114,6 +115,7 @@ pub const COMMANDS: &[CommandRow] = &[
     },
     CommandRow {
         name: "acl|save",
+        traits: &[Trait::Audited],
         summary: "Writes all users to the ACL file.",
         run: Run::OnFirstCore(users::save),
         ..OF_ALL_USERS
@@ -122,7 +124,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "acl|setuser",
         arity: Arity::AtLeast(3),
         flags: ADMIN,
-        traits: &[Trait::SecretArguments],
+        traits: &[Trait::SecretArguments, Trait::Audited],
         summary: "Creates a user or changes its rules.",
         complexity: "O(N) where N is the number of rules of the user",
         syntax: "username [rule [rule ...]]",

@@ -7,11 +7,14 @@ use crate::base::slot::Slot;
 use crate::commands::data::arguments::unknown_form;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
+use crate::engine::audit::AuditEntry;
 use crate::engine::context::{Context, DataContext};
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::flush::RECORDED_KEYS_MAX;
 use crate::engine::origin::Check;
 use crate::engine::spec::CommandResult;
+use crate::engine::table::table;
 use crate::engine::write_log::note_flush_records;
 use crate::keyspace::{Disposal, Key};
 use crate::resp::{Args, wire_bytes};
@@ -38,6 +41,10 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     let recorded_bytes = remove_keys(&mut cx.data(), slot, in_background);
     note_flush_records(&mut cx.core.log, recorded_bytes);
+    // `execute` does this only for commands of core 0 or of all cores, because scripts share this kind of row.
+    let spec = table().find_request(args).map(|command| command.spec());
+    let entry = spec.and_then(|spec| AuditEntry::of(spec, &cx.caller, args, &cx.core.view.accounts));
+    cx.core.effects.extend(entry.map(Effect::Audit));
     cx.reply.ok();
     Ok(())
 }

@@ -42,7 +42,7 @@ pub const COMMANDS: &[CommandRow] = &[
     CommandRow {
         name: "cluster|cancelslotmigrations",
         flags: ADMIN,
-        traits: &[Trait::UsesAllDatabases],
+        traits: &[Trait::UsesAllDatabases, Trait::Audited],
         since: "9.0.0",
         summary: "Gives up all moves of slots that this node is the source of.",
         complexity: "O(N) where N is the number of moves",
@@ -63,7 +63,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "cluster|migrateslots",
         arity: Arity::AtLeast(4),
         flags: ADMIN,
-        traits: &[Trait::UsesAllDatabases],
+        traits: &[Trait::UsesAllDatabases, Trait::Audited],
         since: "9.0.0",
         summary: "Moves slots of this node to others, with their keys.",
         complexity: "O(N) where N is the number of slots in the ranges",

@@ -146,7 +146,7 @@ const FLUSHDB: CommandRow = CommandRow {
     name: "flushdb",
     arity: Arity::AtLeast(1),
     flags: FLAGS,
-    traits: &[Trait::Flushes],
+    traits: &[Trait::Flushes, Trait::Audited],
     keys: Keys::None,
     group: Group::Server,
     since: "1.0.0",
@@ -160,7 +160,7 @@ pub const COMMANDS: &[CommandRow] = &[
     FLUSHDB,
     CommandRow {
         name: "flushall",
-        traits: &[Trait::Flushes, Trait::UsesAllDatabases],
+        traits: &[Trait::Flushes, Trait::UsesAllDatabases, Trait::Audited],
         summary: "Removes all keys of all databases.",
         complexity: "O(N) in the number of keys",
         run: Run::OnEveryCore { part: flushall_part, merge: answer_ok },

@@ -34,7 +34,7 @@ pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "swapdb",
     arity: Arity::Exactly(3),
     flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE),
-    traits: &[Trait::NeedsAllKeys, Trait::SwapsDatabases],
+    traits: &[Trait::NeedsAllKeys, Trait::SwapsDatabases, Trait::Audited],
     keys: Keys::None,
     group: Group::Server,
     since: "4.0.0",

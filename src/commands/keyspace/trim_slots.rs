@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "trimslots",
     arity: Arity::AtLeast(5),
     flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE),
-    traits: &[Trait::UsesAllDatabases],
+    traits: &[Trait::UsesAllDatabases, Trait::Audited],
     keys: Keys::None,
     group: Group::Server,
     since: "8.4.0",

@@ -7,7 +7,7 @@ use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::row::{CommandRow, Run};
-use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys};
+use crate::engine::spec::{Arity, CommandResult, Flags, Group, Keys, Trait};
 use crate::replication::failover::{Failover, Stage};
 use crate::resp::Args;
 
@@ -15,7 +15,7 @@ pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "failover",
     arity: Arity::AtLeast(1),
     flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::AT_BARRIER).and(Flags::ALL_CORES),
-    traits: &[],
+    traits: &[Trait::Audited],
     keys: Keys::None,
     group: Group::Server,
     since: "6.2.0",

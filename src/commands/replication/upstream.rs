@@ -164,7 +164,7 @@ const REPLICAOF: CommandRow = CommandRow {
         .and(Flags::NO_ASYNC_LOADING)
         .and(Flags::AT_BARRIER)
         .and(Flags::ALL_CORES),
-    traits: &[Trait::ChangesRole, Trait::NeedsAllKeys],
+    traits: &[Trait::ChangesRole, Trait::NeedsAllKeys, Trait::Audited],
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",
@@ -179,7 +179,7 @@ pub const COMMANDS: &[CommandRow] = &[
     REPLICAOF,
     CommandRow {
         name: "slaveof",
-        traits: &[Trait::ChangesRole, Trait::NeedsAllKeys],
+        traits: &[Trait::ChangesRole, Trait::NeedsAllKeys, Trait::Audited],
         since: "1.0.0",
         summary: "Makes the node a replica of another one, or a primary.",
         ..REPLICAOF

@@ -394,6 +394,7 @@ pub const COMMANDS: &[CommandRow] = &[
         name: "ft.config|set",
         arity: Arity::AtLeast(3),
         flags: SETTING.flags.and(Flags::ADMIN).and(Flags::NOSCRIPT),
+        traits: &[Trait::Audited],
         summary: "Changes a setting of search by its name in Redis Stack.",
         syntax: "option value",
         run: Run::OnFirstCore(settings::set),

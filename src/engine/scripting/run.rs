@@ -5,6 +5,7 @@ use super::call::{self, Interruption, Run};
 use crate::base::consumers::Consumer;
 use crate::base::slot::Slot;
 use crate::base::user_data;
+use crate::engine::audit;
 use crate::engine::call::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
@@ -87,6 +88,8 @@ pub(super) fn now_us() -> u64 {
 /// Writes a line of `redis.log`. Its level goes from 0 (debug) to 3 (warning).
 pub(super) fn log(level: u8, line: &[u8]) {
     let line = user_data::text(line);
+    // A script must not write what looks like the node's account of a command.
+    let line = if line.contains(audit::MARK) { format!("From a script: {line}") } else { line };
     match level {
         0 => tracing::trace!("{line}"),
         1 => tracing::debug!("{line}"),

@@ -88,6 +88,8 @@ pub enum Trait {
     DiscardsFieldset,
     /// It removes all fieldsets of its client.
     DiscardsAllFieldsets,
+    /// The log says who has run it (`audit`). It flushes, or changes settings, users, roles or slots.
+    Audited,
     /// All arguments behind its name are secrets (`redact`).
     SecretArguments,
     /// Its option AUTH has a user and a password.

@@ -106,6 +106,9 @@ impl CoreServer {
         if own.monitor {
             self.departures().monitor_left(client);
         }
+        if connection.pending.has_running() {
+            self.core.clients.remember(&own);
+        }
         if own.has_footprint || connection.pending.has_running() {
             self.departures().announce(client, Departure::Gone);
         } else if connection.is_waiting {

@@ -8,6 +8,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::acl::log::client_line;
 use crate::engine::accounts::log::Refusal;
+use crate::engine::audit::AuditEntry;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::LogEntry;
@@ -89,6 +90,7 @@ impl CoreServer {
             Effect::Close { index, reason } => self.departures().close(index, reason),
             Effect::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
             Effect::Refused { client, refusal } => log_refusal(&mut self.core, &mut self.mesh, client, refusal, None),
+            Effect::Audit(entry) => log_audit(&mut self.core, &mut self.mesh, entry),
             Effect::PauseChanged => self.has_pause_changed = true,
             Effect::Shutdown(options) => shutdown::begin(self, options, None),
             Effect::CallShutdownOff => {
@@ -162,6 +164,20 @@ pub fn log_refusal(
             let next = if client_line.is_some() { CoreId::FIRST } else { client.core };
             mesh.send(next, Message::Refused { client, refusal, client_line });
         }
+    }
+}
+
+/// Takes an entry to the core of its client, which names the client, and from there to core 0, which logs it.
+pub fn log_audit(core: &mut Core, mesh: &mut Mesh<Message>, mut entry: Box<AuditEntry>) {
+    if entry.identity.is_none() {
+        if entry.client.core != core.view.id {
+            return mesh.send(entry.client.core, Message::Audit(entry));
+        }
+        entry.identity = Some(core.clients.identity_of(entry.client));
+    }
+    match &mut core.node {
+        Some(node) => node.audit.add(entry, core.time.clock.monotonic()),
+        None => mesh.send(CoreId::FIRST, Message::Audit(entry)),
     }
 }
 

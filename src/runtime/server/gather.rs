@@ -252,7 +252,7 @@ impl CoreServer {
             return;
         }
         let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
-        let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
+        let (call, shares) = (call.as_call(), Vec::from_iter(shares.into_iter().flatten()));
         // The cores of the shares have told the client which files to wait for.
         let scope = ReplyScope::new(&self.core.log, KeyScope::None);
         if call.command.spec().run.is_for_first_core() {
@@ -265,6 +265,8 @@ impl CoreServer {
         } else if matches!(call.command.spec().group, Group::PubSub | Group::Connection) {
             // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
             self.departures().announce(target.client, Departure::Gone);
+        } else {
+            execute::drop_shares(&mut self.core, &call, &shares);
         }
         self.carry_out_effects();
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::backlog::Pinned;
-use super::effects::{log_command, log_refusal};
+use super::effects::{log_audit, log_command, log_refusal};
 use super::limits::evict_client;
 use super::message::Message;
 use super::replies::replies_at_once;
@@ -252,6 +252,7 @@ impl CoreServer {
             Message::Refused { client, refusal, client_line } => {
                 log_refusal(&mut self.core, &mut self.mesh, client, refusal, client_line)
             }
+            Message::Audit(entry) => log_audit(&mut self.core, &mut self.mesh, entry),
             Message::FreeMemory => {}
             Message::Feature(message) => features::receive(self, from, *message),
             Message::Connection(accepted) => self.assign(self.core.view.id, *accepted),

@@ -9,6 +9,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
 use crate::base::immutable::Immutable;
 use crate::engine::accounts::log::Refusal;
+use crate::engine::audit::AuditEntry;
 use crate::engine::caching::Redirect;
 use crate::engine::call::{Caller, OwnedCall, PartialResult};
 use crate::engine::client::Client;
@@ -191,6 +192,8 @@ pub enum Message {
         refusal: Box<Refusal>,
         client_line: Option<Vec<u8>>,
     },
+    /// A line for the log. The core of the client adds its identity, and sends it on to core 0.
+    Audit(Box<AuditEntry>),
     /// The receiver runs what waits for its suspended script now.
     RunDeferred,
     /// About one of the `features`.

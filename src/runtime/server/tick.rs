@@ -85,6 +85,7 @@ impl CoreServer {
             if let Some(mut core) = self.core.require_first() {
                 let clock = core.time.clock;
                 readiness::observe(core.node_mut(), &clock);
+                core.node_mut().audit.tick(clock.monotonic());
             }
             // A `maxmemory` that does not fit may have been set for a container that has just been enlarged.
             let may_have_grown = self.core.view.allowances().data_limit_bytes() >= self.core.memory.system_bytes;

@@ -136,7 +136,8 @@ fn keys_and_client_names_are_shown_only_on_request() {
         let log = server.log();
         assert!(log.contains(&format!("RESTORE of key {shown}: ")), "{log}");
         assert_eq!(log.matches(&format!(" name={shown}')")).count(), 2, "{log}");
-        client.must("CONFIG SET hide-user-data-from-log no");
+        // The line for this command names its client already.
+        server.connect().must("CONFIG SET hide-user-data-from-log no");
     }
     assert!(!server.log().contains("secret"), "{}", server.log());
 }
@@ -168,4 +169,43 @@ fn a_user_name_in_the_primarys_refusal_is_hidden() {
     replica.connect().must(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
     assert!(holds_within(LIMIT, || replica.log().contains("NOPERM *redacted*")), "{}", replica.log());
     assert!(!replica.log().contains("secret"), "{}", replica.log());
+}
+
+#[test]
+fn only_the_node_that_a_client_has_asked_names_it() {
+    if !Kind::Slotcore.is_slotcore() {
+        return;
+    }
+    let audit_lines = |server: &Server| {
+        Vec::from_iter(server.log().lines().filter_map(|line| Some(line.split_once("Audit: ")?.1.to_owned())))
+    };
+    let mut primary = Server::slotcore(&["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
+    let replica = Server::slotcore(&["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+    assert!(holds_within(LIMIT, || replica.connect().info("master_link_status").as_deref() == Some("up")));
+    let client = &mut primary.connect();
+    client.must("CLIENT SETNAME app");
+    let info = client.must("CLIENT INFO").text();
+    let [id, address] = ["id=", "addr="].map(|name| info.split(' ').find(|one| one.starts_with(name)).expect(name));
+    for (line, names, shown) in [
+        ("CONFIG SET hz 20", ["*redacted*"; 2], "CONFIG SET hz *redacted*"),
+        ("CONFIG SET hide-user-data-from-log no", ["default", "app"], "CONFIG SET hide-user-data-from-log no"),
+        ("CONFIG SET masterauth secret", ["default", "app"], "CONFIG SET masterauth (redacted)"),
+        ("SWAPDB 0 1", ["default", "app"], "SWAPDB 0 1"),
+        ("FLUSHDB", ["default", "app"], "FLUSHDB"),
+    ] {
+        client.must(line);
+        let expected = format!("user={} {address} name={} {id} db=0 cmd={shown}", names[0], names[1]);
+        assert!(holds_within(LIMIT, || audit_lines(&primary).last() == Some(&expected)), "{}", primary.log());
+    }
+    client.pipeline(&["FLUSHDB"; 20]);
+    client.must("SET last 1");
+    assert!(holds_within(LIMIT, || replica.connect().must("EXISTS last").integer() == 1));
+    assert_eq!(audit_lines(&replica), [""; 0]);
+
+    primary.stop();
+    let before = audit_lines(&primary);
+    assert!(before.iter().any(|line| line.contains(" more, the last: ")), "{before:?}");
+    primary.restart();
+    assert!(holds_within(LIMIT, || primary.connect().line("EXISTS last").to_string() == ":1"));
+    assert!(before.starts_with(&audit_lines(&primary)), "{}", primary.log());
 }

@@ -5,6 +5,7 @@
 
 mod accepting;
 mod all_keys;
+mod audit;
 mod background;
 mod barrier;
 mod blocking;

@@ -23,7 +23,7 @@ pub const COMMANDS: &[CommandRow] = &[CommandRow {
     name: "cluster|migration",
     arity: Arity::AtLeast(4),
     flags: ADMIN,
-    traits: &[Trait::UsesAllDatabases, Trait::HasStatusForm],
+    traits: &[Trait::UsesAllDatabases, Trait::HasStatusForm, Trait::Audited],
     since: "8.4.0",
     summary: "Moves slots to this node with their keys, and shows or cancels such moves.",
     complexity: "O(N) where N is the number of slots in the ranges",

@@ -47,7 +47,8 @@ impl WakeFd for WakeFlag {
 struct PendingSend {
     connection: u32,
     socket: RawFd,
-    bytes: Vec<u8>,
+    /// A real backend makes no such copy.
+    bytes: Uncounted,
     mode: SendMode,
 }
 
@@ -178,7 +179,7 @@ impl Backend for SimulatedBackend {
                 pieces.collect::<Vec<_>>().concat()
             },
         };
-        self.sends.push(PendingSend { connection, socket, bytes, mode });
+        self.sends.push(PendingSend { connection, socket, bytes: bytes.into(), mode });
     }
 
     unsafe fn write_file(&mut self, write: FileWrite) {

@@ -7,10 +7,11 @@ use crate::cluster::script::{sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, wait_until};
 use crate::run::simulate;
 
-/// Starts a primary, and a replica that measures its resident size.
+/// Starts a primary and a replica. Simulated waste fills the containers of all nodes, so only the replica limits its work.
 fn primary_and_replica(seed: u64) -> [Node; 2] {
     let cluster = Cluster::unjoined(2, &with_cores(seed, "--cluster-enabled no"));
     let [primary, replica] = cluster.first();
+    primary.must("CONFIG SET maxmemory-work 0");
     replica.must(&format!("CONFIG SET maxmemory {} maxmemory-work auto activedefrag yes", usable_bytes().unwrap() / 2));
     replica.must(&format!("REPLICAOF {} {}", primary.address().ip(), primary.address().port()));
     primary.must("SET first 1");

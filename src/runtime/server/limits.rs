@@ -178,11 +178,12 @@ impl Limits {
 }
 
 impl CoreServer {
-    /// Measures the work before a turn, if the budget has no room for a large request on each core. Other cores may have used it up
-    /// while this one slept.
+    /// Comes before a turn. Other cores or processes may have used up the room while this core slept.
     #[inline]
-    pub fn refresh_tight_budget(&mut self) {
-        if self.core.memory.work.is_tight() && self.core.view.active_cores > 1 {
+    pub fn refresh_room(&mut self) {
+        if self.core.memory.backstop().is_due(self.core.time.clock.monotonic_us() / 1000) {
+            self.follow_backstop();
+        } else if self.core.memory.work.is_tight() && self.core.view.active_cores > 1 {
             memory_limit::update_budget(&mut self.core);
         }
     }

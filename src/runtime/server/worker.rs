@@ -208,7 +208,7 @@ impl<B: Backend> Worker<B> {
         self.server.begin_pass();
         if !self.server.mesh.loans.is_waiting() {
             features::begin_turn(&mut self.server);
-            self.server.refresh_tight_budget();
+            self.server.refresh_room();
         }
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
         let worked =

@@ -3,7 +3,7 @@
 //! Each piece of work has a *ticket* from one counter, which it keeps until it ends. The *head* of the line is the oldest work of
 //! the node that waits or is still growing.
 //!
-//! - Any work goes on while all work together leaves half of the memory free.
+//! - Any work goes on while all work together leaves half of the room free, and three quarters of a budget.
 //! - Work that fits beside the head passes the line. Unless its size is certain, it must leave most of the memory free.
 //! - The head goes on if it fits. Otherwise it waits while memory is about to return: from replies that are being sent, from
 //!   slow clients that hold nearly all of it, or by the `backstop`. Then it goes on without room, and its limit in `work` decides
@@ -287,7 +287,7 @@ impl CoreMemory {
         let reserved_bytes = self.ledger.reserved().get() as usize;
         let free_bytes = work.spare_bytes().saturating_sub(reserved_bytes);
         let taken_bytes = (work.used_bytes() + reserved_bytes).saturating_add(need.bytes);
-        if !work.is_on() || !line.has_waiters && taken_bytes <= free_bytes.saturating_sub(need.bytes) {
+        if !work.is_on() || !line.has_waiters && !work.is_much(taken_bytes, free_bytes.saturating_sub(need.bytes)) {
             return Ok(());
         }
         let moving_bytes = size(line.transit.moving_bytes);
@@ -313,8 +313,12 @@ impl CoreMemory {
         let must_wait = match need.purpose {
             // The head may wait for this very work, which its client has sent to another core.
             _ if is_behind && head.client_id == client_id && client_id != 0 => false,
+            // The head may grow too, and a budget has no margin for that.
+            Purpose::Job if is_behind && work.has_own_budget() => true,
             _ if is_behind => need.passing_bytes() > free_bytes.saturating_sub(kept_bytes),
             Purpose::Upload | Purpose::Copies if has_backstop && self.awaits_backstop(need) => true,
+            // Its size is a guess, so replies leave as much free as they hold.
+            Purpose::Reply | Purpose::Job if has_moving && moving_bytes > free_bytes => true,
             _ if need.bytes <= free_bytes => false,
             Purpose::Pipeline => self.backstop.holds_writers(),
             Purpose::Reply | Purpose::Job => has_moving && moving_bytes > free_bytes / 4 || line.is_blocked,

@@ -220,7 +220,12 @@ impl WorkBudget {
         self.figures.share_bytes > 512 << 20
     }
 
-    /// Whether the work and its reservations take more than is free.
+    /// Whether work of `taken_bytes` must pass the line. Beside a budget there is no margin for wrong guesses, so that is earlier.
+    pub(super) fn is_much(&self, taken_bytes: usize, free_bytes: usize) -> bool {
+        taken_bytes > if self.has_own_budget() { free_bytes / 3 } else { free_bytes }
+    }
+
+    /// Whether all work and its reservations are so much.
     #[inline]
     pub fn is_short(&self) -> bool {
         self.figures.is_short
@@ -395,7 +400,8 @@ impl CoreMemory {
             .max(running_bytes.max(LARGE_REQUEST_BYTES));
         work.figures.share_bytes =
             if work.is_on() { share_bytes.min(work.limit_bytes(Use::Reply)) } else { usize::MAX };
-        work.figures.is_short = work.is_on() && work.figures.used_bytes + work.figures.reserved_bytes > free_bytes;
+        work.figures.is_short =
+            work.is_on() && work.is_much(work.figures.used_bytes + work.figures.reserved_bytes, free_bytes);
         if work.line.has_job_waited.get() {
             guards.note_poll(Guard::WorkMemory, now_us, JOB_POLL_MS_MAX * 1000);
         }

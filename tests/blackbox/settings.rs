@@ -83,7 +83,7 @@ fn a_limit_below_what_is_in_use_is_warned_of_once() {
     client.must("CONFIG SET maxmemory 1");
     client.must("CONFIG SET maxmemory 0");
     let log = server.log();
-    assert_eq!(log.lines().filter(|line| line.contains("maxmemory")).count(), 1, "{log}");
+    assert_eq!(log.lines().filter(|line| line.contains("# maxmemory")).count(), 1, "{log}");
 }
 
 #[test]

@@ -308,17 +308,18 @@ impl CoreMemory {
                 Purpose::Copies | Purpose::Job | Purpose::Pipeline => true,
             };
         let has_moving = moving_bytes >= LARGE_WORK_BYTES;
+        let is_mostly_moving = has_moving && moving_bytes > free_bytes;
         // The backstop makes room only for the head, and for the margin.
         let has_backstop = head.ticket >= ticket || self.backstop.holds_writers();
         let must_wait = match need.purpose {
             // The head may wait for this very work, which its client has sent to another core.
             _ if is_behind && head.client_id == client_id && client_id != 0 => false,
-            // The head may grow too, and a budget has no margin for that.
-            Purpose::Job if is_behind && work.has_own_budget() => true,
+            // A budget has no margin for a head that grows. That head lets replies leave, unless others would replace them.
+            Purpose::Job if work.has_own_budget() && (is_behind || is_mostly_moving && !line.has_waiters) => true,
             _ if is_behind => need.passing_bytes() > free_bytes.saturating_sub(kept_bytes),
             Purpose::Upload | Purpose::Copies if has_backstop && self.awaits_backstop(need) => true,
             // Its size is a guess, so replies leave as much free as they hold.
-            Purpose::Reply | Purpose::Job if has_moving && moving_bytes > free_bytes => true,
+            Purpose::Reply if is_mostly_moving => true,
             _ if need.bytes <= free_bytes => false,
             Purpose::Pipeline => self.backstop.holds_writers(),
             Purpose::Reply | Purpose::Job => has_moving && moving_bytes > free_bytes / 4 || line.is_blocked,

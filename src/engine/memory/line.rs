@@ -12,8 +12,9 @@
 use std::cell::Cell;
 use std::ops::{Add, Sub};
 
+use super::backstop::SOCKET_BYTES_MIN;
 use super::ledger::{Figure, Sum};
-use super::measure::size;
+use super::measure::{MARGIN_BYTES, size};
 use super::state::CoreMemory;
 use super::work::{HUGE_BYTES, LARGE_WORK_BYTES, Use};
 use crate::base::consumers::Consumer;
@@ -232,6 +233,12 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// What an upload must leave free to pass. Uploads that wait go on filling their sockets, which cgroup v2 charges.
+    fn socket_bytes(&self, purpose: Purpose) -> usize {
+        let unfilled_bytes = if purpose == Purpose::Upload { size(self.transit.unfilled_bytes) } else { 0 };
+        (unfilled_bytes / (UPLOAD_STEP_BYTES / SOCKET_BYTES_MIN)).min(2 * MARGIN_BYTES)
+    }
+
     /// Whether work of this core waits. No other core tells this one when there is room.
     #[inline]
     pub fn is_waiting(&self) -> bool {
@@ -286,8 +293,11 @@ impl CoreMemory {
         let (work, line) = (&self.work, &self.work.line);
         let reserved_bytes = self.ledger.reserved().get() as usize;
         let free_bytes = work.spare_bytes().saturating_sub(reserved_bytes);
+        let free_to_pass_bytes = free_bytes.saturating_sub(line.socket_bytes(need.purpose));
         let taken_bytes = (work.used_bytes() + reserved_bytes).saturating_add(need.bytes);
-        if !work.is_on() || !line.has_waiters && !work.is_much(taken_bytes, free_bytes.saturating_sub(need.bytes)) {
+        if !work.is_on()
+            || !line.has_waiters && !work.is_much(taken_bytes, free_to_pass_bytes.saturating_sub(need.bytes))
+        {
             return Ok(());
         }
         let moving_bytes = size(line.transit.moving_bytes);
@@ -316,7 +326,7 @@ impl CoreMemory {
             _ if is_behind && head.client_id == client_id && client_id != 0 => false,
             // A budget has no margin for a head that grows. That head lets replies leave, unless others would replace them.
             Purpose::Job if work.has_own_budget() && (is_behind || is_mostly_moving && !line.has_waiters) => true,
-            _ if is_behind => need.passing_bytes() > free_bytes.saturating_sub(kept_bytes),
+            _ if is_behind => need.passing_bytes() > free_to_pass_bytes.saturating_sub(kept_bytes),
             Purpose::Upload | Purpose::Copies if has_backstop && self.awaits_backstop(need) => true,
             // Its size is a guess, so replies leave as much free as they hold.
             Purpose::Reply if is_mostly_moving => true,
@@ -408,6 +418,16 @@ mod tests {
         assert_eq!((first.bytes(), sum.get()), (20, 20));
         drop(first);
         assert_eq!(sum.get(), 0);
+    }
+
+    #[test]
+    fn an_upload_leaves_room_for_the_sockets_of_incomplete_ones() {
+        let kib = |mib: i64, purpose| {
+            let transit = Transit { unfilled_bytes: mib << 20, ..Transit::default() };
+            Line { transit, ..Line::default() }.socket_bytes(purpose) >> 10
+        };
+        assert_eq!([0, 100, 1000].map(|mib| kib(mib, Purpose::Upload)), [0, 100 * 128, 16 << 10]);
+        assert_eq!(kib(100, Purpose::Reply), 0);
     }
 
     #[test]

@@ -37,8 +37,8 @@ struct Claim {
     request: u64,
     need: Need,
     state: State,
-    /// In monotonic milliseconds: when it began, and when it began to wait, or last made progress.
-    begun_ms: u64,
+    /// In monotonic milliseconds: when it was first granted, and when it began to wait, or last made progress.
+    granted_ms: Option<u64>,
     since_ms: u64,
 }
 
@@ -71,6 +71,7 @@ impl Claim {
         if is_granted || !matches!(self.state, State::Waiting) {
             self.since_ms = now_ms;
         }
+        self.granted_ms = self.granted_ms.or(is_granted.then_some(now_ms));
         let until_bytes = self.need.own_bytes.saturating_add(self.need.step_bytes());
         self.state = match result {
             Ok(reservation) => State::Granted { reservation: Some(reservation), until_bytes },
@@ -132,10 +133,10 @@ impl Claims {
         self.claims.iter().find(|claim| claim.client.id == client.id).map(|claim| claim.need.purpose)
     }
 
-    /// The clients whose input is growing, each with the monotonic millisecond at which its claim began.
+    /// The clients whose input is growing, each with the monotonic millisecond at which its claim was first granted.
     pub fn uploaders(&self) -> impl Iterator<Item = (ClientRef, u64)> {
         let growing = self.claims.iter().filter(|claim| claim.is_for_input() && !claim.holds_client());
-        growing.map(|claim| (claim.client, claim.begun_ms))
+        growing.filter_map(|claim| Some((claim.client, claim.granted_ms?)))
     }
 
     /// Notes that the input of a client's request has grown to so many bytes. Returns false unless its reservation covers more.
@@ -251,7 +252,7 @@ pub fn ask(server: &mut CoreServer, client: ClientRef, request: u64, need: Need)
         _ => {
             place.into_iter().for_each(|place| drop(claims.remove(place)));
             let ticket = core.memory.ledger().next_ticket();
-            claims.push(Claim { client, ticket, request, need, state: State::New, begun_ms: now_ms, since_ms: now_ms });
+            claims.push(Claim { client, ticket, request, need, state: State::New, granted_ms: None, since_ms: now_ms });
             claims.len() - 1
         }
     };

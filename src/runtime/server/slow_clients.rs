@@ -158,18 +158,18 @@ pub fn victim(
             || has_too_many_names(work, client)
             || has_stopped_reading(client, connection) && is_too_much() && (!work.is_exhausted() || is_hopeless())
     };
-    let is_endless = |client: &Client, connection: &Connection, begun_ms: u64| {
+    let is_endless = |client: &Client, connection: &Connection, granted_ms: u64| {
         let is_awaited = || waited_ms(client) >= WAIT_MS_MAX && memory.ledger().head().client_id == client.id;
         connection.input.parser.arrived_bytes() >= HUGE_BYTES && is_hopeless()
-            || now_ms >= begun_ms + WAIT_MS_MAX && is_awaited()
+            || now_ms >= granted_ms + WAIT_MS_MAX && is_awaited()
     };
     let closable = |index: u32| {
         let found = core.clients.get(index as usize).zip(connections.get(index));
         found.filter(|(client, _)| !(client.no_evict || client.is_node() || client.is_gone()))
     };
     let slow = indexes.filter_map(closable).filter(|(it, own)| blocks(it, own) || is_overrun && hoards(it, own));
-    let uploading = claims.uploaders().filter_map(|(client, begun_ms)| {
-        closable(client.index).filter(|(it, own)| it.id == client.id && is_endless(it, own, begun_ms))
+    let uploading = claims.uploaders().filter_map(|(client, granted_ms)| {
+        closable(client.index).filter(|(it, own)| it.id == client.id && is_endless(it, own, granted_ms))
     });
     let (client, _) = slow
         .chain(uploading)

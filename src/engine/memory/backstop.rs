@@ -52,6 +52,8 @@ struct Facts {
     reachable_bytes: usize,
     /// A snapshot keeps old values. The waste among them cannot return before it has saved them.
     has_snapshot_copies: bool,
+    /// Rounds of defragmentation are under way. They return their pages only at their end.
+    is_defragmenting: bool,
 }
 
 /// A size, and the monotonic millisecond at which it was found.
@@ -143,7 +145,8 @@ impl Backstop {
         if !goes_on || restarts || available_bytes >= self.progress.bytes + PROGRESS_BYTES {
             self.progress = Finding { bytes: available_bytes, at_ms: now_ms };
         }
-        let limits = [(&mut self.stuck, WRITERS_PATIENCE_MS), (&mut self.head_stuck, HEAD_PATIENCE_MS)];
+        let writers_ms = if facts.is_defragmenting { HEAD_PATIENCE_MS } else { WRITERS_PATIENCE_MS };
+        let limits = [(&mut self.stuck, writers_ms), (&mut self.head_stuck, HEAD_PATIENCE_MS)];
         for (kind, (stuck, patience_ms)) in limits.into_iter().enumerate() {
             if !had_waits[kind] {
                 self.waits_begun_ms[kind] = now_ms;
@@ -202,6 +205,7 @@ impl CoreMemory {
                 returnable_bytes: returnable_bytes + evictable_bytes(cut_bytes_max),
                 reachable_bytes: returnable_bytes + evictable_bytes(maxmemory_bytes / CUT_DIVISOR * 2),
                 has_snapshot_copies: self.ledger.held_by(Consumer::SnapshotCopies) > 0,
+                is_defragmenting: self.ledger.figure(Figure::DefragPercent) > 0,
             });
             self.backstop.due_ms = self.ledger.figure(Figure::ReadingDueMs).clamp(now_ms + 1, now_ms + LOOK_EVERY_MS);
         } else {
@@ -295,6 +299,16 @@ mod tests {
     fn progress_counts_from_the_peak_of_a_write_that_was_admitted_earlier_but_only_once() {
         let moments = [(0, 7, 20), (600, 3, 24), (1000, 5, 22), (1400, 0, 27), (1500, 2, 25)];
         assert_eq!(holds(moments), [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn writes_wait_longer_for_a_round_of_defragmentation() {
+        let mut backstop = Backstop::default();
+        let holds = [0, 500, 2999, 3000].map(|now_ms| {
+            backstop.follow(Facts { is_defragmenting: true, ..facts(now_ms, 7, 20, 0) });
+            backstop.holds_writers()
+        });
+        assert_eq!(holds, [true, true, true, false]);
     }
 
     #[test]

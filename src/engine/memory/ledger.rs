@@ -77,6 +77,8 @@ pub enum Figure {
     EarliestReadingMs,
     /// How far below `maxmemory` a cache evicts (`backstop`).
     CutBytes,
+    /// The effort of defragmentation in percent, which is 0 unless its rounds are under way.
+    DefragPercent,
     /// What a large script has taken, and until when the next ones reserve as much (`line`).
     ScriptBytes,
     ScriptEndMs,

@@ -7,7 +7,7 @@ use releaser::Releaser;
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
-use crate::engine::memory::{Posted, Sum};
+use crate::engine::memory::{Figure, Posted, Sum};
 use crate::engine::scheduler::{TimeSlice, Urgency};
 use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
@@ -221,6 +221,7 @@ fn watch(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<DefragDriver>());
     let (stats, passed_ms) = (&mut core.stats.defrag, now_ms - std::mem::replace(&mut own.ticked_ms, now_ms));
     stats.effort_percent = own.machine.effort_percent();
+    core.memory.ledger().set_figure(Figure::DefragPercent, stats.effort_percent.into());
     match stats.effort_percent {
         0 => stats.current_ms = 0,
         _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),

@@ -328,8 +328,8 @@ impl CoreMemory {
             Purpose::Job if work.has_own_budget() && (is_behind || is_mostly_moving && !line.has_waiters) => true,
             _ if is_behind => need.passing_bytes() > free_to_pass_bytes.saturating_sub(kept_bytes),
             Purpose::Upload | Purpose::Copies if has_backstop && self.awaits_backstop(need) => true,
-            // Its size is a guess, so replies leave as much free as they hold.
-            Purpose::Reply if is_mostly_moving => true,
+            // Its size is a guess, so replies leave twice as much free as they hold.
+            Purpose::Reply if has_moving && moving_bytes > free_bytes / 2 => true,
             _ if need.bytes <= free_bytes => false,
             Purpose::Pipeline => self.backstop.holds_writers(),
             Purpose::Reply | Purpose::Job => has_moving && moving_bytes > free_bytes / 4 || line.is_blocked,
